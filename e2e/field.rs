@@ -1,4 +1,4 @@
-//! Sites for a test: like those of the demo, with addresses of their own, watched from outside, and swept away at the end.
+//! Sites for a test, like those of the demo, with other addresses. Watches their statuses, and removes all at the end.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -25,16 +25,16 @@ use crate::wan::Wan;
 
 /// The federation of the tests.
 pub const FEDERATION: &str = "main";
-/// How long an agent may take to come up.
+/// Time limit for the start of an agent.
 pub const UP: Duration = Duration::from_secs(30);
-/// How long a change may take until everything is as wished.
+/// Time limit for a change, until the desired state is reached.
 pub const SETTLED: Duration = Duration::from_mins(3);
-/// Slower than the demo's writer: several cases share the machine, and gaps of 300 ms are seen all the same.
+/// Time between writes: longer than in the demo, as cases share the machine, but gaps of 300 ms are still seen.
 pub const PACE: Duration = Duration::from_millis(30);
-/// The second part of all addresses: a demo may run beside the tests.
+/// The second octet of all addresses, so that a demo can run at the same time.
 const NETWORK: u8 = 77;
 
-/// Where the agent of a site keeps its record of a federation.
+/// The file in which a site's agent stores its record of a federation.
 pub fn record_file(site: &Site, federation: &str) -> PathBuf {
     site.state().join("federations").join(format!("{NAMESPACE}.{federation}")).join("record.json")
 }
@@ -43,35 +43,35 @@ pub fn record_file(site: &Site, federation: &str) -> PathBuf {
 pub struct Field {
     /// The sites and their processes.
     pub mesh: Arc<Mesh>,
-    /// What all agents say.
+    /// The statuses of all agents.
     pub watch: Watch,
-    /// All times are on this clock.
+    /// The clock for all times.
     pub clock: Clock,
     /// The names of the sites.
     pub sites: Vec<String>,
-    /// The minor of etcd.
+    /// The minor version of etcd.
     pub minor: Minor,
-    /// The network, if the field has one of its own.
+    /// The separate network, if there is one.
     pub net: Option<Arc<Net>>,
     drain: Drain,
     folder: tempfile::TempDir,
 }
 
-/// A transition as an agent's log has it.
+/// A transition in an agent's log.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Told {
-    /// When, on the clock of the machine, in a form that sorts.
+    /// Time on the clock of the machine, in a form that sorts.
     pub timestamp: String,
-    /// The site that told it.
+    /// The site of the agent.
     pub site: String,
-    /// One word.
+    /// The name of the event.
     pub event: String,
-    /// The sentence.
+    /// Its description.
     pub message: String,
 }
 
 impl Told {
-    /// A promotion or a removal with the id of its member, which happens once in the life of an etcd.
+    /// Identifies a promotion or a removal by the id of the member, which occurs only once in an etcd cluster.
     fn once(&self) -> Option<String> {
         let once = ["LearnerPromoted", "LearnerRemoved", "VoterRemoved"].contains(&self.event.as_str());
         let (step, _) = self.message.split_once(" (")?;
@@ -79,7 +79,7 @@ impl Told {
     }
 }
 
-/// The binary under test: `QUORATE_BIN`, or built now.
+/// The binary under test: `QUORATE_BIN`, or a new build.
 pub async fn binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         return Ok(PathBuf::from(path));
@@ -97,7 +97,7 @@ pub async fn binary() -> Result<PathBuf> {
     Ok(folder.join("quorate"))
 }
 
-/// The folder with etcd of a minor: built if need be, so that no test is ever skipped.
+/// The folder with this minor version of etcd. It is built if necessary, so that no test is ever skipped.
 pub async fn etcd(minor: Minor) -> Result<PathBuf> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/stack/etcd.sh");
     let minor = minor.to_string();
@@ -109,20 +109,20 @@ pub async fn etcd(minor: Minor) -> Result<PathBuf> {
 }
 
 impl Field {
-    /// Sites with these names on the loopback, for etcd 3.6; nothing is started.
+    /// Creates sites with these names on loopback, for etcd 3.6. Starts nothing.
     pub async fn new(names: &[&str]) -> Result<Self> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         Self::at(Place::on_loopback(&names, NETWORK), None, Minor::V3_6).await
     }
 
-    /// The sites of a network of its own; nothing is started. The zones are those of every site.
+    /// Creates the sites of a separate network. Starts nothing. Every site has these zones.
     pub async fn on(net: &Arc<Net>, minor: Minor, zones: &[&str]) -> Result<Self> {
         let names: Vec<String> = net.names().collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         Self::among(net, minor, zones, &names).await
     }
 
-    /// Only these sites of a network.
+    /// Creates only these sites of a network.
     pub async fn among(net: &Arc<Net>, minor: Minor, zones: &[&str], names: &[&str]) -> Result<Self> {
         let place = |name: &&str| -> Result<Place> {
             let name = (*name).to_owned();
@@ -151,17 +151,17 @@ impl Field {
         Ok(Self { mesh, watch, clock: Clock::start(), sites, minor, net, drain, folder })
     }
 
-    /// The network; only for fields that have one.
+    /// The separate network; an error if there is none.
     pub fn net(&self) -> Result<&Arc<Net>> {
         self.net.as_ref().context("this field has no network of its own")
     }
 
-    /// A folder for whatever a test needs; it is removed at the end.
+    /// A folder for any files of a test. It is removed at the end.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Puts a proxy into each direction of each link. Before the agents are started.
+    /// Puts a proxy into each direction of each link. Call it before the agents are started.
     pub fn stretch(&self) -> Result<Wan> {
         let wan = Wan::start(self.net()?, &self.sites)?;
         for (own, site) in (1..).zip(&self.mesh.sites) {
@@ -180,13 +180,13 @@ impl Field {
         Ok(wan)
     }
 
-    /// A `FederatedEtcd` of this field's minor over these clusters, each as in `east` or `east, members: 2`; `more` lines are
-    /// those of the spec.
+    /// A `FederatedEtcd` for this minor version with these clusters, each as in `east` or `east, members: 2`. `more`
+    /// contains further lines of the spec.
     pub fn spec(&self, clusters: &[&str], more: &[&str]) -> String {
         let clusters: Vec<String> = clusters.iter().map(|cluster| format!("{{name: {cluster}}}")).collect();
         let mut text = manifest(FEDERATION, &[]);
         text = text.replace("clusters: []", &format!("clusters: [{}]", clusters.join(", ")));
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = writeln!(text, "  version: \"{}\"", self.minor);
         for line in more {
             let _ = writeln!(text, "  {line}");
@@ -194,7 +194,7 @@ impl Field {
         text
     }
 
-    /// Applies a spec, starts all agents, and waits for this many settled voters.
+    /// Applies a spec, starts all agents, and waits for this number of settled voters.
     pub async fn raise(&self, spec: &str, voters: usize) -> Result<()> {
         self.apply(spec)?;
         self.start().await?;
@@ -203,7 +203,7 @@ impl Field {
         Ok(())
     }
 
-    /// The sites that a spec names.
+    /// The sites in a spec.
     pub fn in_spec(&self, spec: &str) -> Vec<String> {
         let named = |site: &&String| {
             spec.contains(&format!("{{name: {site}}}")) || spec.contains(&format!("{{name: {site},"))
@@ -211,12 +211,12 @@ impl Field {
         self.sites.iter().filter(named).cloned().collect()
     }
 
-    /// Waits until these sites see so many live voters and nothing is left to do.
+    /// Waits until these sites report this number of live voters and no further step.
     pub async fn until_settled(&self, sites: &[String], voters: usize) -> Result<Statuses> {
         self.until(&format!("{voters} settled voters in {sites:?}"), |now| settled(now, sites, voters)).await
     }
 
-    /// Applies a spec everywhere and waits until it is as it says.
+    /// Applies a spec everywhere and waits until the desired state is reached.
     pub async fn change(&self, spec: &str, voters: usize) -> Result<Statuses> {
         self.apply(spec)?;
         let sites = self.in_spec(spec);
@@ -237,23 +237,23 @@ impl Field {
         Ok(field)
     }
 
-    /// The same manifest in all sites.
+    /// Applies a manifest at all sites.
     pub fn apply(&self, manifest: &str) -> Result<()> {
         self.mesh.sites.iter().try_for_each(|site| site.apply(FEDERATION, manifest))
     }
 
-    /// Waits until no process of these kinds is left at a site, and an agent can be started again.
+    /// Waits until no process of these kinds is left at a site, so that an agent can be started again.
     pub async fn gone(&self, site: &str, kinds: &[Kind], patience: Duration) -> Result<()> {
         self.mesh.gone(self.site(site)?, kinds, patience).await
     }
 
-    /// One site does not know another one's roots (yet), in what is started from now on. `introduce` ends that.
+    /// Makes a site distrust another one, for processes that start later. [`Field::introduce`] restores the trust.
     pub fn estrange(&self, one: &str, other: &str) -> Result<()> {
         let known = self.roots(one, other)?;
         Ok(std::fs::rename(&known, aside(&known))?)
     }
 
-    /// See [`Field::estrange`].
+    /// Reverts [`Field::estrange`].
     pub fn introduce(&self, one: &str, other: &str) -> Result<()> {
         let known = self.roots(one, other)?;
         Ok(std::fs::rename(aside(&known), &known)?)
@@ -265,14 +265,14 @@ impl Field {
         Ok(path.parent().context("no folder")?.to_owned())
     }
 
-    /// Writes another domain and port for the peers of a site into its configuration, and makes the new name of its member
-    /// known everywhere. An agent that starts afterwards goes by it.
+    /// Configures another domain and port for the peers of a site, and adds the new name of its member to all hosts
+    /// files. An agent that starts later uses them.
     pub fn readdress(&self, name: &str, domain: &str, port: u16) -> Result<()> {
         let site = self.site(name)?;
         for other in &self.mesh.sites {
             let mut hosts = std::fs::read_to_string(other.hosts())?;
             writeln!(hosts, "{} {FEDERATION}-{name}-0.{domain}", site.address)?;
-            // In place: the file is mounted.
+            // The file is mounted, so it must be overwritten in place.
             std::fs::write(other.hosts(), hosts)?;
         }
         let config = std::fs::read_to_string(site.config())?;
@@ -298,19 +298,19 @@ impl Field {
         Ok(())
     }
 
-    /// Waits for something that the statuses show.
+    /// Waits for a condition on the statuses.
     pub async fn until(&self, what: &str, good: impl Fn(&Statuses) -> bool) -> Result<Statuses> {
         let found = self.watch.until(what, SETTLED, good).await;
-        // A field of its own network tells the logs once, at the end of its case.
+        // With a separate network, the logs are reported once, at the end of the case.
         found.map_err(|error| if self.net.is_some() { error } else { self.explain(&error) })
     }
 
-    /// Waits until all sites see one live voter each, and nothing is left to do.
+    /// Waits until all sites report one live voter each, and no further step.
     pub async fn settled(&self, what: &str) -> Result<Statuses> {
         self.until(what, |now| settled(now, &self.sites, self.sites.len())).await
     }
 
-    /// The same, with other members at `site` than `old`.
+    /// The same, with members at `site` that are not in `old`.
     pub async fn replaced(&self, site: &str, old: &BTreeSet<String>) -> Result<Statuses> {
         let what = format!("a new member at {site}, and settled voters");
         let new = |now: &Statuses| self.sites.iter().all(|_| member_ids(now, site).is_disjoint(old));
@@ -326,13 +326,13 @@ impl Field {
         Ok(clients)
     }
 
-    /// The ids of all members that some status names now.
+    /// The ids of all members in the current statuses.
     pub fn members(&self) -> BTreeSet<String> {
         let statuses = self.watch.statuses();
         statuses.values().flat_map(|status| &status.members).map(|member| member.id.clone()).collect()
     }
 
-    /// The site that leads, by what etcd itself says.
+    /// The site of the leader, according to etcd itself.
     pub async fn leader(&self) -> Result<String> {
         let clock = Clock::start();
         loop {
@@ -340,19 +340,19 @@ impl Field {
                 return Ok(site.name.clone());
             }
             if clock.elapsed() > UP {
-                bail!("nobody leads within {UP:?}:\n{}", self.watch.describe());
+                bail!("no leader within {UP:?}:\n{}", self.watch.describe());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// A site that is none of these.
+    /// A site that is not in this list.
     pub fn other_than(&self, sites: &[&str]) -> Result<String> {
         let other = self.sites.iter().find(|site| !sites.contains(&site.as_str()));
         other.cloned().context("no other site")
     }
 
-    /// A client of each voter, as the statuses name them now.
+    /// A client of each voter in the current statuses.
     pub async fn voters(&self) -> Result<Vec<EtcdClient>> {
         let statuses = self.watch.statuses();
         let leading = statuses.values().find(|s| s.executor.as_deref() == Some(s.observed_from.as_str()));
@@ -366,7 +366,7 @@ impl Field {
         Ok(clients)
     }
 
-    /// A writer over all sites that has its first acknowledgement.
+    /// A writer for all sites, after its first acknowledged write.
     pub async fn writer(&self) -> Result<Writer> {
         let writer = Writer::paced(self.clients().await?, self.clock, PACE);
         self.writes(&writer).await?;
@@ -389,7 +389,7 @@ impl Field {
         Ok(())
     }
 
-    /// Ends the writer and proves that each voter has all that was acknowledged.
+    /// Stops the writer and verifies that the first member of each site has all acknowledged writes.
     pub async fn prove(&self, writer: &Writer) -> Result<Proof> {
         let acknowledged = writer.stop().await;
         let proof = verify(&self.clients().await?, acknowledged).await?;
@@ -399,7 +399,7 @@ impl Field {
         Ok(proof)
     }
 
-    /// Ends the writer, proves that each voter has all that was acknowledged, and says how it went.
+    /// Like [`Field::prove`], for the voters in the current statuses. Returns a summary of the case.
     pub async fn outcome(&self, writer: &Writer) -> Result<Outcome> {
         let acknowledged = writer.stop().await;
         let voters = self.voters().await?;
@@ -421,13 +421,12 @@ impl Field {
         Ok(outcome)
     }
 
-    /// All transitions that the agents have reported, in the order of time; also those of agents that have ended since.
-    /// A step whose end an agent did not hear of is told once more by the first one that executes without knowing: that is
-    /// no second step, and not in here.
+    /// All transitions that the agents have logged, in order of time, including those of agents that have ended. If an
+    /// agent did not learn how a step ended, the next executor logs the step again. Such repetitions are left out.
     pub fn history(&self) -> Vec<Told> {
         let mut all = Vec::new();
         for site in &self.mesh.sites {
-            // No log yet, or a last line that is being written: nothing was told.
+            // The log may not exist yet, and its last line may be incomplete.
             let text = std::fs::read_to_string(site.log()).unwrap_or_default();
             all.extend(text.lines().filter_map(|line| serde_json::from_str::<Told>(line).ok()));
         }
@@ -437,7 +436,7 @@ impl Field {
         all
     }
 
-    /// Waits until some status has said all of these words in one sentence, since [`Watch::from_now`].
+    /// Waits until a status has contained all of these words in one sentence, since [`Watch::from_now`].
     pub async fn said(&self, words: &[&str]) -> Result<String> {
         let clock = Clock::start();
         loop {
@@ -446,7 +445,7 @@ impl Field {
                 return Ok(line.clone());
             }
             if clock.elapsed() > SETTLED {
-                bail!("no status ever said {words:?}; what was said:\n{}", said.join("\n"));
+                bail!("no status contained {words:?}; all texts:\n{}", said.join("\n"));
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -458,7 +457,7 @@ impl Field {
         all.map(|process| (process.site, process.pid)).collect()
     }
 
-    /// What went wrong, and then the last lines of all logs: of long output the middle is cut out first.
+    /// Adds the last lines of all logs after an error: the middle of long output is cut out first.
     pub fn explain(&self, error: &anyhow::Error) -> anyhow::Error {
         anyhow!("{error:#}\nlogs:\n{}", self.logs())
     }
@@ -476,7 +475,7 @@ impl Drop for Field {
     }
 }
 
-/// Beside a folder, under a name that no site can have.
+/// A path next to a folder, with a name that no site can have.
 fn aside(folder: &Path) -> PathBuf {
     folder.with_extension("aside")
 }

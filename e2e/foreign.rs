@@ -1,4 +1,4 @@
-//! An etcd that quorate did not create: plain members with a CA of their own, and what `quorate adopt` makes of it.
+//! An external etcd: plain members with a CA of their own, and its adoption with `quorate adopt`.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -17,14 +17,14 @@ use tokio::process::Command;
 
 use crate::field::{FEDERATION, Field, PACE, UP, binary, etcd};
 
-/// The name of its processes, and of its place in a network.
+/// The name of its processes, and of its site in a network.
 pub const NAME: &str = "old";
 
-/// Its members, all on one machine.
+/// The external etcd. All members run on one machine.
 pub struct Foreign {
-    /// Where it is.
+    /// The address of this machine.
     pub address: Ipv4Addr,
-    /// How many members it has.
+    /// Number of members.
     pub members: u16,
     network: PathBuf,
     folder: PathBuf,
@@ -32,15 +32,15 @@ pub struct Foreign {
 }
 
 impl Foreign {
-    /// Starts it at its place in the network of a field, without a part in the mesh.
+    /// Starts it at its site in the network of a field. It is not part of the mesh.
     pub async fn start(field: &Field, members: u16) -> Result<Self> {
         let (address, network) = (field.net()?.address(NAME)?, field.net()?.path(NAME)?);
         let folder = field.folder().join("foreign");
         std::fs::create_dir_all(&folder)?;
-        // One CA for everything, as people have it.
+        // One CA for everything, as is common.
         let pki = SitePki::init(&folder, NAME, "old.example.com")?;
         let foreign = Self { address, members, network, folder, pki };
-        // etcd compares the addresses in a client certificate of a peer with the one that it comes from.
+        // etcd compares the addresses in the client certificate of a peer with the source address.
         let addresses = vec![address.into()];
         let leaf = Leaf::EtcdServer { hosts: vec!["old.example.com".to_owned()], addresses };
         foreign.pki.ensure(&leaf, &foreign.pair("member"))?;
@@ -57,7 +57,7 @@ impl Foreign {
         Pair::at(&self.folder, name)
     }
 
-    /// Its CA and the key of that.
+    /// Its CA, with the key.
     pub fn ca(&self) -> Pair {
         Pair::at(self.pki.folder(), "client-ca")
     }
@@ -136,13 +136,13 @@ impl Foreign {
                 return Ok(());
             }
             if clock.elapsed() > UP {
-                bail!("{good} of {} members of the old etcd are well after {UP:?}", self.members);
+                bail!("{good} of {} members of the external etcd are healthy after {UP:?}", self.members);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// `quorate adopt`, as the site that will speak for it.
+    /// Runs `quorate adopt` at the site that adopts it.
     pub async fn adopt(&self, site: &Site, peer_ca: &std::path::Path, more: &[&str]) -> Result<Output> {
         let Pair { cert, key } = self.pair("user");
         let mut command = Command::new(binary().await?);
@@ -163,7 +163,7 @@ impl Foreign {
         Ok(command.output().await?)
     }
 
-    /// A writer that knows its members and the future ones of all sites.
+    /// A writer that uses its members and the future ones of all sites.
     pub async fn writer(&self, field: &Field) -> Result<Writer> {
         let mut clients = self.clients().await?;
         clients.extend(field.clients().await?);
@@ -172,7 +172,7 @@ impl Foreign {
         Ok(writer)
     }
 
-    /// `quorate adopt --yes` at a site, with the key of its CA. Gives the manifest, which is applied there and nowhere else yet.
+    /// Runs `quorate adopt --yes` at a site, with the key of the CA. Returns the manifest, applied only there so far.
     pub async fn hand_over(&self, site: &Site) -> Result<String> {
         let ca = self.ca();
         let key = ca.key.display().to_string();
@@ -182,7 +182,7 @@ impl Foreign {
             bail!("quorate adopt: {}", serde_json::to_string_pretty(&told)?);
         }
         let manifest = told.pointer("/manifest").and_then(serde_json::Value::as_str);
-        Ok(manifest.context("quorate adopt gave no manifest")?.to_owned())
+        Ok(manifest.context("quorate adopt returned no manifest")?.to_owned())
     }
 }
 
@@ -191,7 +191,7 @@ pub fn file() -> String {
     format!("{NAMESPACE}.{FEDERATION}")
 }
 
-/// What `quorate adopt -o json` said.
+/// The output of `quorate adopt -o json`.
 pub fn report(output: &Output) -> Result<serde_json::Value> {
     let said = || String::from_utf8_lossy(&output.stderr).into_owned();
     serde_json::from_slice(&output.stdout).with_context(said)

@@ -1,4 +1,4 @@
-//! Real things: harness, end-to-end tests and benchmarks.
+//! The harness of the end-to-end tests and benchmarks, which use real processes.
 
 mod crash;
 pub mod field;

@@ -1,7 +1,7 @@
-//! A network of its own for one test: a namespace per site, all of them on one bridge, and faults between them.
+//! A separate network for one test: a network namespace for each site, all on one bridge, and faults between them.
 //!
-//! Everything lives in namespaces that are held by children of the test and vanish with it. Addresses are the same in
-//! every test, so tests can run beside each other. It needs root.
+//! The namespaces are held by child processes of the test and vanish with it. Every test uses the same addresses, so
+//! tests can run at the same time. It needs root.
 
 use std::future::Future;
 use std::net::Ipv4Addr;
@@ -12,30 +12,30 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Where the test itself is.
+/// The address of the test itself.
 const HUB: &str = "10.77.0.254/16";
 /// The range of all sites.
 pub const RANGE: &str = "10.77.0.0/16";
 /// The ports of etcd peers by ordinal, and of the second to fourth federation on a machine.
 const PEER_PORTS: &str = "2380,2390,2400,2410,2420,2430,2440,2450,2480,2490,2500,2580";
 
-/// What is cut.
+/// The traffic to cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Traffic {
-    /// Everything.
+    /// All traffic.
     All,
-    /// Only what agents say to each other.
+    /// Only traffic between agents.
     Mesh,
-    /// Only what etcds say to each other, and the probes of their peer ports.
+    /// Only traffic between etcd members, and probes of their peer ports.
     Peer,
-    /// Only what goes to this TCP port, and the answers.
+    /// Only traffic to this TCP port, and the answers.
     Port(u16),
 }
 
 impl Traffic {
-    /// As words of iptables, each with a space before it.
+    /// The arguments for iptables, each with a space before it.
     fn filter(self) -> String {
-        // Of either direction: requests and answers.
+        // In both directions: requests and answers.
         let of = |ports: &str| format!(" -p tcp -m multiport --ports {ports}");
         match self {
             Self::All => String::new(),
@@ -46,7 +46,7 @@ impl Traffic {
     }
 }
 
-/// A namespace, held by a child that ends with us.
+/// A network namespace, held by a child process that ends with this one.
 #[derive(Debug)]
 struct Namespace {
     holder: Child,
@@ -89,7 +89,7 @@ pub struct Net {
 }
 
 impl Net {
-    /// A bridge, and a namespace for each of these sites: site n has the address 10.77.n.1.
+    /// Creates a bridge, and a namespace for each of these sites. Site n has the address 10.77.n.1.
     pub fn new(sites: &[&str]) -> Result<Arc<Self>> {
         let hub = Namespace::new()?;
         run(&hub.path(), "ip link set lo up")?;
@@ -130,7 +130,7 @@ impl Net {
         Ok(self.site(site)?.2.path())
     }
 
-    /// Of this traffic, nothing that `from` sends arrives at `to` any more.
+    /// Drops this traffic from `from` to `to`.
     pub fn cut_one_way(&self, from: &str, to: &str, traffic: Traffic) -> Result<()> {
         let rule = format!("iptables -w -A INPUT -s {}{} -j DROP", self.address(from)?, traffic.filter());
         run(&self.path(to)?, &rule)
@@ -148,18 +148,18 @@ impl Net {
         others.into_iter().try_for_each(|other| self.cut(site, other, traffic))
     }
 
-    /// Nothing that the other sites send arrives at `site`, while it can still send.
+    /// Drops everything that the other sites send to `site`, which can still send.
     pub fn deafen(&self, site: &str) -> Result<()> {
         let others = self.sites.iter().map(|(name, ..)| name).filter(|name| *name != site);
         others.into_iter().try_for_each(|other| self.cut_one_way(other, site, Traffic::All))
     }
 
-    /// Ends all cuts.
+    /// Removes all cuts.
     pub fn heal(&self) -> Result<()> {
         self.sites.iter().try_for_each(|(_, _, site)| run(&site.path(), "iptables -w -F INPUT"))
     }
 
-    /// Gives the test an address outside the range, which every site can reach all the same.
+    /// Gives the test an address outside the range, and each site a route to it.
     pub fn outside(&self, address: &str) -> Result<()> {
         run(&self.hub.path(), &format!("ip addr add {address} dev hub0"))?;
         let (host, bits) = address.split_once('/').context("no prefix")?;
@@ -171,7 +171,7 @@ impl Net {
         })
     }
 
-    /// How many packets were dropped at a site since it was healed last.
+    /// Number of packets that were dropped at a site since the last [`Self::heal`].
     pub fn dropped(&self, site: &str) -> Result<u64> {
         let output = Command::new("nsenter")
             .arg(format!("--net={}", self.path(site)?.display()))
@@ -183,7 +183,7 @@ impl Net {
     }
 }
 
-/// Runs a command in a namespace; what it complains about becomes the error.
+/// Runs a command in a namespace. Its error output becomes the error.
 fn run(namespace: &Path, line: &str) -> Result<()> {
     let output = Command::new("nsenter")
         .arg(format!("--net={}", namespace.display()))
@@ -196,7 +196,7 @@ fn run(namespace: &Path, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Moves the calling thread into a namespace; threads and processes that it starts later are there too.
+/// Moves the calling thread into a namespace. Threads and processes that it starts later are in it, too.
 pub fn enter(namespace: &Path) -> Result<()> {
     let file =
         std::fs::File::open(namespace).with_context(|| format!("cannot open {}", namespace.display()))?;
@@ -204,7 +204,7 @@ pub fn enter(namespace: &Path) -> Result<()> {
         .with_context(|| format!("cannot enter {}", namespace.display()))
 }
 
-/// Runs a test on the bridge of its own network: what it connects to are the sites of `net` and nothing else.
+/// Runs a test on the bridge of its own network. It can connect to the sites of `net` and to nothing else.
 pub fn within<T: Send, F: Future<Output = Result<T>>>(
     net: &Arc<Net>,
     test: impl FnOnce(Arc<Net>) -> F + Send,

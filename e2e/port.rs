@@ -1,18 +1,18 @@
-//! Ports of loopback for what a test starts there; included as a file by every test that does.
+//! Loopback ports for processes that a test starts. Every test that needs them includes this file.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Each is the claim to one port, and is visible to every other test on this machine while its own one runs.
+/// Each socket reserves one port. Other tests on this machine see it as long as this test runs.
 static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// A TCP port that nothing listens on, and that no other test is given before this one has ended: what is started may
-/// come late, or again.
+/// A TCP port on which no process listens, and which no other test gets before this one has ended: the process of this
+/// test may start late, or again.
 ///
-/// It is below the range that outgoing connections take theirs from: a port from there can be gone before etcd binds it.
-/// The UDP port of the same number is the claim, since etcd binds only the TCP one.
+/// It is below the range for outgoing connections, which could take a port from there before etcd binds it. The UDP
+/// port with the same number is the reservation, because etcd only binds the TCP port.
 pub(crate) fn free_port() -> u16 {
     let base = std::process::id() % 700 * 16;
     loop {

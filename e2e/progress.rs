@@ -1,4 +1,4 @@
-//! When a client's writes were acknowledged, and the longest time without an acknowledgement.
+//! Records when the writes of a client were acknowledged, and finds the longest time without an acknowledgement.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,7 @@ struct Log {
     last_error: Option<String>,
 }
 
-/// The log of one client; cheap to clone.
+/// The log of one client. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Progress {
     clock: Clock,
@@ -34,28 +34,28 @@ impl Progress {
         self.clock.elapsed()
     }
 
-    /// One more write was acknowledged.
+    /// Records an acknowledged write.
     pub fn acknowledged(&self) {
         let now = self.now();
         self.log().acknowledged.push(now);
     }
 
-    /// An attempt failed.
+    /// Records a failed attempt.
     pub fn failed(&self, error: String) {
         self.log().last_error = Some(error);
     }
 
-    /// How many writes were acknowledged.
+    /// Number of acknowledged writes.
     pub fn count(&self) -> usize {
         self.log().acknowledged.len()
     }
 
-    /// Why the last failed attempt failed.
+    /// The error of the last failed attempt.
     pub fn last_error(&self) -> Option<String> {
         self.log().last_error.clone()
     }
 
-    /// The longest gap that ended after `since`. The one that is still open counts up to now.
+    /// The longest gap that ended after `since`. The current gap counts up to now.
     pub fn longest_gap(&self, since: Duration) -> Duration {
         let now = self.now();
         longest(&self.log().acknowledged, since, now)
@@ -63,7 +63,7 @@ impl Progress {
 }
 
 fn longest(acknowledged: &[Duration], since: Duration, now: Duration) -> Duration {
-    // A client takes its time until the first acknowledgement; if there is none at all, that is one gap.
+    // The time until the first acknowledgement does not count. Without any acknowledgement, everything is one gap.
     let begins: &[Duration] = if acknowledged.is_empty() { &[Duration::ZERO] } else { acknowledged };
     let ends = acknowledged.iter().skip(1).copied().chain([now]);
     begins

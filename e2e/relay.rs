@@ -9,17 +9,17 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// One direction of a link: connections to `address` end up at a target, while it is open.
+/// One direction of a link: forwards connections from `address` to a target while the link is open.
 #[derive(Debug)]
 pub struct Relay {
-    /// What the caller has to dial.
+    /// The address to connect to.
     pub address: SocketAddr,
     open: watch::Sender<bool>,
     drain: Drain,
 }
 
 impl Relay {
-    /// Listens at `address` for `target`; cut at first. What comes while it is cut is closed at once.
+    /// Listens at `address` for `target`. The link is cut at first: new connections are closed immediately.
     pub async fn cut_off(address: SocketAddr, target: SocketAddr) -> Result<Self> {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))?;
@@ -29,12 +29,12 @@ impl Relay {
         Ok(Self { address, open, drain })
     }
 
-    /// Lets connections through.
+    /// Opens the link.
     pub fn heal(&self) {
         self.open.send_replace(true);
     }
 
-    /// Closes all connections and lets nothing through.
+    /// Cuts the link: closes all connections, and forwards no new ones.
     pub fn cut(&self) {
         self.open.send_replace(false);
     }
@@ -49,7 +49,7 @@ impl Drop for Relay {
 async fn accept(listener: TcpListener, target: SocketAddr, mut open: watch::Receiver<bool>, drain: Drain) {
     loop {
         let Ok((mut from, _)) = listener.accept().await else {
-            // Out of descriptors, say: not at once again.
+            // For example, there are no free file descriptors: wait before the next attempt.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };

@@ -1,4 +1,4 @@
-//! Wall clocks that a test sets: those of an agent and of what it starts. Monotonic time is the kernel's own.
+//! Wall clocks that a test sets, for an agent and the processes that it starts. Monotonic time does not change.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,7 +14,7 @@ pub struct Skew {
 }
 
 impl Skew {
-    /// Clocks that are kept in a folder; all of them are right.
+    /// Creates clocks with the correct time, whose files are in `folder`.
     pub fn new(folder: PathBuf, names: &[String]) -> Result<Self> {
         let folders = std::fs::read_dir("/usr/lib").into_iter().flatten().flatten().map(|entry| entry.path());
         let library =
@@ -29,16 +29,16 @@ impl Skew {
         self.folder.join(format!("clock-{name}"))
     }
 
-    /// Sets one, at once also for what runs: `+1h`, `-90`.
+    /// Sets a clock, also for running processes: `+1h`, `-90`.
     pub fn set(&self, name: &str, offset: &str) -> Result<()> {
         Ok(std::fs::write(self.file(name), format!("{offset}\n"))?)
     }
 
-    /// What is started by this goes by the clock of that name.
+    /// Makes a command, and all that it starts, use this clock.
     pub fn rule(&self, name: &str, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library).env("FAKETIME_TIMESTAMP_FILE", self.file(name));
         command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1");
-        // The file is read again each time.
+        // Each query reads the file again.
         command.env("FAKETIME_NO_CACHE", "1");
     }
 }

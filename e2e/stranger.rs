@@ -1,4 +1,4 @@
-//! Somebody at the mesh port of an agent: with any certificate, or as the agent of a site that is trusted.
+//! Clients of an agent's mesh port: with any certificate, or as the agent of a trusted site.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A TLS handshake and one answer; the error of whichever failed.
+/// A TLS handshake and one answer, or the error of the one that failed.
 pub async fn handshake(
     address: &str,
     version: &'static SupportedProtocolVersion,
@@ -49,7 +49,7 @@ pub async fn handshake(
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let exchange = async {
         let mut stream = connector.connect(ServerName::try_from("quorate.test")?, stream).await?;
-        // With TLS 1.3 a server refuses the client's certificate after the handshake, as the client sees it.
+        // With TLS 1.3 the client completes the handshake before the server rejects its certificate.
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
         let mut answer = vec![0; 64];
         let count = stream.read(&mut answer).await?;
@@ -62,7 +62,7 @@ pub async fn handshake(
     tokio::time::timeout(PATIENCE, exchange).await.context("no answer")?
 }
 
-/// Believes any server: the server's judgement of the client is what is looked at.
+/// Accepts any server: only the server's check of the client certificate matters here.
 #[derive(Debug)]
 struct AnyServer(Arc<rustls::client::WebPkiServerVerifier>);
 
@@ -101,17 +101,17 @@ impl rustls::client::danger::ServerCertVerifier for AnyServer {
     }
 }
 
-/// Speaks to the agent of another site with the good certificate of its own: whatever it says, its word is its own.
+/// A client with the valid agent certificate of a site. It can send anything, but only in the name of that site.
 #[derive(Debug)]
 pub struct Impostor {
     client: PeerClient<Channel>,
-    /// What it writes into envelopes; every field may be changed.
+    /// The envelope of its messages. Every field may be changed.
     pub envelope: Envelope,
     seq: AtomicU64,
 }
 
 impl Impostor {
-    /// As the agent of `site`, which must not run, at the mesh port of `at`.
+    /// Connects as the agent of `site`, which must not run, to the mesh port of `at`.
     pub fn of(site: &Site, at: &Site, mesh: &str) -> Result<Self> {
         let pki = site.pki()?;
         let source = Source {
@@ -139,7 +139,7 @@ impl Impostor {
         Envelope { seq: self.seq.fetch_add(1, Ordering::Relaxed) + 1, ..self.envelope.clone() }
     }
 
-    /// Says hello.
+    /// Sends a hello.
     pub async fn hello(&self) -> Result<HelloReply, tonic::Status> {
         let hello = HelloRequest {
             envelope: Some(Envelope { namespace: String::new(), name: String::new(), ..self.next() }),
@@ -150,36 +150,36 @@ impl Impostor {
         Ok(self.client.clone().hello(hello).await?.into_inner())
     }
 
-    /// Proposes whatever these bytes are.
+    /// Proposes a document with arbitrary content.
     pub async fn propose(&self, format: &str, body: &[u8]) -> Result<Document, tonic::Status> {
         let document =
             Document { envelope: Some(self.next()), format: format.to_owned(), body: body.to_vec() };
         Ok(self.client.clone().propose(document).await?.into_inner())
     }
 
-    /// Asks for a vote for whatever these bytes are.
+    /// Requests a vote for arbitrary content.
     pub async fn vote(&self, format: &str, body: &[u8]) -> Result<Document, tonic::Status> {
         let document =
             Document { envelope: Some(self.next()), format: format.to_owned(), body: body.to_vec() };
         Ok(self.client.clone().vote(document).await?.into_inner())
     }
 
-    /// Says how an intent ended.
+    /// Reports how an intent was resolved.
     pub async fn resolve(&self, body: &[u8]) -> Result<Document, tonic::Status> {
         let (envelope, format) = (Some(self.next()), format::RESOLUTION.to_owned());
         let document = Document { envelope, format, body: body.to_vec() };
         Ok(self.client.clone().resolve(document).await?.into_inner())
     }
 
-    /// Asks the agent to dial an address; what is in the way.
+    /// Asks the agent to connect to an address. Returns what prevents the connection.
     pub async fn reach(&self, address: &str) -> Result<String, tonic::Status> {
         let envelope = Envelope { namespace: String::new(), name: String::new(), ..self.next() };
         let request = ReachRequest { envelope: Some(envelope), address: address.to_owned() };
         Ok(self.client.clone().reach(request).await?.into_inner().error)
     }
 
-    /// Sends these messages on one stream, and returns what ended it: none if it is still open after all were taken and
-    /// `patience` has passed.
+    /// Sends these messages on one stream, and returns the status that ended it. Returns `None` if it is still open
+    /// `patience` after the last message.
     pub async fn stream(&self, messages: Vec<Message>, patience: Duration) -> Option<tonic::Status> {
         let (queue, stream) = mpsc::channel(16);
         let mut answers = match self.client.clone().sync(ReceiverStream::new(stream)).await {

@@ -1,8 +1,8 @@
-//! Long links: a userspace proxy per directed pair of sites, with delay, bandwidth and loss.
+//! Simulates long links: a userspace proxy for each directed pair of sites, with delay, bandwidth and loss.
 //!
-//! At site A the names of B's members and the address of B's agent lead to a proxy inside A's own namespace, which dials B.
-//! What A sends is held up by the link A→B, what comes back by B→A. Bytes arrive late, never out of order and never
-//! changed, as with TCP; a lost packet is the time until TCP has sent it again.
+//! At site A, the names of B's members and the address of B's agent lead to a proxy inside A's namespace, which
+//! connects to B. The link A→B delays what A sends, and B→A delays the answers. As with TCP, bytes arrive late, but
+//! never out of order and never changed. A lost packet costs the time until TCP has sent it again.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,35 +19,35 @@ use tokio::sync::mpsc;
 
 use crate::net::{Net, enter};
 
-/// The agents, and etcd peers by ordinal.
+/// The ports of agents, and of etcd peers by ordinal.
 const PORTS: [u16; 4] = [8443, 2380, 2390, 2400];
-/// How long TCP waits at least before it sends again.
+/// The minimum time until TCP sends a packet again.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// What is held at most on one connection, in pieces of up to 16 KiB: a sender is slowed down by a slow link.
+/// Limit for the buffer of one connection, in pieces of up to 16 KiB: a slow link slows down the sender.
 const WINDOW: usize = 64;
 
-/// How one direction of a link is.
+/// The quality of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Quality {
-    /// From here to there.
+    /// The one-way delay.
     pub delay: Duration,
-    /// Bytes a second; none is without limit.
+    /// Bytes per second; `None` for no limit.
     pub bandwidth: Option<u64>,
-    /// One in so many pieces is lost once; none is lost with 0.
+    /// One in this many pieces is lost once; 0 for no loss.
     pub loss_one_in: u32,
-    /// Nothing arrives, and nobody is told.
+    /// Nothing arrives, and the sender gets no error.
     pub cut: bool,
 }
 
 #[derive(Debug, Default)]
 struct Links {
     quality: BTreeMap<(String, String), Quality>,
-    /// When the link has sent what it was given; connections share it.
+    /// When the link has sent everything so far. All connections share it.
     free: BTreeMap<(String, String), Duration>,
     pieces: u32,
 }
 
-/// The links between all sites of a network, as long as this lives.
+/// The links between all sites of a network, until this is dropped.
 #[derive(Debug)]
 pub struct Wan {
     proxies: Proxies,
@@ -89,7 +89,7 @@ impl Wan {
         Ok(Self { proxies })
     }
 
-    /// Where site `number` (from 1) is found by the others.
+    /// The address at which the other sites reach site `number` (from 1).
     pub const fn door(number: u8) -> Ipv4Addr {
         door(number)
     }
@@ -100,7 +100,7 @@ impl Wan {
         links.quality.insert((from.to_owned(), to.to_owned()), quality);
     }
 
-    /// Sets both directions: `rtt` is there and back.
+    /// Sets both directions. `rtt` is the round-trip time.
     pub fn set_rtt(&self, one: &str, other: &str, rtt: Duration) {
         let quality = Quality { delay: rtt / 2, ..Quality::default() };
         self.set(one, other, quality);
@@ -109,7 +109,7 @@ impl Wan {
 }
 
 impl Proxies {
-    /// When a piece of this size arrives, if it is sent now; none if it never does.
+    /// When a piece of this size arrives if it is sent now; `None` if it is lost permanently.
     fn arrival(&self, link: &(String, String), size: usize) -> Option<Duration> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let quality = links.quality.get(link).copied().unwrap_or_default();
@@ -152,7 +152,7 @@ impl Proxies {
     async fn accept(self, listener: TcpListener, from: String, to: String, target: SocketAddr) {
         loop {
             let Ok((near, _)) = listener.accept().await else {
-                // Out of descriptors, say: not at once again.
+                // For example, there are no free file descriptors: wait before the next attempt.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
@@ -162,7 +162,7 @@ impl Proxies {
                 let Ok(far) = TcpStream::connect(target).await else { return };
                 let _ = (near.set_nodelay(true), far.set_nodelay(true));
                 let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-                // Whichever direction ends first ends the other: both sides see a closed connection.
+                // The end of one direction also ends the other: both sides see a closed connection.
                 tokio::select! {
                     () = proxies.carry(there, near_in, far_out) => {}
                     () = proxies.carry(back, far_in, near_out) => {}
@@ -183,7 +183,7 @@ impl Proxies {
                 }
                 piece.truncate(size);
                 let Some(at) = self.arrival(&link, size) else {
-                    // Swallowed by the cut; the connection stays open and silent, as with dropped packets.
+                    // The piece is dropped. The connection stays open without traffic, as with dropped packets.
                     std::future::pending::<()>().await;
                     return;
                 };
@@ -206,7 +206,7 @@ impl Proxies {
             () = &mut read => {}
             () = &mut write => return,
         }
-        // What is on its way still arrives.
+        // Pieces that were sent before still arrive.
         write.await;
     }
 }

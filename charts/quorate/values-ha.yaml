@@ -1,6 +1,6 @@
-# For a cluster whose agents must be there even while nodes fail: three agents on three nodes, which are not evicted for others.
-# Give it before your own values: helm upgrade --install quorate charts/quorate -f charts/quorate/values-ha.yaml -f east.yaml
-# The third agent makes no takeover faster; it is there when a node fails during the drain of another.
+# For a cluster whose agents must stay available while nodes fail: three agents on three nodes, which other pods cannot preempt.
+# Pass it before your own values: helm upgrade --install quorate charts/quorate -f charts/quorate/values-ha.yaml -f east.yaml
+# The third agent does not speed up a failover; it helps if a node fails during the drain of another.
 replicas: 3
 spread: DoNotSchedule
 priorityClassName: system-cluster-critical
@@ -11,7 +11,7 @@ resources:
   limits:
     memory: 1Gi
 members:
-  # What a database near the default quota of 2 GiB takes.
+  # Enough for a database near the default quota of 2 GiB.
   resources:
     requests:
       cpu: "1"

@@ -1,20 +1,20 @@
-# One release per cluster. What has no default is required and stands here as a comment; values.schema.json checks all of it.
+# One release per cluster. Required values have no default and are comments here; values.schema.json validates all values.
 
-# -- What an umbrella chart says for all its charts: `imageRegistry`, from which every image is pulled, and `imagePullSecrets`.
+# -- Values of an umbrella chart for all its charts: `imageRegistry`, from which every image is pulled, and `imagePullSecrets`.
 global: {}
 
-# -- Used instead of the chart's name in the names of objects.
+# -- Replaces the chart's name in the names of objects. Never change it later: the selectors of the agents are immutable.
 nameOverride: ""
-# -- The name of everything in the release's namespace, instead of one that is made from the release's name. Never change it
-# later: the Lease and the Secret with the roots of this cluster have it too.
+# -- The name of all objects in the release's namespace, instead of one derived from the release's name. Never change it
+# later: the Lease and the Secret with the CA roots of this cluster have it too.
 fullnameOverride: ""
 
-# -- Agents. One of them is active, the others wait for its Lease. Members need none of them to go on. Where a federation has fewer
-# than two other clusters, those that wait keep copies of its backups on their volumes. Unset = 2, or 3 with fewer than two
-# `mesh.peers`.
+# -- Number of agents. One is active, the others are standby replicas that wait for its Lease. Members keep running without any agent.
+# If a federation has fewer than two other clusters, the standby replicas keep copies of its backups on their volumes. Unset = 2, or 3
+# with fewer than two `mesh.peers`.
 replicas:
 
-# -- Labels of everything that the chart makes.
+# -- Labels of all objects of the chart.
 commonLabels: {}
 
 image:
@@ -22,18 +22,18 @@ image:
   repository: ghcr.io/quorate/quorate
   # -- Its tag; empty = the chart's appVersion.
   tag: ""
-  # -- Its digest (`sha256:…`), which goes before the tag.
+  # -- Its digest (`sha256:…`), which has precedence over the tag.
   digest: ""
   # -- When images are pulled: Always, IfNotPresent or Never. Members use it as well.
   pullPolicy: IfNotPresent
-  # -- Names of the Secrets with which images are pulled. Members use them as well, so they must be in each namespace with a
+  # -- Names of the Secrets for pulling images. Members use them as well, so they must exist in each namespace with a
   # FederatedEtcd.
   pullSecrets: []
 
 cluster:
   # -- Name of this cluster in the mesh: a DNS label. **Required**. Fixed at the first start.
   # name: east
-  # -- Its region, for people and for placement.
+  # -- Its region, for information and for placement.
   region: ""
   # -- The zones of this cluster, as in the label topology.kubernetes.io/zone of its nodes. **Required**, either this or `zone`.
   # zones: [east-a, east-b, east-c]
@@ -46,9 +46,9 @@ mesh:
   # id: 6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6
   # -- The trust domain of the mesh, the same in each cluster. **Required**. Fixed at the first start.
   # trustDomain: quorate.example.com
-  # -- The other clusters: `name`, `endpoint` (host:port of its mesh Service) and, where it is known already, `bundle`: its
-  # roots as PEM, `agent`, `peer` and `client`. Certificates only, never a key. What is left out `kubectl quorate mesh connect`
-  # brings: the bundle, and as the endpoint the address of that cluster's load balancer.
+  # -- The other clusters: `name`, `endpoint` (host:port of its mesh Service) and, if known already, `bundle`: its CA roots
+  # as PEM, `agent`, `peer` and `client`. Certificates only, never a key. `kubectl quorate mesh connect` adds what is missing:
+  # the bundle, and as the endpoint the address of that cluster's load balancer.
   peers: []
   # - name: west
   #   endpoint: west.example.com:8443
@@ -59,14 +59,14 @@ mesh:
   #       -----BEGIN CERTIFICATE-----
   #     client: |
   #       -----BEGIN CERTIFICATE-----
-  # -- The issuer of cert-manager that signs the roots of this cluster: `name`, `kind`, `group`. Without a name the agent makes
-  # them itself, and nothing else is needed. Fixed at the first start.
+  # -- The issuer of cert-manager that signs the CA roots of this cluster: `name`, `kind`, `group`. Without a name the agent
+  # creates them itself. Fixed at the first start.
   issuerRef: {}
-  # -- Where agents and members of other clusters may be; empty = anywhere. Both directions: a load balancer or node port that
-  # hides the caller's address behind one of this cluster's nodes makes that address a caller too.
+  # -- Allowed addresses of agents and members of other clusters; empty = any. For both directions: if a load balancer or node
+  # port replaces the client's address by that of a node of this cluster, allow the address of the node too.
   peerCIDRs: []
   service:
-    # -- How agents of other clusters reach the active one: ClusterIP (flat networks, or somebody else's gateway), NodePort or
+    # -- How agents of other clusters reach the active one: ClusterIP (flat networks, or a gateway of your own), NodePort or
     # LoadBalancer.
     type: ClusterIP
     # -- A fixed node port, with the types NodePort and LoadBalancer.
@@ -77,59 +77,64 @@ mesh:
     annotations: {}
     # -- The class of the load balancer; empty = the cluster's default.
     loadBalancerClass: ""
-    # -- The address of the load balancer, where the provider takes it from here.
+    # -- The address of the load balancer, if the provider supports this field.
     loadBalancerIP: ""
-    # -- Who may call the load balancer, as CIDRs; empty = anybody. Each agent proves by its certificate who it is.
+    # -- Clients allowed at the load balancer, as CIDRs; empty = all. Every agent authenticates with its certificate anyway.
     loadBalancerSourceRanges: []
-    # -- Cluster or Local; empty = Cluster. With Local only the node of the active agent answers, and callers keep their address.
+    # -- Cluster or Local; empty = Cluster. With Local only the node of the active agent answers, and the addresses of clients are kept.
     externalTrafficPolicy: ""
     # -- PreferDualStack, SingleStack or RequireDualStack.
     ipFamilyPolicy: PreferDualStack
   # How other clusters reach the members of this one.
   exposure:
     # -- PodNetwork (all clusters share one flat network), NodePort (gives the agent a ClusterRole to read nodes),
-    # SharedLoadBalancer (one, with a port for each member), LoadBalancerPerMember, or External (somebody routes `address`).
+    # SharedLoadBalancer (one, with a port for each member), LoadBalancerPerMember, or External (you route `address` yourself).
     mode: PodNetwork
-    # -- The address that others use instead of what the cluster says; required with External.
+    # -- The address for other clusters, instead of the one that Kubernetes reports; required with External. By default it is the public
+    # address of a node that has a public and a private one, and for a load balancer with a host name the addresses it resolves to here.
     address: ""
-    # -- Whose applications may use the members here: Federation (those of all clusters of a federation, which go on with these
-    # members when they lose their own) or Local (those of this cluster only; no client port is exposed then).
+    # -- Whose applications may use the members here: Federation (those of all clusters of a federation, which fall back to these
+    # members if their own are down) or Local (those of this cluster only; no client port is exposed then).
     clients: Federation
     # -- The class of the load balancers; empty = the cluster's default.
     loadBalancerClass: ""
     # -- Annotations of the exposing Services.
     annotations: {}
 
-# What is said here of sizes and places holds for every FederatedEtcd that does not say it itself (`spec.kubernetes`).
+# Sizes and placement are defaults: a FederatedEtcd can override them (`spec.kubernetes`).
 members:
-  # -- Images of etcd by minor (`"3.6"`) or by exact version (`"3.6.16"`), which goes first. A FederatedEtcd can ask for what is
-  # here and for nothing else. They are used as they are; add `@sha256:…` to pin them.
+  # -- Images of etcd by minor (`"3.6"`) or by exact version (`"3.6.16"`), which has precedence. A FederatedEtcd can use only
+  # the versions listed here. They are used unmodified; add `@sha256:…` to pin one.
   etcdImages:
     "3.5": gcr.io/etcd-development/etcd:v3.5.35
     "3.6": gcr.io/etcd-development/etcd:v3.6.16
     "3.7": gcr.io/etcd-development/etcd:v3.7.3
   storage:
-    # -- The storage class of the members' volumes; empty = the cluster's default. A synced write should take well under 10 ms.
+    # -- The storage class of the members' volumes; empty = the cluster's default. A synced write should take well under 10 ms. With zones
+    # its `volumeBindingMode` should be WaitForFirstConsumer.
     class: ""
     # -- The size of a member's volume: room for the database, its log and one more copy.
     size: 8Gi
-  # -- Resources of a member's etcd container. No limits by default: etcd that is throttled loses elections.
+  # -- Resources of a member's etcd container. No limits by default: a throttled leader causes elections.
   resources:
     requests:
       cpu: 100m
       memory: 256Mi
-  # -- Whether the agent makes a NetworkPolicy for the members of each federation.
+  # -- Whether the agent creates a NetworkPolicy for the members of each federation.
   networkPolicy: false
-  # -- Nodes on which members run. A pod that runs takes this and what follows over with its next restart.
+  # -- Whether Cluster Autoscaler and Karpenter may drain nodes with members: in turns of 30 minutes one member of the whole federation
+  # may be evicted, while all others serve. Otherwise every eviction waits until the node is cordoned or tainted.
+  autoscaling: true
+  # -- Nodes on which members run. Running pods get this and the following values with their next restart.
   nodeSelector: {}
   # -- Taints that members tolerate.
   tolerations: []
-  # -- Further affinities of members. Their zone is added.
+  # -- Additional affinities of members. The agent adds the zone.
   affinity: {}
-  # -- How members are spread; empty = over nodes, as far as there are any. Without a `labelSelector` it is about the members of each
+  # -- Topology spread of members; empty = over nodes if there are enough. Without a `labelSelector` it applies to the members of each
   # federation.
   topologySpreadConstraints: []
-  # -- Their priority class. Whoever has more priority may take a member's place on a full node.
+  # -- Their priority class. On a full node pods with a higher priority can preempt a member.
   priorityClassName: ""
   # -- Their runtime class.
   runtimeClassName: ""
@@ -150,57 +155,62 @@ members:
     # -- The class of the load balancer; empty = the cluster's default.
     loadBalancerClass: ""
 
-# Each federation saves itself, and the agents of other clusters hold copies. Nothing has to be configured for it.
+# Each federation is backed up automatically, and the agents of other clusters keep copies. No configuration is necessary.
 backups:
   storage:
-    # -- The storage class of the agents' volumes; empty = the cluster's default. Fixed at the first start.
+    # -- The storage class of the agents' volumes; empty = the cluster's default. Its file system must support hard links, which SMB and mounted
+    # buckets do not. Fixed at the first start.
     class: ""
-    # -- The size of each agent's volume. Every federation takes at most twice the quota of its etcd there, most of them much less.
-    # Fixed at the first start; a volume grows with its PersistentVolumeClaim.
+    # -- The size of each agent's volume. Every federation uses at most twice the quota of its etcd there, usually much less.
+    # Fixed at the first start; to grow a volume, change its PersistentVolumeClaim.
     size: 10Gi
   # -- The Secret with the credentials for the stores that FederatedEtcds name (`spec.backup.store`), as environment variables:
   # AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT for S3, GOOGLE_SERVICE_ACCOUNT_KEY, AZURE_STORAGE_ACCOUNT_NAME
   # and AZURE_STORAGE_ACCOUNT_KEY. Empty = the identity of the ServiceAccount; Azure then needs the account in the URL
   # (az://CONTAINER@ACCOUNT.blob.core.windows.net/PATH) and the label azure.workload.identity/use in `podLabels`. Agents read it when
-  # they start. `networkPolicy.extraEgress` has to permit the way there.
+  # they start. With a NetworkPolicy, `networkPolicy.extraEgress` must allow the store.
   credentials: ""
-  # -- The ConfigMap with the certificate authorities of stores inside a company, as PEM files. They are believed beside the public ones.
+  # -- The ConfigMap with private certificate authorities of stores, as PEM files. The agents trust them in addition to the public ones.
   authorities: ""
-  # -- Whether clients of an etcd may ask for backups at port 8080 of its Service, with the same certificate: /snapshot/full,
-  # /snapshot/delta and /snapshot/latest, as with etcd-backup-restore. gardenlet does.
+  # -- Whether clients of an etcd may request backups at port 8080 of its Service, with the same certificate: /snapshot/full,
+  # /snapshot/delta and /snapshot/latest, as with etcd-backup-restore. gardenlet uses them.
   endpoints: false
 
-# -- Where FederatedEtcds are served and what the agent may touch: Namespace (only the release's own), Namespaces (those in
-# `namespaces`) or Cluster (everywhere, Secrets included).
+# -- The namespaces in which the agent serves FederatedEtcds and has permissions: Namespace (only the release's own), Namespaces
+# (those in `namespaces`) or Cluster (all, including their Secrets).
 scope: Cluster
 # -- The namespaces with scope Namespaces. They must exist.
 namespaces: []
-# -- Whether this is OpenShift, which asks for two permissions more: to write EndpointSlices by hand, and to set finalizers on
+# -- Whether this is OpenShift, which requires two more permissions: writing EndpointSlices manually, and setting finalizers on
 # owners. The pods need an SCC that admits uid 65532, such as nonroot-v2.
 openshift: false
 
-# A ValidatingAdmissionPolicy that keeps people from changing or deleting what the agent has made, by mistake. Whoever means it
-# puts the annotation quorate.dev/unprotected=true on the object first.
+# A ValidatingAdmissionPolicy against accidental changes and deletions of the agent's objects. To change one on purpose, first
+# annotate it with quorate.dev/unprotected=true.
 protection:
-  # -- true, false, or auto: with scope Cluster. It is an object of the whole cluster, whatever the scope.
+  # -- true, false, or auto: only with scope Cluster. The policy itself is cluster-scoped with every scope.
   enabled: auto
-  # -- Further users that may do so, such as a load balancer controller outside kube-system that edits Services:
+  # -- Additional users that may change them, such as a load balancer controller outside kube-system that edits Services or sets finalizers:
   # system:serviceaccount:metallb-system:controller
   exempt: []
 
 # -- error, warn, info, debug or trace, or a list such as `info,quorate_agent=debug`.
 logLevel: info
-# -- How long other timers of etcd must have fitted better before they are activated, and another voter must have been nearer to
-# a majority before it leads; empty = 10m.
+# -- How long other etcd timers must have been a better fit before they are activated, and another voter nearer to a majority
+# before it becomes leader; empty = 10m.
 placementAfter: ""
 
 serviceAccount:
-  # -- Whether the ServiceAccount is made.
+  # -- Whether the chart creates the ServiceAccount.
   create: true
-  # -- Its name; empty = that of everything else.
+  # -- Its name; empty = that of all other objects.
   name: ""
   # -- Its annotations.
   annotations: {}
+
+rbac:
+  # -- Whether the chart creates roles and bindings. Otherwise give the ServiceAccount the rules that `helm template` shows.
+  create: true
 
 # -- Resources of an agent.
 resources:
@@ -209,11 +219,11 @@ resources:
     memory: 96Mi
   limits:
     memory: 512Mi
-# -- The size of an agent's folder in memory, which counts as memory of its container. What must last is in Secrets.
+# -- The size of an agent's state folder in memory, which counts as memory of its container. Durable state is in Secrets.
 stateSize: 64Mi
-# -- Whether agents must be on different nodes (DoNotSchedule) or just better had (ScheduleAnyway).
+# -- Whether agents must run on different nodes (DoNotSchedule) or preferably do (ScheduleAnyway).
 spread: ScheduleAnyway
-# -- How agents are spread, as in a pod; empty = over zones, and over nodes as `spread` says.
+# -- Topology spread of agents, as in a pod; empty = over zones, and over nodes according to `spread`.
 topologySpreadConstraints: []
 # -- The priority class of the agents.
 priorityClassName: ""
@@ -221,74 +231,76 @@ priorityClassName: ""
 nodeSelector: {}
 # -- Taints that agents tolerate.
 tolerations: []
-# -- Further affinities of the agents.
+# -- Affinities of the agents.
 affinity: {}
 # -- The runtime class of the agents.
 runtimeClassName: ""
-# -- Further name servers and options for the agents, as in a pod.
+# -- Security context of the agents' pods, such as `runAsUser` or `seLinuxOptions`; merged over the default (uid 65532, not root).
+podSecurityContext: {}
+# -- Additional name servers and DNS options of the agents, as in a pod.
 dnsConfig: {}
-# -- Names that DNS does not know, as in a pod: such as those of other clusters or of a bucket.
+# -- Host names that are not in DNS, as in a pod, for example of other clusters or a bucket.
 hostAliases: []
 # -- Annotations of the agents' pods.
 podAnnotations: {}
 # -- Labels of the agents' pods.
 podLabels: {}
-# -- Further environment variables of the agents, as in a container: `HTTPS_PROXY`, or `AWS_REGION` for a bucket in another region.
+# -- Additional environment variables of the agents, as in a container: `HTTPS_PROXY`, or `AWS_REGION` for a bucket in another region.
 extraEnv: []
-# -- Further volumes of the agents' pods, such as NFS for backups in `file:///` places.
+# -- Additional volumes of the agents' pods, such as NFS for backups in a `file:///` store.
 extraVolumes: []
 # -- Where they are mounted.
 extraVolumeMounts: []
 
-# A NetworkPolicy for the agents: in from other clusters (mesh.peerCIDRs) and from whoever scrapes, out to DNS, the API server,
+# A NetworkPolicy for the agents: ingress from other clusters (mesh.peerCIDRs) and monitoring, egress to DNS, the API server,
 # the members here and the other clusters.
 networkPolicy:
-  # -- Whether it is made.
+  # -- Whether the chart creates it.
   enabled: false
-  # -- Where the API server is; empty = anywhere.
+  # -- Addresses of the API server; empty = any.
   apiServerCIDRs: []
   # -- The ports of the API server, behind its Service.
   apiServerPorts: [443, 6443]
-  # -- Further rules for what agents may reach, as in a NetworkPolicy: buckets, and whoever gives credentials for them.
+  # -- Additional egress rules, as in a NetworkPolicy: for buckets, and for services that issue credentials for them.
   extraEgress: []
 
-# true, false, or auto: if the cluster has the API that the object needs. `helm template` knows none but those that
-# --api-versions names.
+# true, false, or auto: only if the cluster has the API of the object. `helm template` knows only the APIs in
+# --api-versions.
 monitoring:
-  # -- Labels by which Prometheus finds ServiceMonitor and PrometheusRule.
+  # -- Labels by which Prometheus selects ServiceMonitor, PodMonitor and PrometheusRule.
   labels: {}
   serviceMonitor:
-    # -- Whether Prometheus is told to scrape the agents.
+    # -- Whether Prometheus scrapes the agents.
     enabled: auto
-    # -- How often.
+    # -- The scrape interval.
     interval: 30s
-    # -- How long an answer may take; empty = as Prometheus has it.
+    # -- The scrape timeout; empty = the default of Prometheus.
     scrapeTimeout: ""
-    # -- What is changed in the labels of targets.
+    # -- Relabelings of targets.
     relabelings: []
-    # -- What is changed in the labels of metrics, or left out.
+    # -- Relabelings of metrics, also to drop some.
     metricRelabelings: []
   podMonitor:
-    # -- Whether Prometheus is told to scrape the etcd of each member: some 1,500 series each.
+    # -- Whether Prometheus scrapes the etcd of each member: about 1,500 series each.
     enabled: false
-    # -- How often.
+    # -- The scrape interval.
     interval: 30s
-    # -- How long an answer may take; empty = as Prometheus has it.
+    # -- The scrape timeout; empty = the default of Prometheus.
     scrapeTimeout: ""
-    # -- What is changed in the labels of targets.
+    # -- Relabelings of targets.
     relabelings: []
-    # -- What is changed in the labels of metrics, or left out.
+    # -- Relabelings of metrics, also to drop some.
     metricRelabelings: []
   prometheusRule:
     # -- Whether Prometheus gets the alerts (files/alerts.yaml).
     enabled: auto
-    # -- Where the runbooks of the alerts are.
+    # -- URL of the runbooks.
     runbookBase: https://github.com/quorate/quorate/blob/main/docs/runbooks
-    # -- Whether dashboards for etcd-backup-restore go on: the same figures under its names as well (files/etcdbr.yaml).
+    # -- Whether to record the same metrics under the names of etcd-backup-restore too, for its dashboards (files/etcdbr.yaml).
     etcdbr: false
   dashboard:
-    # -- Whether a ConfigMap with a dashboard for Grafana's sidecar is made. auto: if there is a ServiceMonitor API.
+    # -- Whether to create a ConfigMap with a dashboard for Grafana's sidecar. auto: if there is a ServiceMonitor API.
     enabled: false
-    # -- The labels by which the sidecar finds it.
+    # -- The labels by which the sidecar selects it.
     labels:
       grafana_dashboard: "1"

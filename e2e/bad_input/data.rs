@@ -1,4 +1,4 @@
-//! Data directories that are not what the records say.
+//! Data directories that do not match the records.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -74,8 +74,8 @@ fn etcds_on(house: &House, data: &Path) -> usize {
     house.field.mesh.run.of("east", Kind::Etcd).iter().filter(|etcd| on(etcd.flag("data-dir"))).count()
 }
 
-/// Puts a bad directory in the place of main's, shows that etcd is not started on it while `other` goes on.
-/// What was refused is kept as it is, in its place or in the archive.
+/// Replaces the directory of `main` by a bad one, and checks that etcd is not started on it while `other` continues.
+/// The rejected directory is kept unchanged, in its place or in the archive.
 async fn with_bad_data(house: &House, make: impl FnOnce(&Path) -> Result<()>, words: &[&str]) -> Result<()> {
     house.lose_main();
     let data = house.volume(FEDERATION)?.join("data");
@@ -94,7 +94,7 @@ async fn with_bad_data(house: &House, make: impl FnOnce(&Path) -> Result<()>, wo
     Ok(())
 }
 
-/// A copy of the own directory from some time ago: what was acknowledged since is not in it.
+/// An old copy of the member's own directory: it lacks the writes that were acknowledged since.
 fn old_copy(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let data = house.volume(FEDERATION)?.join("data");

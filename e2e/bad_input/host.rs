@@ -1,5 +1,5 @@
-//! Troubles of the host: what a member needs is taken, missing, wrong or full. The federation that it hits says so, with place
-//! and remedy, and goes on by itself once the host is well again; the other one of the same agent never notices.
+//! Faults of the host: what a member needs is in use, missing, wrong or full. The affected federation reports it with
+//! place and remedy, and recovers by itself once the fault is gone; the other one of the same agent is not affected.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,7 +41,7 @@ fn kill_main(house: &House) -> Result<()> {
     Ok(())
 }
 
-/// A foreign process of east listens here.
+/// Lets a process that is not quorate's listen on an address of east.
 #[expect(clippy::disallowed_methods, reason = "a thread without a runtime, in another network")]
 fn foreign(house: &House, address: SocketAddr) -> Result<TcpListener> {
     let namespace = house.field.net()?.path("east")?;
@@ -49,7 +49,7 @@ fn foreign(house: &House, address: SocketAddr) -> Result<TcpListener> {
         net::enter(&namespace)?;
         let clock = quorate_link::clock::Clock::start();
         loop {
-            // The one that listened there is about to end.
+            // The previous listener is about to exit.
             match TcpListener::bind(address) {
                 Ok(listener) => return Ok(listener),
                 Err(error) if clock.elapsed() > GONE => return Err(error.into()),
@@ -63,7 +63,7 @@ fn foreign(house: &House, address: SocketAddr) -> Result<TcpListener> {
     }
 }
 
-/// A port of etcd, then one of the supervisor, is somebody else's.
+/// A port of etcd, then one of the supervisor, is in use by another process.
 fn port_in_use(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let data = house.volume(FEDERATION)?.join("data");
@@ -153,7 +153,7 @@ impl Disk {
 }
 
 impl Disk {
-    /// For everybody: a mount in the namespace of the agent has flags of its own.
+    /// In both mount namespaces: the agent's has its own flags for this mount.
     fn writable_again(&self, house: &House) -> Result<()> {
         mount(&["-o", "remount,rw"], &self.0)?;
         let agents = house.field.mesh.run.of("east", Kind::Agent);
@@ -177,7 +177,7 @@ fn last_words(house: &House) -> String {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Processes may still be there; the disk goes with the last of them.
+        // Processes may still use it; the mount ends with the last of them.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
@@ -192,7 +192,7 @@ fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Main's folder cannot be written; it can be read, and what is in it stays.
+/// Main's folder is read-only: its content can be read, and stays.
 fn read_only(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         stop(&house).await?;
@@ -209,7 +209,7 @@ fn read_only(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// No room is left on main's disk: etcd stops, says why, and goes on where it was once there is room.
+/// Main's disk is full: etcd stops, the status reports the cause, and etcd resumes once there is space.
 fn full_disk(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         stop(&house).await?;
@@ -219,7 +219,7 @@ fn full_disk(minor: Minor) -> Result<Outcome> {
         let filler = disk.0.join("filler");
         let mut file = std::fs::File::create(&filler)?;
         while std::io::Write::write_all(&mut file, &[7; 8_192]).is_ok() {}
-        // etcd has some room of its own left: it makes its files larger in large steps.
+        // etcd still has some space: it allocates its files in large steps.
         let client = client(house.east()?, FEDERATION).await?.with_deadline(Duration::from_secs(2));
         let mut puts = 0;
         while client.put(&format!("large/{puts}"), vec![7; 1_000_000]).await.is_ok() {
@@ -229,7 +229,7 @@ fn full_disk(minor: Minor) -> Result<Outcome> {
         house.says(FEDERATION, &["DiskFull", &disk.0.display().to_string(), "east"]).await?;
         house.logged(&["DiskFull", "free some space"]).await?;
         house.goes_on(OTHER).await?;
-        // An open file would keep its place.
+        // An open file would keep its space.
         drop(file);
         std::fs::remove_file(&filler)?;
         house.goes_on(FEDERATION).await.with_context(|| last_words(&house))

@@ -1,5 +1,5 @@
-//! Where the bad input arrives: an agent with two federations. What is done to one of them, or to the agent, must leave
-//! the other one alone; and what is refused must leave everything as it was.
+//! The target of the bad input: an agent with two federations. Input for one of them, or for the agent, must not affect
+//! the other one; and rejected input must change nothing.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -20,12 +20,12 @@ use quorate_e2e::suite::{Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 
-/// The federation that goes on.
+/// The federation that continues in every case.
 pub(crate) const OTHER: &str = "other";
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// East runs an agent with the federations `main` and `other`, one voter each. West is a site of the mesh whose agent does
-/// not run: whoever speaks for it is a test.
+/// East runs an agent with the federations `main` and `other`, one voter each. West is a site of the mesh whose agent
+/// does not run: only tests send messages in its name.
 pub(crate) struct House {
     pub(crate) field: Arc<Field>,
     main: Writer,
@@ -42,7 +42,7 @@ struct Picture {
     etcds: Vec<i32>,
 }
 
-/// Runs a case in the house.
+/// Runs a case with these two federations.
 pub(crate) fn at_home<F>(minor: Minor, case: impl FnOnce(Arc<House>) -> F + Send) -> Result<Outcome>
 where
     F: Future<Output = Result<()>>,
@@ -78,7 +78,7 @@ impl House {
         self.field.site("west")
     }
 
-    /// Somebody with the good certificate of west, at east's door.
+    /// A client with the valid certificate of west that connects to east.
     pub(crate) fn impostor(&self) -> Result<Impostor> {
         Impostor::of(self.west()?, self.east()?, self.field.mesh.id())
     }
@@ -88,7 +88,7 @@ impl House {
         socket::status(&self.east()?.socket(), NAMESPACE, name).await
     }
 
-    /// Waits until the status of a federation is as wished.
+    /// Waits until the status of a federation meets a condition.
     pub(crate) async fn until(&self, name: &str, what: &str, good: impl Fn(&Status) -> bool) -> Result<()> {
         let clock = Clock::start();
         loop {
@@ -97,13 +97,13 @@ impl House {
                 return Ok(());
             }
             if clock.elapsed() > PATIENCE {
-                bail!("{name} never came to {what}: {status:#?}");
+                bail!("{name} never reported {what}: {status:#?}");
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Waits until some condition of a federation says all these words.
+    /// Waits until the decision or a condition of a federation contains all these words.
     pub(crate) async fn says(&self, name: &str, words: &[&str]) -> Result<()> {
         let says = |status: &Status| {
             let line = |text: String| words.iter().all(|word| text.contains(word));
@@ -113,15 +113,15 @@ impl House {
                     .iter()
                     .any(|c| line(format!("{:?}={:?} {} {}", c.kind, c.status, c.reason, c.message)))
         };
-        self.until(name, &format!("say {words:?}"), says).await
+        self.until(name, &format!("the words {words:?}"), says).await
     }
 
-    /// Waits until the agent's log has a line of level WARN or ERROR with all these words, and returns how many have them.
+    /// Waits until the agent's log has a WARN or ERROR line with all these words, and returns how many have them.
     pub(crate) async fn logged(&self, words: &[&str]) -> Result<usize> {
         logged(self.east()?, words).await
     }
 
-    /// Both federations write on, and nothing of them has changed.
+    /// Checks that both federations accept writes, and that nothing of them has changed.
     pub(crate) async fn unharmed(&self) -> Result<()> {
         self.goes_on(FEDERATION).await?;
         self.goes_on(OTHER).await?;
@@ -130,13 +130,13 @@ impl House {
         Ok(())
     }
 
-    /// One federation writes on.
+    /// Checks that a federation accepts writes.
     pub(crate) async fn goes_on(&self, name: &str) -> Result<()> {
         let writer = if name == OTHER { &self.other } else { &self.main };
-        self.field.writes(writer).await.with_context(|| format!("{name} does not write on"))
+        self.field.writes(writer).await.with_context(|| format!("{name} accepts no writes"))
     }
 
-    /// From here on `main` is what the case has destroyed.
+    /// The case destroys `main`: the checks at the end leave it out.
     pub(crate) fn lose_main(&self) {
         self.main_is_lost.store(true, Ordering::Relaxed);
     }
@@ -228,7 +228,7 @@ async fn picture(field: &Field) -> Result<Picture> {
     Ok(Picture { records, members, etcds })
 }
 
-/// How far a member was seen moves on by itself, and with it the checksum.
+/// The last seen state of a member advances by itself, and the checksum changes with it.
 fn without_marks(value: &mut serde_json::Value) {
     match value {
         serde_json::Value::Object(object) => {

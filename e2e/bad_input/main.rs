@@ -1,5 +1,5 @@
-//! Trust and bad input against a running agent: one clear error each, with place and remedy; nothing lost, nobody in, and
-//! another federation of the same agent goes on.
+//! Untrusted certificates and bad input against a running agent: each causes one clear error with place and remedy, no
+//! data are lost, no client gets access, and another federation of the same agent continues.
 
 mod data;
 mod host;

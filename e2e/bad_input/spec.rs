@@ -1,4 +1,4 @@
-//! Files that cannot be what somebody meant.
+//! Manifests with mistakes, and files that are no manifests.
 
 use anyhow::{Result, ensure};
 use quorate_cli::demo::mesh::NAMESPACE;
@@ -67,7 +67,7 @@ fn files(minor: Minor) -> Result<Outcome> {
         std::os::unix::fs::symlink("loop.yaml", folder.join("loop.yaml"))?;
         house.unharmed().await?;
 
-        // The whole folder goes: that is never a deletion.
+        // The whole folder is removed: that is never a deletion.
         let aside = folder.with_extension("aside");
         std::fs::rename(&folder, &aside)?;
         house.logged(&["a manifest cannot be used", "nothing is changed"]).await?;
@@ -81,7 +81,7 @@ fn files(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A new federation that names a site which is no peer: it waits and says for whom; nothing is started for it.
+/// A new federation that names a site which is no peer: it waits and names that site; nothing is started for it.
 fn foreign_sites(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let spec = house.field.spec(&["east", "mars"], &[]).replace("{name: main,", "{name: far,");
@@ -89,7 +89,7 @@ fn foreign_sites(minor: Minor) -> Result<Outcome> {
         house.says("far", &["WaitingForClusters", "mars"]).await?;
         house.says("far", &["mars", "peer"]).await?;
         let status = socket::status(&house.east()?.socket(), NAMESPACE, "far").await?;
-        ensure!(status.members.is_empty() && status.cluster_id.is_none(), "it was born: {status:#?}");
+        ensure!(status.members.is_empty() && status.cluster_id.is_none(), "it was created: {status:#?}");
         house.unharmed().await
     })
 }

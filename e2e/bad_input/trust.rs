@@ -1,4 +1,4 @@
-//! Certificates that must not be enough.
+//! Certificates that must be rejected.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "trust::old_tls", minors: ALL, short: None, run: old_tls },
 ];
 
-/// Shows a certificate at the mesh port; it must be refused, and the log has to say why.
+/// Presents a certificate at the mesh port: it must be refused, and the log has to contain the reason.
 async fn refused(house: &House, what: &str, leaf: &Pair, words: &[&str]) -> Result<()> {
     let east = house.east()?;
     let roots = east.pki()?.root_path(Root::Agent);
@@ -49,7 +49,7 @@ fn certificates(minor: Minor) -> Result<Outcome> {
             &["connection refused", "agent of west", "quorate mesh accept"],
         )
         .await?;
-        // Of a site that is trusted nowhere here.
+        // Of a site that is not trusted here.
         let nowhere = SitePki::init(&folder.path().join("nowhere"), "mars", TRUST_DOMAIN)?;
         refused(
             &house,
@@ -62,7 +62,7 @@ fn certificates(minor: Minor) -> Result<Outcome> {
         let abroad = SitePki::init(&folder.path().join("abroad"), "west", "other.test")?;
         refused(&house, "another trust domain", &abroad.agent_pair(), &["connection refused", "other.test"])
             .await?;
-        // West's root vouches for east itself, whose own root is trusted as well.
+        // West's root signs a certificate for east, whose own root is trusted as well.
         let forger = SitePki::open(&house.west()?.state(), "east", TRUST_DOMAIN)?;
         forger.issue_at(&Leaf::Agent, &pair("forged"), Clock::wall())?;
         refused(&house, "a root that vouches for a foreign site", &pair("forged"), &["connection refused"])
@@ -89,11 +89,11 @@ fn certificates(minor: Minor) -> Result<Outcome> {
         let member = Leaf::MemberApi { uid: "0".repeat(32), slot: "main-west-0".to_owned() };
         west.ensure(&member, &pair("member"))?;
         refused(&house, "a member's certificate", &pair("member"), &["connection refused"]).await?;
-        // Nobody at all.
+        // Of a user, not of a site.
         west.ensure(&Leaf::User { name: "root".to_owned() }, &pair("user"))?;
         refused(&house, "a user of etcd", &pair("user"), &["connection refused"]).await?;
 
-        // West is still welcome.
+        // West is still accepted.
         handshake(&east.mesh(), &rustls::version::TLS13, &roots, &known).await.context("west, afterwards")?;
         house.unharmed().await
     })

@@ -1,4 +1,4 @@
-//! Messages that must not be believed, from somebody with a good certificate.
+//! Messages that must be rejected, from a client with a valid certificate.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn observation(site: &str) -> Result<Vec<u8>> {
 }
 
 fn ended(status: Option<tonic::Status>, word: &str) -> Result<()> {
-    let status = status.with_context(|| format!("the stream goes on; {word} was expected"))?;
+    let status = status.with_context(|| format!("the stream is open; {word} was expected"))?;
     ensure!(status.message().contains(word), "{status} instead of {word}");
     Ok(())
 }
@@ -41,11 +41,11 @@ fn denied<T>(answer: Result<T, tonic::Status>, word: &str) -> Result<()> {
     Ok(())
 }
 
-/// Another mesh, another sender, another site's members, a federation without a part for the sender.
+/// Another mesh, another sender, another site's members, a federation in which the sender does not participate.
 fn claims(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let mut impostor = house.impostor()?;
-        impostor.hello().await.context("west has to be heard, or the rest proves nothing")?;
+        impostor.hello().await.context("west has to be accepted, or the rest proves nothing")?;
 
         let good = impostor.envelope.clone();
         impostor.envelope.mesh = String::from("00000000-0000-4000-8000-000000000000");
@@ -59,7 +59,7 @@ fn claims(minor: Minor) -> Result<Outcome> {
         ended(impostor.stream(vec![view], MOMENT).await, "SpeaksForOthers")?;
         house.logged(&["message refused", "SpeaksForOthers", "west speaks for east"]).await?;
 
-        // West has no part in these federations: it may neither propose nor vote, and learns nothing of them.
+        // West does not participate in these federations: it may neither propose nor vote, and learns nothing of them.
         for name in ["main", "other", "no-such-federation"] {
             impostor.envelope = Envelope { name: name.to_owned(), ..good.clone() };
             let ballot = impostor.vote(format::BALLOT, b"{}").await;
@@ -73,7 +73,7 @@ fn claims(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// The same number twice, and a lower one.
+/// The same message number twice, and a lower one.
 fn replay(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let impostor = house.impostor()?;
@@ -136,7 +136,7 @@ fn garbage(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Connections that say nothing: more than one source may have. They end by themselves, and others get in meanwhile.
+/// Idle connections, more than one source may have. The agent closes them, and accepts others afterwards.
 fn slow_loris(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let mut idle = Vec::new();
@@ -145,7 +145,7 @@ fn slow_loris(minor: Minor) -> Result<Outcome> {
         }
         house.goes_on("main").await?;
         house.goes_on("other").await?;
-        // Whoever comes after the handshake's time is let in again: silent connections were closed.
+        // A client is accepted again after the handshake timeout: the idle connections were closed.
         let impostor = house.impostor()?;
         let patience = tokio::time::timeout(Duration::from_mins(1), async {
             while impostor.hello().await.is_err() {
@@ -159,12 +159,12 @@ fn slow_loris(minor: Minor) -> Result<Outcome> {
             let end = tokio::time::timeout(Duration::from_secs(20), stream.read(&mut byte)).await;
             closed += usize::from(matches!(end, Ok(Ok(0) | Err(_))));
         }
-        ensure!(closed == idle.len(), "{} silent connections stay open", idle.len() - closed);
+        ensure!(closed == idle.len(), "{} idle connections stay open", idle.len() - closed);
         house.unharmed().await
     })
 }
 
-/// Many views of many federations in one stream: memory stays bounded, and the federations go on.
+/// Many views of many federations in one stream: memory stays bounded, and the federations continue.
 fn flood(minor: Minor) -> Result<Outcome> {
     at_home(minor, |house| async move {
         let impostor = house.impostor()?;

@@ -1,4 +1,4 @@
-//! The measured agent: the real program, started as its StatefulSet starts it.
+//! The measured agent: the real program, started like in its StatefulSet.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,16 +12,16 @@ use crate::cluster::SYSTEM;
 use crate::fleet::SITES;
 use crate::site::{self, MESH, TRUST_DOMAIN};
 
-/// As the kernel counts the time of processors: `USER_HZ`, which is 100 on every platform that we know.
+/// The kernel's unit for processor time: `USER_HZ`, which is 100 on every known platform.
 const TICKS: f64 = 100.0;
 
-/// See the module. It ends with this.
+/// The process of the agent, which ends when this is dropped.
 pub(crate) struct Agent {
     child: Child,
     pid: u32,
 }
 
-/// What the chart renders for three clusters with one flat network.
+/// The configuration that the chart renders for three clusters with one flat network.
 fn config() -> String {
     let peer = |site: usize| format!("{{site: {}, endpoint: \"{}\"}}", SITES[site], site::agent(site));
     format!(
@@ -36,7 +36,7 @@ fn config() -> String {
 }
 
 impl Agent {
-    /// Starts it; its log is `agent.log` in the folder.
+    /// Starts the agent, which logs to `agent.log` in the folder.
     pub(crate) fn start(options: &Options) -> Result<Self> {
         let Options { folder, quorate, kubeconfig, .. } = options;
         let file = folder.join("quorate.yaml");
@@ -70,17 +70,17 @@ impl Agent {
         }
     }
 
-    /// The seconds of processor time that it has used.
+    /// The processor time that it has used, in seconds.
     pub(crate) fn cpu_seconds(&self) -> Result<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
-        // The name of the program before it may hold spaces.
+        // The name of the program before it may contain spaces.
         let (_, fields) = stat.rsplit_once(')').context("an unknown form of /proc/PID/stat")?;
         let ticks = |place: usize| fields.split_whitespace().nth(place).and_then(|text| text.parse().ok());
         let (user, system): (Option<f64>, Option<f64>) = (ticks(11), ticks(12));
         Ok(user.zip(system).map(|(user, system)| user + system).context("no times of processors")? / TICKS)
     }
 
-    /// Its resident memory, MiB.
+    /// Its resident memory in MiB.
     pub(crate) fn rss_mib(&self) -> Result<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
@@ -88,7 +88,7 @@ impl Agent {
         Ok(kib / 1024.0)
     }
 
-    /// How many lines of its log are warnings or errors.
+    /// Number of warnings and errors in its log.
     pub(crate) fn complaints(folder: &Path) -> Result<usize> {
         let log = fs::read_to_string(folder.join("agent.log"))?;
         Ok(log.lines().filter(|line| line.contains("\"WARN\"") || line.contains("\"ERROR\"")).count())

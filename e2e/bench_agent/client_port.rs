@@ -1,4 +1,4 @@
-//! What an etcd answers on its client port, as far as agents ask. The field numbers are etcd's (`rpc.proto`).
+//! The answers of etcd's client port to the calls that agents make. The field numbers are those of etcd's `rpc.proto`.
 
 use std::convert::Infallible;
 
@@ -79,7 +79,7 @@ struct HashKv {
     hash_revision: i64,
 }
 
-/// The answer to a call; etcd's code for what it does not know, if it is not one that agents make.
+/// Answers a call. An unknown one gets the code for unimplemented methods, as from etcd.
 pub(crate) fn answer(place: &Place, path: &str) -> Response<BoxBody<Bytes, Infallible>> {
     let federation = place.federation();
     let header = Some(Header {
@@ -125,7 +125,7 @@ pub(crate) fn answer(place: &Place, path: &str) -> Response<BoxBody<Bytes, Infal
     answer
 }
 
-/// A message as gRPC frames it: not compressed, its length, itself.
+/// Frames a message for gRPC: not compressed, its length, the message.
 fn message(message: &impl Message) -> Bytes {
     let body = message.encode_to_vec();
     let length = u32::try_from(body.len()).unwrap_or(0).to_be_bytes();

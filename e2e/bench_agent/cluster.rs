@@ -1,5 +1,5 @@
-//! The cluster of the measured agent: a real API server without nodes. What earlier lives of the agent left in it, and the
-//! pods that a kubelet would run.
+//! The Kubernetes cluster of the measured agent: a real API server without kubelets. Creates the objects that an
+//! earlier run of the agent would have left, and the pods that a kubelet would run.
 
 use std::path::Path;
 
@@ -18,10 +18,10 @@ use crate::fleet::{Federation, NAMESPACE, SITES, pod_address};
 /// The namespace of the agent.
 pub(crate) const SYSTEM: &str = "quorate-system";
 const NODE: &str = "node-1";
-/// Requests at once.
+/// Maximum number of concurrent requests.
 const WIDE: usize = 16;
 
-/// Objects of one kind; `namespace` is none for those that have none.
+/// Objects of one kind; `namespace` is `None` for kinds without namespaces.
 pub(crate) fn objects(
     client: &Client,
     (group, version, kind): (&str, &str, &str),
@@ -47,7 +47,7 @@ async fn create(api: &Api<DynamicObject>, object: Value) -> Result<()> {
     api.create(&PostParams::default(), &object).await.map(drop).with_context(|| name)
 }
 
-/// Puts everything in place that was there before the measured agent is started.
+/// Creates everything that exists before the measured agent starts.
 pub(crate) async fn furnish(client: &Client, fleet: &[Federation]) -> Result<()> {
     for name in [SYSTEM, NAMESPACE] {
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
@@ -62,7 +62,7 @@ pub(crate) async fn furnish(client: &Client, fleet: &[Federation]) -> Result<()>
     stream::iter(all).buffer_unordered(WIDE).try_for_each(|()| async { Ok(()) }).await
 }
 
-/// A federation as it is found: declared, with its record and the Services of its members.
+/// Creates a federation with its record and the Services of its members, as an earlier run would have left them.
 async fn leave(client: &Client, federation: &Federation) -> Result<()> {
     let name = &federation.manifest.key.name;
     let labels = |more: Value| {
@@ -125,7 +125,7 @@ async fn leave(client: &Client, federation: &Federation) -> Result<()> {
     create(&services, clients).await
 }
 
-/// Runs a pod for each StatefulSet, until dropped.
+/// Creates a running pod for each StatefulSet, until dropped.
 pub(crate) async fn run_pods(client: Client) -> Result<()> {
     let sets = watcher(objects(&client, SET, Some(NAMESPACE)), watcher::Config::default());
     let pods = objects(&client, POD, Some(NAMESPACE));

@@ -1,5 +1,4 @@
-//! The federations: three voters each, one at every site, born long ago. What an agent would have written down of them, and
-//! what it would say.
+//! The federations: three voters each, one at every site, bootstrapped long ago, with their records and reports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -25,19 +24,19 @@ use quorate_core::node;
 use quorate_core::timing::Timing;
 use tokio::sync::watch;
 
-/// The sites; the first one is that of the measured agent.
+/// The sites. The measured agent is at the first one.
 pub(crate) const SITES: [&str; 3] = ["east", "north", "west"];
 /// The namespace of all federations.
 pub(crate) const NAMESPACE: &str = "etcd";
-/// What etcd says of itself.
+/// The version that etcd reports.
 pub(crate) const VERSION: &str = "3.6.16";
 pub(crate) const TERM: Term = Term(2);
 pub(crate) const INDEX: Index = Index(120);
 pub(crate) const REVISION: Revision = Revision(40);
 pub(crate) const DB_SIZE: u64 = 20_480;
-/// Federations in one /24 of addresses.
+/// Number of federations in a /24 network.
 const ROW: usize = 250;
-/// The distance of two sites in the third number of an address.
+/// The distance of two sites in the third octet of an address.
 const SITE_STEP: usize = 64;
 const FIRST_ROW: usize = 16;
 
@@ -49,14 +48,14 @@ pub(crate) struct Federation {
     pub(crate) cluster: ClusterId,
     /// One for each of [`SITES`].
     pub(crate) members: Vec<Member>,
-    /// Which of them leads.
+    /// The index of the leader.
     pub(crate) leader: usize,
     pub(crate) list: MemberList,
-    /// The address of the Service for clients. Given, as those of the members: one that the API server chooses might be theirs.
+    /// The address of the Service for clients. It is fixed: the API server might assign that of a member.
     pub(crate) clients: Ipv4Addr,
 }
 
-/// One member, simulated.
+/// A simulated member.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) slot: Slot,
@@ -65,7 +64,7 @@ pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) incarnation: IncarnationId,
     pub(crate) peer_url: PeerUrl,
-    /// Of its Service in the cluster of the measured agent.
+    /// The address of its Service in the cluster of the measured agent.
     pub(crate) address: Ipv4Addr,
     /// Whether its etcd runs.
     pub(crate) runs: watch::Sender<bool>,
@@ -76,7 +75,7 @@ pub(crate) fn host(name: &str) -> String {
     format!("{name}.{NAMESPACE}.svc")
 }
 
-/// The federation and the site whose member is behind an address.
+/// The number of the federation and the site of the member with this address.
 pub(crate) fn at(address: Ipv4Addr) -> Option<(usize, usize)> {
     let [_, _, row, place] = address.octets().map(usize::from);
     let row = row.checked_sub(FIRST_ROW)?;
@@ -151,7 +150,7 @@ impl Federation {
         }
     }
 
-    /// What the agent of a site has written down after birth and growth.
+    /// The record of a site's agent after bootstrap and scale-up.
     pub(crate) fn record(&self, site: usize) -> Record {
         let spec = Arc::new(self.manifest.spec.clone());
         let (digest, timing) = (self.manifest.digest, Some(Timing::default()));
@@ -194,7 +193,7 @@ impl Federation {
         EtcdOptions { trusts, ..node::options(&self.manifest.spec, Some(Timing::default())) }
     }
 
-    /// What the supervisor of a member says.
+    /// The report of a member's supervisor.
     pub(crate) fn report(&self, site: usize, runs: bool) -> MemberReport {
         MemberReport {
             incarnation: Some(self.incarnation(site)),
@@ -206,7 +205,7 @@ impl Federation {
         }
     }
 
-    /// What the supervisor of a running member tells of its etcd.
+    /// The state of a running etcd, as sampled by its supervisor.
     pub(crate) fn sample(&self, site: usize) -> Sample {
         let clients = self.members.iter().map(|m| (m.id, format!("https://{}:2379", host(&m.name))));
         let leading = (site == self.leader).then(|| self.list.clone());
@@ -234,7 +233,7 @@ impl Federation {
         }
     }
 
-    /// What the agent of another site says. `number` is that of the federation.
+    /// What the agent of another site publishes. `number` is that of the federation.
     pub(crate) fn observation(&self, number: usize, site: usize) -> SiteObservation {
         let member = self.member(site);
         let runs = *member.runs.borrow();
@@ -247,7 +246,7 @@ impl Federation {
             good_ms: 6_000,
             rtt_us: 400,
             least_us: 300,
-            // Only while something is wrong agents probe every second.
+            // Agents probe every second only while there is a problem.
             stale: !attention,
         };
         let seen = |m: &Member| Seen {
@@ -304,7 +303,7 @@ impl Federation {
     }
 }
 
-/// Where the pod of a member is: all sites share one flat network.
+/// The address of a member's pod. All sites share one flat network.
 pub(crate) fn pod_address(number: usize, site: usize) -> SocketAddr {
     let place = u32::try_from(number * SITES.len() + site).unwrap_or(0);
     SocketAddr::new((Ipv4Addr::from_bits(Ipv4Addr::new(10, 100, 0, 1).to_bits() + place)).into(), 2380)

@@ -1,5 +1,5 @@
-//! `quorate-bench-agent`: what one agent with many idle federations costs, and how soon it shows a change. `run.sh` beside it
-//! makes the network and the API server, and starts this. The last line is JSON.
+//! `quorate-bench-agent`: measures what one agent with many idle federations uses, and how soon it reports a change.
+//! `run.sh` creates the network and the API server, and starts this program. The last line is JSON.
 
 mod agent;
 mod client_port;
@@ -29,11 +29,11 @@ use member::Members;
 use site::Peer;
 use status::Shown;
 
-/// What must hold with a thousand federations (design.md 8).
+/// The limits for a thousand federations.
 const CORES: f64 = 0.25;
 const MIB: f64 = 256.0;
 const STATUS_MS: u64 = 2_000;
-/// Between two changes of members in the window.
+/// Time between two changes of members during the measurement.
 const PACE: Duration = Duration::from_secs(4);
 
 /// What an agent with many idle federations costs
@@ -83,7 +83,7 @@ async fn run(options: &Options, drain: &Drain) -> Result<ExitCode> {
     let fleet = Arc::new(fleet);
     write_hosts(&fleet, folder)?;
     let pki = site::found_mesh(folder)?;
-    // That of KUBECONFIG: as somebody else than the agent, whose requests are counted.
+    // From KUBECONFIG. It is not the user of the agent, whose requests are counted.
     let client = kube::Client::try_default().await?;
     cluster::furnish(&client, &fleet).await?;
     eprintln!("{federations} federations are declared after {} s", clock.elapsed().as_secs());
@@ -98,7 +98,7 @@ async fn run(options: &Options, drain: &Drain) -> Result<ExitCode> {
     let course = async {
         let mut agent = Agent::start(options)?;
         settled(&mut agent, &shown, options, Duration::from_secs(*settle)).await?;
-        ensure!(peers.iter().all(Peer::hears), "not both of the other sites hear the agent");
+        ensure!(peers.iter().all(Peer::hears), "the agent does not reach both other sites");
         measure(&agent, &fleet, &shown, options).await
     };
     tokio::select! {
@@ -108,7 +108,7 @@ async fn run(options: &Options, drain: &Drain) -> Result<ExitCode> {
     }
 }
 
-/// Names of members lead to their Services, as the cluster's DNS would say; `run.sh` has put the file in its place.
+/// Writes a hosts file that leads from members to their Services, like the cluster's DNS. `run.sh` has mounted it.
 fn write_hosts(fleet: &[Federation], folder: &Path) -> Result<()> {
     let mut text = String::from("127.0.0.1 localhost\n");
     for member in fleet.iter().flat_map(|federation| &federation.members) {
@@ -117,7 +117,7 @@ fn write_hosts(fleet: &[Federation], folder: &Path) -> Result<()> {
     Ok(std::fs::write(folder.join("hosts"), text)?)
 }
 
-/// Lets the agent find its federations and come to rest.
+/// Waits until the agent has found its federations and is idle.
 async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Duration) -> Result<()> {
     let clock = Clock::start();
     loop {
@@ -126,21 +126,21 @@ async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Du
         let (calm, other) = shown.calm();
         let (seconds, cpu, rss) = (clock.elapsed().as_secs(), agent.cpu_seconds()?, agent.rss_mib()?);
         let other = other.unwrap_or_default();
-        eprintln!("{seconds} s: {calm} calm, {cpu:.1} s of processor, {rss:.0} MiB {other}");
+        eprintln!("{seconds} s: {calm} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
         if clock.elapsed() >= settle {
-            ensure!(calm == options.federations, "after {seconds} s only {calm} are calm; {other}");
+            ensure!(calm == options.federations, "after {seconds} s only {calm} are idle; {other}");
             return Ok(());
         }
     }
 }
 
-/// Lets members stop and return, one at a time, and looks at what the agent uses meanwhile.
+/// Stops and restarts members, one at a time, and measures the agent meanwhile.
 async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &Options) -> Result<ExitCode> {
     let requests = || -> Result<usize> { Ok(std::fs::read_to_string(&options.audit)?.lines().count()) };
     let complaints = Agent::complaints(&options.folder)?;
     let (clock, cpu, asked) = (Clock::start(), agent.cpu_seconds()?, requests()?);
     let (mut rss, mut times) = (0_f64, Vec::new());
-    // Of a member that does not lead; a third of them live beside the agent.
+    // Only followers are stopped. A third of them are at the agent's site.
     let changing = fleet.iter().enumerate().cycle().map(|(number, federation)| {
         let site = (federation.leader + 1 + number / SITES.len() % 2) % SITES.len();
         (federation, &federation.members[site])

@@ -1,5 +1,5 @@
-//! All members behind four ports of this process: whoever connects to the address of a member's Service talks to that member.
-//! It answers what a supervisor and an etcd would, over TLS with certificates of its site.
+//! Simulates all members behind four ports of this process. The address of a member's Service selects the member. It
+//! answers like a supervisor and an etcd, over TLS with certificates of its site.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ use crate::fleet::{self, Federation, NAMESPACE};
 use crate::supervisor::Supervisor;
 use crate::{client_port, peer_port};
 
-/// What a port of a member is for (design.md 9).
+/// The purpose of a member's port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Port {
     Supervisor = 8444,
@@ -35,7 +35,7 @@ pub(crate) enum Port {
     Health = 2381,
 }
 
-/// The site and the number of a member's federation.
+/// The member of a federation at a site.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) fleet: Arc<Vec<Federation>>,
@@ -57,12 +57,12 @@ impl Place {
     }
 }
 
-/// See the module.
+/// All simulated members.
 pub(crate) struct Members {
     fleet: Arc<Vec<Federation>>,
     pki: Vec<SitePki>,
     folder: PathBuf,
-    /// One set-up for each certificate; peer ports of one site share theirs.
+    /// One configuration for each certificate. The peer ports of a site share one.
     tls: Mutex<BTreeMap<String, Arc<ServerConfig>>>,
 }
 
@@ -81,7 +81,7 @@ impl Members {
                 while let Ok((stream, _)) = listener.accept().await {
                     let members = Arc::clone(&members);
                     connections.spawn_until(async move {
-                        // Who closes a connection is not worth a word; who cannot open one says so itself.
+                        // A closed connection does not matter, and a client that cannot connect reports that itself.
                         let _ = members.serve(port, stream).await;
                     });
                 }
@@ -93,12 +93,12 @@ impl Members {
     async fn serve(&self, port: Port, mut stream: TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         let IpAddr::V4(address) = stream.local_addr()?.ip() else { return Ok(()) };
-        let (number, site) = fleet::at(address).context("nobody lives there")?;
+        let (number, site) = fleet::at(address).context("no member has this address")?;
         let place = Place { fleet: Arc::clone(&self.fleet), number, site };
-        place.fleet.get(number).and_then(|f| f.members.get(site)).context("nobody lives there")?;
+        place.fleet.get(number).and_then(|f| f.members.get(site)).context("no member has this address")?;
         let etcd = port != Port::Supervisor;
         if etcd && !place.runs() {
-            return Ok(()); // nobody listens
+            return Ok(()); // no process listens
         }
         if port == Port::Health {
             let mut request = [0; 256];
@@ -139,7 +139,7 @@ impl Members {
         };
         let pair = Pair::at(&self.folder, &name);
         pki.ensure(&leaf, &pair)?;
-        // Only the measured agent comes here.
+        // Only the measured agent connects.
         let roots = self.pki[0].root_path(roots);
         let trusted = Arc::new(pem::roots(&roots, &pem::read(&roots)?)?);
         let clients = WebPkiClientVerifier::builder_with_provider(trusted, crypto::provider()).build()?;

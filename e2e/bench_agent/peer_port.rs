@@ -1,4 +1,4 @@
-//! What an etcd answers on its peer port to whoever only looks.
+//! The answers of etcd's peer port to requests that change nothing.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# run.sh ARGS...: what one agent with a thousand idle federations costs. A network of its own with a real API server and no
-# nodes, in which the members and two more sites are simulated (main.rs). Takes root, and a quarter of an hour; a short form:
-# run.sh --federations 50 --settle 30 --measure 60. The last line on stdout is one JSON object; the exit code is 0 only if the
-# bounds hold. QUORATE_BENCH_PROFILE=debug measures a debug build, for work on the benchmark itself; QUORATE_BENCH_KEEP=1 keeps
-# the logs.
+# run.sh ARGS...: measures one agent with a thousand idle federations. Creates a network with a real API server and no
+# nodes, in which the members and two more sites are simulated (main.rs). Needs root and a quarter of an hour.
+# A short run: run.sh --federations 50 --settle 30 --measure 60. The last line on stdout is one JSON object; the exit
+# code is 0 only if all limits are met. QUORATE_BENCH_PROFILE=debug measures a debug build, for work on the benchmark
+# itself; QUORATE_BENCH_KEEP=1 keeps the logs.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
 # shellcheck source=e2e/kubernetes/alone.sh
@@ -17,7 +17,7 @@ cargo build --workspace --all-features --bins >&2
 [[ $profile == debug ]] || cargo build --release -p quorate --bin quorate >&2
 target=$(target_dir)
 
-# In memory, as the state of an agent's pod is; only one run at a time.
+# In memory, like the state of an agent's pod. Only one run at a time.
 dir=/dev/shm/quorate-bench netns=quorate-bench
 exec 9>/dev/shm/.quorate-bench.lock
 flock -n 9 || die "bench-agent: another one runs"
@@ -25,7 +25,7 @@ finish_all() {
   alone_down "$dir" $netns
   if [[ -n ${QUORATE_BENCH_KEEP:-} ]]; then say "bench-agent: the logs are in $dir"; else rm -rf "$dir"; fi
 }
-QUORATE_BENCH_KEEP='' finish_all # what a run left that was killed
+QUORATE_BENCH_KEEP='' finish_all # removes the remains of a killed run
 trap finish_all EXIT
 trap 'exit 130' INT TERM
 alone_up "$dir" $netns --audit-policy-file="$root/e2e/bench_agent/audit-policy.yaml" --audit-log-path="$dir/logs/audit.log" \

@@ -1,5 +1,5 @@
-//! Two more sites of the mesh: real mesh connections, and agents that say about each federation what real ones would while
-//! all is calm. They are in this process, since only the agent of the first site is measured.
+//! Two more sites of the mesh, with real mesh connections. Their agents publish what real ones would about idle
+//! federations. They run in this process, because only the agent of the first site is measured.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ use crate::fleet::{Federation, Member, SITES};
 
 pub(crate) const TRUST_DOMAIN: &str = "bench.test";
 pub(crate) const MESH: &str = "6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6";
-/// Agents look at their members that often while all is calm.
+/// How often agents poll their members while federations are idle.
 const LOOK: Duration = Duration::from_millis(1_500);
 
-/// Where the agent of a site is.
+/// The address of a site's agent.
 pub(crate) fn agent(site: usize) -> SocketAddr {
     SocketAddr::from(([10, 97, 0, u8::try_from(site + 1).unwrap_or(0)], 8443))
 }
@@ -35,7 +35,7 @@ pub(crate) fn state(folder: &Path, site: usize) -> PathBuf {
     folder.join("state").join(SITES[site])
 }
 
-/// Makes the certificates of all sites, and lets each believe the others.
+/// Creates the certificates of all sites, which trust each other.
 pub(crate) fn found_mesh(folder: &Path) -> Result<Vec<SitePki>> {
     let mut all = Vec::new();
     for (site, name) in SITES.iter().enumerate() {
@@ -56,7 +56,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Listens, and calls the measured agent as soon as that listens.
+    /// Listens, and connects to the measured agent as soon as that one listens.
     pub(crate) async fn start(
         site: usize,
         folder: &Path,
@@ -111,20 +111,20 @@ impl Peer {
         Ok(Self { mesh })
     }
 
-    /// Whether the measured agent was heard just now.
+    /// Whether the measured agent was reachable during the last five seconds.
     pub(crate) fn hears(&self) -> bool {
         self.mesh.peers().all(|peer| self.mesh.age_ms(peer).is_some_and(|age| age < 5_000))
     }
 }
 
-/// Looks at the members again and again, as agents do, and says what is seen of each federation, until dropped.
+/// Checks the members regularly, like an agent, and publishes the state of each federation, until dropped.
 async fn look(
     site: usize,
     fleet: Arc<Vec<Federation>>,
     clock: Clock,
     mut said: Vec<(FederationPeers, Publication)>,
 ) {
-    // A tenth of the federations at a time, so that not all are told in the same moment.
+    // Publishes a tenth of the federations at a time, to spread the messages.
     let mut tick = tokio::time::interval(LOOK / 10);
     let mut turn = 0;
     loop {

@@ -1,4 +1,4 @@
-//! What the API server shows of the federations: the status is there when a client of the API can see it.
+//! The statuses in the API server: a change counts as reported when a client of the API can see it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use crate::cluster::{FEDERATION, objects};
 use crate::fleet::NAMESPACE;
 
-/// A change that is not seen by then is none that counts.
+/// Time limit for a change to appear.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// The statuses as they come.
+/// The current status of each federation.
 #[derive(Clone, Default)]
 pub(crate) struct Shown {
     all: Arc<Mutex<BTreeMap<String, FederatedEtcdStatus>>>,
@@ -26,7 +26,7 @@ pub(crate) struct Shown {
 }
 
 impl Shown {
-    /// Follows them until dropped.
+    /// Watches the statuses until dropped.
     pub(crate) async fn follow(self, client: Client) -> Result<()> {
         let api = objects(&client, FEDERATION, Some(NAMESPACE));
         let mut seen = watcher(api, watcher::Config::default()).default_backoff().applied_objects().boxed();
@@ -36,10 +36,10 @@ impl Shown {
             self.all.lock().unwrap_or_else(PoisonError::into_inner).insert(object.name_any(), status);
             self.changes.send_modify(|count| *count += 1);
         }
-        bail!("the API server shows nothing more")
+        bail!("the watch of the API server ended")
     }
 
-    /// How many federations are calm with all their voters, and what the first other one waits for.
+    /// Number of idle federations with all voters, and what the first other one waits for.
     pub(crate) fn calm(&self) -> (usize, Option<String>) {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         let calm = |status: &FederatedEtcdStatus| {
@@ -52,7 +52,7 @@ impl Shown {
         (all.values().filter(|status| calm(status)).count(), told)
     }
 
-    /// Waits until a member is shown as alive, or as not alive; the milliseconds that it took.
+    /// Waits until a member is reported as alive, or as not alive. Returns the time in milliseconds.
     pub(crate) async fn until(&self, federation: &str, member: &str, alive: bool) -> Result<u64> {
         let clock = Clock::start();
         let shown = || {
@@ -62,7 +62,7 @@ impl Shown {
         };
         let mut changes = self.changes.subscribe();
         if tokio::time::timeout(PATIENCE, changes.wait_for(|_| shown())).await.is_err() {
-            bail!("{member} is not shown with alive = {alive} within {PATIENCE:?}");
+            bail!("{member} is not reported with alive = {alive} within {PATIENCE:?}");
         }
         Ok(clock.now_ms())
     }

@@ -1,4 +1,4 @@
-//! The member API of a supervisor whose etcd runs since long ago.
+//! The member API of a supervisor whose etcd has been running for a long time.
 
 use std::fs::File;
 use std::sync::LazyLock;
@@ -35,7 +35,7 @@ fn report(place: &Place, runs: bool) -> Result<Report, Status> {
     Ok(Report { format: format::REPORT.to_owned(), body, age_ms: 0 })
 }
 
-/// The database of an etcd that holds a single key.
+/// The database of an etcd with a single key.
 fn database() -> anyhow::Result<File> {
     let change =
         Change { key: b"k", mod_revision: REVISION.0.cast_unsigned(), value: b"v", ..Change::default() };
@@ -46,7 +46,7 @@ fn database() -> anyhow::Result<File> {
     Ok(database)
 }
 
-/// What that etcd says of its data: whoever has a backup of it compares.
+/// HashKV of this database, with which backups are compared.
 pub(crate) static HASH: LazyLock<u32> = LazyLock::new(|| {
     let hash = || -> anyhow::Result<u32> {
         let database = database()?;
@@ -57,13 +57,13 @@ pub(crate) static HASH: LazyLock<u32> = LazyLock::new(|| {
     hash().unwrap_or_default()
 });
 
-/// It as a file for backups.
+/// The database as a backup file.
 fn backup(epoch: u32) -> anyhow::Result<Vec<u8>> {
     let header = Header { kind: Kind::Full, federation: [0; 16], epoch, cluster_id: 1, page_size: 4_096 };
     Ok(FullWriter::new(Vec::new(), &header)?.database(&database()?)?.1)
 }
 
-/// All is calm: whoever asks for a change has misunderstood something, and the log of the agent shows it.
+/// An idle federation needs no change, so such a request is a bug in the agent. The agent logs the error.
 fn unexpected<T>(what: &str) -> Result<Response<T>, Status> {
     eprintln!("unexpected: {what}");
     Err(Status::failed_precondition(format!("{what}: this member is simulated")))
@@ -73,7 +73,7 @@ fn unexpected<T>(what: &str) -> Result<Response<T>, Status> {
 impl Member for Supervisor {
     type SegmentStream = tokio_stream::Iter<std::option::IntoIter<Result<SegmentPart, Status>>>;
 
-    /// Nothing has changed since the last one.
+    /// The data never change, so there is nothing to back up after the first file.
     async fn segment(&self, call: Request<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
         let SegmentRequest { epoch, after } = call.into_inner();
         let all =

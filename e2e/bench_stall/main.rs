@@ -1,5 +1,5 @@
-//! `quorate-bench-stall`: a large etcd with quorate, and the same one without it beside it. Both are used in the same way; somebody who
-//! looks at the latencies must not be able to tell which one is which. The last line is JSON.
+//! `quorate-bench-stall`: compares a large etcd that quorate manages with the same one without quorate. Both get the
+//! same load, and their latencies should be indistinguishable. The last line is JSON.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -24,11 +24,11 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 const SITES: [&str; 3] = ["east", "west", "north"];
-/// The second part of the addresses of the etcd without quorate.
+/// The second octet in the addresses of the etcd without quorate.
 const NETWORK: u8 = 78;
 /// The health and metrics port of the first member of a site.
 const METRICS: u16 = 2381;
-/// All data that a member had to read for a hash.
+/// Counts how often a member had to read all its data for a hash.
 const HASHES: &str = "etcd_mvcc_hash_rev_duration_seconds_count ";
 
 /// A large etcd with quorate beside the same one without
@@ -45,7 +45,7 @@ struct Options {
     seconds: u64,
 }
 
-/// What the users of an etcd have seen.
+/// What the clients of an etcd have measured.
 #[derive(Debug, Clone, Copy, Deserialize)]
 struct Seen {
     puts: usize,
@@ -56,14 +56,14 @@ struct Seen {
     keepalive_max_ms: f64,
 }
 
-/// Users of an etcd, with its own client.
+/// The load on an etcd, from etcd's own client library.
 struct Users {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl Users {
-    /// Fills it, and begins to use it.
+    /// Fills the etcd and starts the load.
     async fn start(options: &Options, sites: Vec<String>) -> Result<Self> {
         let program = std::env::var_os("QUORATE_LINEAR").map(PathBuf::from);
         let mut users = Command::new(program.context("QUORATE_LINEAR names no program")?);
@@ -72,13 +72,13 @@ impl Users {
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         let mut users = Self { child, lines };
         let said = users.lines.next_line().await?;
-        ensure!(said.as_deref() == Some("ready"), "the users did not begin: {said:?}");
+        ensure!(said.as_deref() == Some("ready"), "the load did not start: {said:?}");
         Ok(users)
     }
 
     async fn end(mut self) -> Result<Seen> {
         drop(self.child.stdin.take());
-        let line = self.lines.next_line().await?.context("the users said nothing")?;
+        let line = self.lines.next_line().await?.context("the load has no result")?;
         Ok(serde_json::from_str(&line)?)
     }
 }
@@ -139,7 +139,7 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
             "hashkv_calls": hashes, "full_backups": files.0, "incremental_backups": files.1,
         })
     );
-    // Of each of its four writers etcd may drop what is underway when its leader changes, with quorate or without.
+    // When the leader changes, etcd may drop one pending write of each of the four writers, with or without quorate.
     let good = ours.failed <= theirs.failed + 4
         && ours.put_p999_ms <= 1.2 * theirs.put_p999_ms
         && ours.put_max_ms <= theirs.put_max_ms + 300.0
@@ -149,21 +149,21 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What happens in the meantime: an agent ends and begins again, a full backup is asked for, and leadership moves in both.
+/// The events during the load: an agent restarts, a full backup is requested, and leadership moves in both clusters.
 async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     let (clock, length) = (Clock::start(), Duration::from_secs(options.seconds));
     let until =
         async |part: f64| tokio::time::sleep(length.mul_f64(part).saturating_sub(clock.elapsed())).await;
     until(0.25).await;
     let leader = field.leader().await?;
-    eprintln!("the agent of {leader} begins again");
+    eprintln!("the agent of {leader} restarts");
     field.mesh.run.kill(&leader, Kind::Agent);
     field.gone(&leader, &[Kind::Agent], UP).await?;
     field.mesh.start(field.site(&leader)?)?;
     field.mesh.up(field.site(&leader)?, UP).await?;
     field.settled("the agent to know its federation again").await?;
     until(0.4).await;
-    // A backup of changes cannot hold a new role: a full one follows at once.
+    // An incremental backup cannot contain a new role, so a full one follows at once.
     eprintln!("a full backup");
     let site = field.site(&leader)?;
     let (pair, root) = (site.user_pair(), site.pki()?.root_path(Root::Client));
@@ -195,7 +195,7 @@ async fn hashes(field: &Field) -> Result<u64> {
     Ok(all)
 }
 
-/// Full and incremental backups that some site has got.
+/// The numbers of full and incremental backups at the site that has the most.
 async fn backups(field: &Field) -> Result<(usize, usize)> {
     let statuses = field.watch.statuses();
     let uid = statuses.values().find_map(|status| status.uid).context("no uid")?;

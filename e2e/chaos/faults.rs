@@ -1,4 +1,4 @@
-//! The kinds of faults, how each strikes, and how it is mended.
+//! The kinds of faults: how each one is injected, and how it is undone.
 
 use std::time::Duration;
 
@@ -14,46 +14,46 @@ use serde::Serialize;
 
 use crate::machines::{Frozen, Full, Machines};
 
-/// Certificates begin an hour before the clock of whoever makes them, so nobody may be further ahead of the others.
+/// Certificates are valid from an hour before the time of their issuer, so no clock may be further ahead of the others.
 const SKEWS: [&str; 2] = ["-50m", "+50m"];
-/// Two thirds of the life of a certificate: then a new one is due.
+/// Two thirds of the lifetime of a certificate, when its renewal is due.
 const OLD: Duration = Duration::from_hours(61 * 24);
 
-/// One kind.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Fault {
-    /// etcd is killed; its supervisor starts it again.
+    /// etcd is killed. Its supervisor restarts it.
     KillEtcd,
-    /// The supervisor is killed, and etcd with it; the agent starts it again.
+    /// The supervisor is killed together with etcd. The agent restarts it.
     KillSupervisor,
     /// The agent is killed.
     KillAgent,
-    /// The whole site is.
+    /// All processes of the site are killed.
     KillSite,
-    /// etcd stands still.
+    /// etcd is suspended.
     StopEtcd,
-    /// The agent stands still, and wakes up with what it was about to do.
+    /// The agent is suspended, and later continues what it was about to do.
     StopAgent,
-    /// The data of a member are gone.
+    /// A member loses its data.
     Wipe,
-    /// Nobody reaches the site.
+    /// The site is unreachable, and reaches no other site.
     Isolate,
-    /// The site can speak and hears nothing.
+    /// The site can send, but receives nothing.
     Deafen,
     /// One link is cut.
     CutLink,
-    /// Agents do not reach each other; etcd does.
+    /// Agents do not reach each other, but etcd members do.
     CutMesh,
-    /// The disk takes nothing for a while.
+    /// The disk accepts no writes for a while.
     FreezeDisk,
     /// The disk is full.
     FillDisk,
     /// The wall clock of agent and supervisor is wrong.
     SkewClock,
-    /// The agent's certificate is due, and it takes a new one while it runs.
+    /// The renewal of the agent's certificate is due, and the running agent renews it.
     RenewCertificate,
-    /// The program is replaced below what runs, and the agent starts again with the new one.
+    /// The program file is replaced while processes run, and the agent restarts with the new one.
     Upgrade,
 }
 
@@ -78,7 +78,7 @@ impl Fault {
     ];
 }
 
-/// Whether a voter may lose its data for good: all others are there, and it is no learner's turn.
+/// Whether a voter may lose its data permanently: all voters are alive, and the cluster tolerates the loss of a member.
 fn spare(field: &Field) -> bool {
     let statuses = field.watch.statuses();
     let executing = statuses.values().find(|s| s.executor.as_deref() == Some(s.observed_from.as_str()));
@@ -88,19 +88,19 @@ fn spare(field: &Field) -> bool {
     })
 }
 
-/// Puts a certificate in place that is valid and due.
+/// Installs a valid certificate whose renewal is due.
 fn age(site: &Site) -> Result<()> {
     let pki = site.pki()?;
     pki.issue_at(&Leaf::Agent, &pki.agent_pair(), Clock::wall() - OLD)?;
     Ok(())
 }
 
-/// Whether the agent of a site has made itself another certificate since [`Fault::RenewCertificate`].
+/// Whether the agent of a site has renewed its certificate since [`Fault::RenewCertificate`].
 pub(crate) fn renewed(site: &Site) -> Result<bool> {
     Ok(!needs_renewal(&site.pki()?.agent_pair().cert)?)
 }
 
-/// A fault that lasts.
+/// A fault that lasts until it is undone.
 #[derive(Default)]
 pub(crate) struct Struck {
     site: String,
@@ -111,7 +111,7 @@ pub(crate) struct Struck {
 }
 
 impl Struck {
-    /// Strikes at a site, or between it and another one; none if that cannot be done there now.
+    /// Injects a fault at a site, or between it and another one. Returns `None` if that is not possible there now.
     pub(crate) fn by(
         fault: Fault,
         field: &Field,
@@ -121,7 +121,7 @@ impl Struck {
     ) -> Result<Option<Self>> {
         let (run, net, place) = (&field.mesh.run, field.net()?, field.site(site)?);
         let mut struck = Self { site: site.to_owned(), ..Self::default() };
-        // Of a site without a member only the agent would suffer.
+        // Without a member at this site, the fault would only affect the agent.
         let member = !run.of(site, Kind::Etcd).is_empty();
         let done = match fault {
             Fault::KillEtcd => !run.kill(site, Kind::Etcd).is_empty(),
@@ -163,14 +163,14 @@ impl Struck {
                 if member {
                     machines.upgrade(place)?;
                 }
-                // The supervisor still runs the old program, and has to start its etcd again.
+                // The supervisor still runs the old program, and must restart its etcd.
                 !run.kill(site, Kind::Etcd).is_empty()
             }
         };
         Ok(done.then_some(struck))
     }
 
-    /// Ends it.
+    /// Undoes the fault.
     pub(crate) async fn mend(self, field: &Field, machines: &Machines, patience: Duration) -> Result<()> {
         let Self { site, stopped, restart, frozen, full } = self;
         drop((frozen, full));

@@ -1,4 +1,4 @@
-//! What each site runs on: a disk and a clock of its own, and a program that can be upgraded.
+//! The machines of the sites: each has a disk and a clock of its own, and a program that can be upgraded.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,20 +10,20 @@ use quorate_cli::demo::process::log_file;
 use quorate_e2e::field::{Field, binary};
 use quorate_e2e::skew::Skew;
 
-/// The size of a disk, bytes: some backups and a write-ahead log.
+/// Size of a disk in bytes, enough for some backups and a write-ahead log.
 const DISK: u64 = 2 << 30;
-/// Stands still as long as the pipe to it is open, however whoever holds that ends.
+/// Freezes a file system as long as the pipe to this script is open, however the process at its other end ends.
 const FREEZE: &str =
     r#"fsfreeze --freeze "$1" || exit; echo frozen; cat >/dev/null; fsfreeze --unfreeze "$1""#;
 
-/// See the module.
+/// The machines of all sites.
 pub(crate) struct Machines {
     skew: Skew,
     program: PathBuf,
 }
 
 impl Machines {
-    /// Gives each site its own, before anything is started. Mounts end with the mount namespace of this process.
+    /// Sets up each site before anything is started. The mounts end with the mount namespace of this process.
     pub(crate) async fn below(field: &Field) -> Result<Self> {
         for site in &field.mesh.sites {
             let (state, old, image) = (site.state(), site.folder.join("old"), site.folder.join("disk"));
@@ -53,12 +53,12 @@ impl Machines {
         Ok(())
     }
 
-    /// Another clock for a site, `+0` is the right one.
+    /// Sets the clock of a site. `+0` is the correct time.
     pub(crate) fn set_clock(&self, site: &Site, offset: &str) -> Result<()> {
         self.skew.set(&site.name, offset)
     }
 
-    /// Replaces the program of a site, as a package would: what runs goes on with the old one, whose file is gone.
+    /// Replaces the program of a site like a package upgrade: running processes continue with the old, deleted file.
     pub(crate) fn upgrade(&self, site: &Site) -> Result<()> {
         let new = site.folder.join("new");
         fs::copy(&self.program, &new)?;
@@ -70,11 +70,11 @@ fn program_of(site: &Site) -> PathBuf {
     site.folder.join("quorate")
 }
 
-/// The disk of a site stands still until this is dropped.
+/// A frozen disk, which continues when this is dropped.
 pub(crate) struct Frozen(Child);
 
 impl Frozen {
-    /// Nothing is written or synced any more.
+    /// Blocks all writes and syncs.
     pub(crate) fn at(site: &Site) -> Result<Self> {
         let mut freeze = Command::new("sh");
         freeze.args(["-c", FREEZE, "sh"]).arg(site.state()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -93,15 +93,15 @@ impl Drop for Frozen {
     }
 }
 
-/// The disk of a site is full until this is dropped.
+/// A full disk, which has space again when this is dropped.
 pub(crate) struct Full(PathBuf);
 
 impl Full {
-    /// Takes all room that there is.
+    /// Fills the disk.
     pub(crate) fn at(site: &Site) -> Result<Self> {
         let ballast = Self(site.state().join("ballast"));
         let disk = rustix::fs::statvfs(site.state())?;
-        // Most of it at once; the rest is not all for data, so it is written until nothing fits any more.
+        // Allocates most of it at once. Data cannot use all of the rest, so it is written until the disk is full.
         let most = disk.f_bavail * disk.f_frsize / 100 * 95;
         run(Command::new("fallocate").args(["--length", &most.to_string()]).arg(&ballast.0))?;
         let mut file = fs::File::options().append(true).open(&ballast.0)?;

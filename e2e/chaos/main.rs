@@ -1,6 +1,6 @@
-//! `quorate-chaos --minutes N --seed S`: five sites with a real etcd, whose layout changes again and again while faults
-//! strike. Then everything is mended; the last layout has to settle, nothing that was acknowledged may be missing, and none of its users
-//! may have seen anything that one single etcd would not have shown. The last line is JSON.
+//! `quorate-chaos --minutes N --seed S`: changes the layout of a real etcd in five sites repeatedly while faults are
+//! injected. Then all faults are undone. The last layout must settle, no acknowledged write may be missing, and no
+//! client may have seen anything that a single etcd would not have shown. The last line is JSON.
 
 mod faults;
 mod machines;
@@ -33,13 +33,13 @@ use timeline::Timeline;
 use users::Users;
 
 const SITES: [&str; 5] = ["centre", "east", "north", "south", "west"];
-/// A wish that is not reached by then is followed by another one: people change their minds in the middle of a plan.
+/// Time limit for a layout. Then another one is requested, as operators also change their plans midway.
 const MIND: Duration = Duration::from_secs(100);
-/// How everything ends.
+/// The possible last layouts.
 const LAST: [[&str; 3]; 2] = [["east", "north", "west"], ["centre", "east", "south"]];
-/// Until everything is as wished, once nothing is wrong any more.
+/// Time limit for the last layout, after all faults are undone.
 const MENDED: Duration = Duration::from_mins(5);
-/// In a run of this length each kind of fault has to strike, and so many layouts have to be reached.
+/// A run of this length must inject each kind of fault, and reach this number of layouts.
 const LONG: Duration = Duration::from_mins(15);
 const OPERATIONS: usize = 10;
 
@@ -83,7 +83,7 @@ fn main() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// One voter in each of so many sites.
+/// A spec with one voter in each of these sites.
 fn wish(field: &Field, sites: &[&str]) -> String {
     field.spec(sites, &[&format!("members: {}", sites.len())])
 }
@@ -92,9 +92,9 @@ struct Stage {
     field: Arc<Field>,
     machines: Machines,
     timeline: Timeline,
-    /// How long faults strike.
+    /// How long faults are injected.
     length: Duration,
-    /// For what stays.
+    /// The folder for results that are kept.
     folder: PathBuf,
 }
 
@@ -116,7 +116,7 @@ impl Stage {
         let struck = self.strike(StdRng::seed_from_u64(!seed), &clock);
         let ((operations, before), faults) = futures::future::try_join(operations, struck).await?;
 
-        // Another layout once more, or there would be nothing to do.
+        // The last layout differs from the previous one, so that there is something to do.
         let three = LAST.into_iter().find(|three| three[..] != before[..]).context("no other layout")?;
         let mended = Clock::start();
         timeline.tell("wish", "", &three.join(" "));
@@ -142,7 +142,7 @@ impl Stage {
         ensure!(lost == 0, "{lost} of {acknowledged} acknowledged keys are lost: {}", told());
         ensure!(
             verdict.nonlinearizable + verdict.watch_faults + verdict.lease_faults == 0,
-            "users saw wrong: {}",
+            "clients saw inconsistent data: {}",
             told()
         );
         ensure!(
@@ -170,7 +170,7 @@ impl Stage {
         Ok(line)
     }
 
-    /// Wishes for one layout after the other; how many were reached, and the last wish.
+    /// Requests one layout after the other. Returns how many were reached, and the last request.
     async fn operate(&self, mut random: StdRng, clock: &Clock) -> Result<(usize, Vec<&'static str>)> {
         let Self { field, timeline, length, .. } = self;
         let (mut reached, mut last) = (0, Vec::new());
@@ -197,7 +197,7 @@ impl Stage {
         Ok((reached, last))
     }
 
-    /// Strikes with one fault after the other, each kind at least once in a long run, and mends each; how often with which.
+    /// Injects and undoes one fault after the other, each kind at least once in a long run. Returns their numbers.
     async fn strike(&self, mut random: StdRng, clock: &Clock) -> Result<BTreeMap<Fault, usize>> {
         let Self { field, machines, timeline, length, .. } = self;
         let (mut counts, mut round) = (BTreeMap::new(), Vec::new());
@@ -211,7 +211,7 @@ impl Stage {
             let other = SITES.iter().filter(|other| *other != site).collect::<Vec<_>>();
             let other = other.choose(&mut random).context("no other site")?;
             let Some(struck) = Struck::by(fault, field, machines, site, other)? else {
-                // It would be a real loss now, or there is nothing at that site: another time.
+                // It would cause a real loss now, or nothing runs at that site: retry it later.
                 round.insert(0, fault);
                 continue;
             };

@@ -1,4 +1,4 @@
-//! What was done and what came of it: a line each for whoever looks on, and a page with a graph afterwards.
+//! Records events and states: prints a line for each event, and writes a page with a graph at the end.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,9 +11,9 @@ use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use serde::Serialize;
 
-/// How often the state is noted.
+/// How often the state is recorded.
 const EVERY: Duration = Duration::from_millis(500);
-/// The page, with a place for what happened.
+/// The page, with a placeholder for the data.
 const PAGE: &str = include_str!("page.html");
 const HERE: &str = "/* what happened */ null";
 
@@ -21,12 +21,12 @@ const HERE: &str = "/* what happened */ null";
 struct Event {
     ms: u64,
     what: &'static str,
-    /// The site that it is about; empty if it is about all.
+    /// The site that it concerns; empty for all.
     site: String,
     details: String,
 }
 
-/// How things are, by the word of the site that executes.
+/// The state, as reported by the site that executes.
 #[derive(Debug, Serialize)]
 struct Sample {
     ms: u64,
@@ -34,7 +34,7 @@ struct Sample {
     learners: Vec<String>,
     leader: Option<String>,
     margin: Option<i64>,
-    /// Keys of the writer so far: where they stand still, nobody could write.
+    /// Number of acknowledged writes so far. While it does not grow, writes fail.
     acknowledged: usize,
 }
 
@@ -45,7 +45,7 @@ struct Told {
     samples: Vec<Sample>,
 }
 
-/// See the module.
+/// The recorded timeline.
 #[derive(Clone)]
 pub(crate) struct Timeline {
     clock: Clock,
@@ -53,7 +53,7 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// All times are from now.
+    /// All times are relative to this call.
     pub(crate) fn start(sites: &[String]) -> Self {
         let told = Told { sites: sites.to_vec(), ..Told::default() };
         Self { clock: Clock::start(), told: Arc::new(Mutex::new(told)) }
@@ -63,14 +63,14 @@ impl Timeline {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something happens.
+    /// Records and prints an event.
     pub(crate) fn tell(&self, what: &'static str, site: &str, details: &str) {
         eprintln!("{:8.1} s  {what:<8} {site:<7} {details}", self.clock.elapsed().as_secs_f64());
         let (site, details) = (site.to_owned(), details.to_owned());
         self.told().events.push(Event { ms: self.clock.now_ms(), what, site, details });
     }
 
-    /// How many layouts were reached while something was wrong.
+    /// Number of layouts that were reached in spite of a fault.
     pub(crate) fn disturbed(&self) -> usize {
         let (mut wrong, mut disturbed, mut count) = (false, false, 0);
         for event in &self.told().events {
@@ -85,7 +85,7 @@ impl Timeline {
         count
     }
 
-    /// Notes how things are, until `drain` says stop.
+    /// Records the state regularly, until `drain` ends it.
     pub(crate) fn follow(&self, watch: &Watch, writer: &Writer, drain: &Drain) {
         let (timeline, watch, writer) = (self.clone(), watch.clone(), writer.clone());
         drain.spawn_until(async move {
@@ -117,7 +117,7 @@ impl Timeline {
     /// Writes the page.
     pub(crate) fn page(&self, folder: &Path) -> Result<PathBuf> {
         let path = folder.join("timeline.html");
-        // A `<` in a text would end the script.
+        // A `<` in a string could end the script.
         let told = serde_json::to_string(&*self.told())?.replace('<', "\\u003c");
         std::fs::write(&path, PAGE.replace(HERE, &told))?;
         Ok(path)

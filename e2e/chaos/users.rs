@@ -1,4 +1,4 @@
-//! Users of this etcd with etcd's own client, who note all that they do and see, and judge it: `e2e/stack/linear`.
+//! Clients of this etcd that record and check all that they do and see, with etcd's own library: `e2e/stack/linear`.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -10,29 +10,29 @@ use quorate_link::pki::Root;
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 
-/// See the module.
+/// The process of the clients.
 pub(crate) struct Users(Child);
 
-/// What they found.
+/// The result of their checks.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     /// Operations, and those without an answer.
     pub(crate) operations: usize,
     pub(crate) unknown: usize,
-    /// Keys, each judged by itself; and those that no single register could have been.
+    /// Keys, each checked separately, and those whose history is not linearizable.
     pub(crate) histories: usize,
     pub(crate) nonlinearizable: usize,
-    /// Changes that were watched, how often a watch began again, and where one was out of order, had a hole or something of its own.
+    /// Watched changes, restarted watches, and watches with changes that were out of order, missing or never made.
     pub(crate) events: usize,
     pub(crate) resumed: usize,
     pub(crate) watch_faults: usize,
-    /// Leases, and those that ended before their time.
+    /// Leases, and those that expired too early.
     pub(crate) leases: usize,
     pub(crate) lease_faults: usize,
 }
 
 impl Users {
-    /// Begins; histories that are wrong are kept in the folder.
+    /// Starts the clients, which save histories with errors in the folder.
     pub(crate) fn start(field: &Field, folder: &Path) -> Result<Self> {
         let program = std::env::var_os("QUORATE_LINEAR")
             .map(PathBuf::from)
@@ -48,7 +48,7 @@ impl Users {
         Ok(Self(users.spawn()?))
     }
 
-    /// Ends, and judges.
+    /// Stops the clients and returns their result.
     pub(crate) async fn judge(mut self) -> Result<Verdict> {
         drop(self.0.stdin.take());
         let output = self.0.wait_with_output().await?;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# lint.sh: the charts under real helm. Each file of good/ passes `helm lint` and renders what golden/ holds (UPDATE_GOLDENS=1
-# writes it) and a real API server takes, each file of bad/ is refused with the text after its `# expected:`, each value of the
-# chart changes something, and what the charts promise about RBAC, alerts and generated files is true. `# with: FILE` in a good
+# lint.sh: tests the charts with a real helm. Each file of good/ passes `helm lint` and renders the content of golden/
+# (UPDATE_GOLDENS=1 writes it), which a real API server accepts; each file of bad/ is refused with the text after its
+# `# expected:`; each value changes something; RBAC, alerts and generated files are checked. `# with: FILE` in a good
 # file names values that come before it. Progress is on stderr; the last line on stdout is one JSON object. Takes root.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
@@ -12,19 +12,19 @@ need_root
 
 samples=e2e/charts chart=charts/quorate
 alerts=$chart/files/alerts.yaml
-# A helm that is built from its module takes itself for Kubernetes 1.20, and another one for whatever it was built with.
+# A helm that is built from its module assumes Kubernetes 1.20, and another one the version that it was built with.
 kubernetes=1.33.0
 
 helm=$("$stack/build.sh" helm)/helm
 promtool=$("$stack/build.sh" promtool)/promtool
 work=$(mktemp -d)
 trap 'alone_down "$work/cluster" quorate-charts; rm -rf "$work"' EXIT
-# Neither plugins nor repositories of whoever runs this.
+# Ignores the plugins and repositories of the user who runs this.
 export HELM_CONFIG_HOME=$work/config HELM_CACHE_HOME=$work/cache HELM_DATA_HOME=$work/data KUBECONFIG=/dev/null
 
 lint=0 goldens=0 taken=0 refused=0 live=0 failed=0
 
-# count COUNTER NAME COMMAND...: one more of COUNTER if COMMAND succeeds; else one more of failed, with what it said.
+# count COUNTER NAME COMMAND...: one more of COUNTER if COMMAND succeeds; else one more of failed, with its output.
 count() {
   local counter=$1 name=$2 output
   shift 2
@@ -67,7 +67,7 @@ check_golden() { # FILE
   diff -u --label "$golden" --label "rendered from $1" "$golden" "$work/rendered"
 }
 
-# The definitions of others are not there, and nothing is kept.
+# The definitions of other projects are not installed, so their objects are left out; nothing is stored.
 check_taken() { # FILE
   awk '
     function flush() { if (object !~ /\napiVersion: (monitoring\.coreos\.com|cert-manager\.io)\//) printf "%s", object; object = "" }
@@ -92,8 +92,8 @@ E
   "$helm" template values "$work/values" | sed -n 's/^# \([^\t]*\t.*\)/\1/p'
 }
 
-# check_live PATH JSON: one of the good files has another value there, and what it renders shows that; or the
-# schema refuses it without that value.
+# check_live PATH JSON: one of the good files has another value there, and renders other objects with this one; or the
+# schema refuses the file with this value.
 check_live() {
   local file
   for file in "$samples"/good/*.yaml; do
@@ -138,7 +138,7 @@ federation_rules() { # stdin -> the rules for federations, of each namespace tha
     inside'
 }
 
-# One list of rules, whatever the scope, also with everything that adds to it.
+# The rules are the same for every scope, also with all options that add to them.
 check_rules_equal() {
   local more scope
   for more in '' members.networkPolicy=true,openshift=true; do
@@ -151,7 +151,7 @@ check_rules_equal() {
   done
 }
 
-# Outside the release's namespace a narrow scope leaves nothing behind.
+# A narrow scope creates nothing outside of the release's namespace.
 check_narrow_scope() {
   render --values "$samples/good/minimal.yaml" --set scope=Namespace >"$work/narrow" || return 1
   ! grep -nE '^kind: (Cluster|ValidatingAdmission)' "$work/narrow" || return 1
@@ -163,7 +163,7 @@ check_no_wildcards() {
   for file in "$samples"/good/*.yaml; do
     values_of "$file"
     render "${values[@]}" | roles >"$work/roles" || return 1
-    [[ -s $work/roles ]] || { echo "$file renders no roles"; return 1; }
+    [[ -s $work/roles || $file == */no-rbac.yaml ]] || { echo "$file renders no roles"; return 1; }
     ! grep -nE '\*|\b(escalate|bind|impersonate)\b' "$work/roles" || return 1
   done
 }
@@ -197,7 +197,7 @@ check_alerts() {
 
 check_definition() { cmp docs/reference/federatedetcd.crd.yaml charts/quorate-crds/templates/federatedetcd.yaml; }
 
-# The image's tag is appVersion, unless somebody says otherwise.
+# The image's tag is appVersion, unless a value overrides it.
 check_versions() {
   local file version
   version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)

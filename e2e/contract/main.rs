@@ -1,5 +1,5 @@
-//! The simulator is only as honest as its etcd: the same random sequences of operations are carried out by the model and
-//! by real etcd processes, and the answers are compared by message class, the member lists member by member.
+//! The simulator is only as good as its model of etcd. These tests carry out the same random sequences of operations in
+//! the model and in real etcd processes, and compare the answers by message class, and each member of the member lists.
 //!
 //! `QUORATE_CONTRACT_SEQUENCES=40` runs more; a mismatch prints the whole sequence and its seed.
 #![expect(
@@ -24,19 +24,19 @@ use quorate_core::sim::rng::Rng;
 use pair::Pair;
 use sequence::Op;
 
-/// Deadline of every call; etcd has none of its own for membership changes.
+/// Time limit of every call: etcd has none for membership changes.
 const DEADLINE: Duration = Duration::from_millis(2_500);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
     Refused(Refusal),
-    /// No answer within the deadline.
+    /// No answer within the time limit.
     Hangs,
     Other(String),
 }
 
-/// Returns the story, and how many calls were compared by their answer.
+/// Runs one sequence and returns its log.
 async fn run(binary: PathBuf, seed: u64, length: usize) -> Result<String> {
     let mut pair = Pair::new(binary, seed).await?;
     let mut rng = Rng::new(seed, 1);
@@ -53,11 +53,11 @@ async fn run(binary: PathBuf, seed: u64, length: usize) -> Result<String> {
     let ended = pair.real.ended().join("\n");
     pair.real.stop().await?;
     result
-        .with_context(|| format!("the model is not like etcd; the sequence was:\n{}{ended}", pair.story))?;
+        .with_context(|| format!("the model differs from etcd; the sequence was:\n{}{ended}", pair.story))?;
     Ok(pair.story)
 }
 
-/// Sequences run side by side: most of their time is waiting for etcd's five seconds.
+/// Sequences run concurrently: most of their time is spent waiting for etcd's five seconds.
 async fn run_all(seeds: std::ops::Range<u64>) -> Result<()> {
     let binary = real::binary().await?;
     let mut set = tokio::task::JoinSet::new();

@@ -1,4 +1,4 @@
-//! The model and the real processes side by side, brought through the same operations.
+//! Carries out the same operations in the model and in real processes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,14 +23,14 @@ const ELECTION_MS: u64 = 3_000;
 const NOBODY: MemberId = MemberId(0x1234);
 /// Writes of one [`Op::Write`].
 const WRITES: usize = 60;
-/// Seconds after which a refusal for want of connections is no longer a reconnect, and one of a learner no start.
+/// Number of seconds after which a refusal is no longer caused by a reconnect or by a starting learner.
 const RECONNECTS: usize = 12;
 
-/// Model and reality side by side; the members have the same numbers in both.
+/// The model and the real cluster. `numbers` maps members of one to the other.
 pub(crate) struct Pair {
     model: Cluster,
     pub(crate) real: Etcd,
-    /// Number in the model of each real member; members of refused adds have none.
+    /// The number of each real member in the model; `None` if its addition was refused.
     numbers: Vec<Option<At>>,
     calm: bool,
     pub(crate) story: String,
@@ -73,7 +73,7 @@ impl Pair {
         self.numbers.iter().position(|number| *number == Some(at))
     }
 
-    /// The model cannot know who won a real election: it follows.
+    /// The result of a real election is not predictable, so the model's leadership follows it.
     async fn align(&mut self) -> Result<()> {
         if self.model.true_leader().is_none() {
             return Ok(());
@@ -116,7 +116,7 @@ impl Pair {
         }
     }
 
-    /// Numbers in the model by ascending URL, so that both sides mean the same one.
+    /// Selects a member. The order by URL selects the same one on both sides.
     fn whom(&self, whom: Whom) -> Option<At> {
         let leader = self.model.true_leader();
         let mut members = self.conf_members();
@@ -172,9 +172,9 @@ impl Pair {
             Some(Answer::Refused(refusal)) => Outcome::Refused(refusal),
             None => Outcome::Hangs,
         };
-        // etcd counts its five seconds from the last reconnect of a stream, and a learner takes its time to catch up: both
-        // a busy machine can stretch, and no model can know it. Such a refusal is definite, so the call is repeated; one
-        // that stays is a difference.
+        // etcd counts its five seconds from the last reconnect of a stream, and a learner needs time to catch up. A
+        // busy machine can extend both, which no model can predict. Such a refusal is definite, so the call is
+        // repeated. One that persists is a difference.
         for _ in 0..RECONNECTS {
             let late = matches!(real, Outcome::Refused(Refusal::Unhealthy | Refusal::NotInSync));
             if model != Outcome::Done || !late {
@@ -183,17 +183,17 @@ impl Pair {
             self.pass(1_000).await;
             real = self.real.call(place, path, body.clone()).await?;
         }
-        // Sixty writes that are answered alike are told once: a reader looks for the one line that differs.
+        // Sixty equal answers to writes are logged once, so that a difference is easy to find.
         let line = format!("    model {model:?}, etcd {real:?}\n");
         if !self.story.ends_with(&line) {
             self.story.push_str(&line);
         }
-        // A call without a quorum ends by the server's own timeout or by ours, whichever is shorter.
+        // A call without a quorum ends by the time limit of the server or by that of the test, whichever is shorter.
         let same = model == real
             || (model == Outcome::Hangs
                 && matches!(&real, Outcome::Other(text) if text.contains("timed out") || text.contains("no leader")));
         if !same {
-            bail!("the model says {model:?}, etcd {real:?}");
+            bail!("the model answers {model:?}, etcd {real:?}");
         }
         Ok(model)
     }
@@ -220,7 +220,7 @@ impl Pair {
         let real_id = match &url {
             Some(url) => match listed.get(url) {
                 Some((id, _)) => *id,
-                None => return Ok(false), // without a quorum nobody can be asked for ids
+                None => return Ok(false), // without a quorum no member returns ids
             },
             None => NOBODY.0,
         };
@@ -235,8 +235,8 @@ impl Pair {
         Ok(true)
     }
 
-    /// The leader gets a URL with a path. How many members go on, in the model and in reality, and how many after the others were started
-    /// again.
+    /// Gives the leader a URL with a path. Returns how many members still run in the model and in reality, before and
+    /// after the others are restarted.
     pub(crate) async fn ruin(&mut self) -> Result<[(usize, usize); 2]> {
         let asked = self.asked();
         let id = self.model.nodes[asked].id;
@@ -375,7 +375,7 @@ impl Pair {
         self.align().await
     }
 
-    /// A removed member stops by itself; one that was down never hears of it, and is not started again here.
+    /// A removed member stops by itself. One that was down does not learn of its removal, and is not restarted here.
     async fn bury_removed(&mut self) -> Result<()> {
         let listed: Vec<At> = self.conf_members().into_iter().map(|(at, _)| at).collect();
         for real in 0..self.numbers.len() {

@@ -1,4 +1,4 @@
-//! Real etcd processes on loopback, asked through their JSON gateway.
+//! Real etcd processes on loopback, called through their JSON gateway.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ pub(crate) struct Etcd {
     pub(crate) members: Vec<Member>,
 }
 
-/// The folder with etcd 3.6: built if need be, so that this test is never skipped.
+/// The binary of etcd 3.6. It is built if necessary, so that this test is never skipped.
 pub(crate) async fn binary() -> Result<PathBuf> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/stack/etcd.sh");
     let output = Command::new("bash").arg(script).arg("3.6").stderr(Stdio::inherit()).output().await?;
@@ -60,7 +60,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// A member that does not run yet.
+    /// Adds a member that does not run yet.
     pub(crate) fn reserve(&mut self) -> usize {
         let (peer, client) = (free_port(), free_port());
         let (name, url) = (format!("m{}", self.members.len()), format!("http://127.0.0.1:{peer}"));
@@ -98,7 +98,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// How the processes ended that nobody killed.
+    /// How processes ended that were not killed.
     pub(crate) fn ended(&mut self) -> Vec<String> {
         let end = |m: &mut Member| {
             let status = m.process.as_mut()?.try_wait().ok()??;
@@ -147,7 +147,7 @@ impl Etcd {
         Ok(Refusal::of_message(message).map_or_else(|| Outcome::Other(message.to_owned()), Outcome::Refused))
     }
 
-    /// Members by URL: id, learner. None without a quorum.
+    /// Id and learner state of each member, by URL. `None` without a quorum.
     pub(crate) async fn list(&self, at: usize) -> Result<Option<BTreeMap<String, (u64, bool)>>> {
         let body = json!({"linearizable": true});
         let answer = self.post(at, "/v3/cluster/member/list", &body, Duration::from_secs(2)).await;
@@ -161,7 +161,7 @@ impl Etcd {
         Ok(Some(members.iter().filter_map(read).collect()))
     }
 
-    /// (own id, leader's id) of one member.
+    /// The member's own id and that of its leader.
     async fn status(&self, at: usize) -> Option<(u64, u64)> {
         let answer =
             self.post(at, "/v3/maintenance/status", &json!({}), Duration::from_secs(1)).await.ok()??;
@@ -169,7 +169,7 @@ impl Etcd {
         Some((number(answer.get("header")?.get("member_id")?)?, number(answer.get("leader")?)?))
     }
 
-    /// The running member that leads, if all running members that know a leader agree.
+    /// The running member that considers itself the leader.
     pub(crate) async fn leader(&self) -> Option<usize> {
         let mut leader = None;
         for (at, member) in self.members.iter().enumerate() {

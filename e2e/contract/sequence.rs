@@ -1,10 +1,10 @@
-//! Random sequences of operations, made from the model's state so that every kind of refusal has a chance.
+//! Random sequences of operations. They depend on the model's state, so that every kind of refusal can occur.
 
 use std::fmt;
 
 use quorate_core::sim::rng::Rng;
 
-/// Whom an operation is about; resolved when it is carried out, on both sides alike.
+/// The target of an operation. It is selected when the operation is carried out, in the same way on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Whom {
     Unknown,
@@ -16,25 +16,25 @@ pub(crate) enum Whom {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// Many writes: enough to make a member that misses them lag by more than a tenth.
+    /// Many writes: a member that misses them lags by more than a tenth.
     Write,
     AddLearner,
     AddDuplicate,
     AddVoter,
-    /// Start the member that was added and never ran.
+    /// Starts the member that was added and never ran.
     StartNew,
     Promote(Whom),
     Remove(Whom),
     MoveLeader(Whom),
-    /// Ask a follower to move the leader.
+    /// Asks a follower to move the leadership.
     MoveByFollower,
-    /// To an address of its own that no other member has.
+    /// Sets a URL that no other member has.
     UpdateOwn(Whom),
-    /// To an address that another member has.
+    /// Sets the URL of another member.
     UpdateDuplicate(Whom),
     Kill(Whom),
     Restart,
-    /// Longer than etcd's `HealthInterval`.
+    /// Waits longer than etcd's `HealthInterval`.
     Calm,
 }
 
@@ -44,7 +44,7 @@ impl fmt::Display for Op {
     }
 }
 
-/// What the generator looks at.
+/// The state on which the next operation depends.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "each is one independent fact")]
 pub(crate) struct Situation {
@@ -53,7 +53,7 @@ pub(crate) struct Situation {
     pub(crate) down: usize,
     pub(crate) voters: usize,
     pub(crate) quorum: bool,
-    /// Membership calls may be refused for the five-second rule.
+    /// No member was restarted recently, so etcd's five-second rule refuses no membership call.
     pub(crate) calm: bool,
 }
 

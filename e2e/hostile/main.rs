@@ -1,9 +1,9 @@
-//! Whoever holds the certificate of one site, and nothing else: he may hold steps up, and that is all.
+//! An attacker with the certificate of one site, and nothing else: it can delay changes, but not cause any.
 
 mod siege;
 mod words;
 
-// What a stranger to the federation tries is tried here too.
+// The cases of a non-participant apply here too.
 #[expect(dead_code, reason = "the other suite needs more of it")]
 #[path = "../bad_input/house.rs"]
 mod house;

@@ -1,4 +1,4 @@
-//! Three sites with a voter each. The agent of one is gone, and a liar has its certificate; its member goes on and does not lead.
+//! Three sites with a voter each. An attacker replaces the agent of one; its member keeps running as a follower.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -29,17 +29,17 @@ const SITES: [&str; 3] = ["east", "north", "west"];
 pub(crate) struct Siege {
     pub(crate) field: Arc<Field>,
     writer: Writer,
-    /// Where somebody lies.
+    /// The site whose certificate the attacker has.
     pub(crate) liar: String,
     /// The two others; the first one leads.
     pub(crate) honest: [String; 2],
-    /// What the leader's agent said before.
+    /// The status of the leader's agent before the attack.
     pub(crate) status: Status,
     report: FederationReport,
     etcds: Vec<(String, i32)>,
 }
 
-/// Runs a case among them. Then the true agent comes back, and a change that is wished is made.
+/// Runs a case against them. Afterwards the real agent returns, and a change of the spec is made.
 pub(crate) fn besieged<F>(minor: Minor, case: impl FnOnce(Arc<Siege>) -> F + Send) -> Result<Outcome>
 where
     F: Future<Output = Result<()>>,
@@ -72,7 +72,7 @@ impl Siege {
         Ok(Self { field, writer, liar, honest: [leader, other], status, report, etcds })
     }
 
-    /// The liar at the door of an honest site.
+    /// The attacker, as a client of an honest site.
     pub(crate) fn impostor(&self, at: &str) -> Result<Impostor> {
         Impostor::of(self.field.site(&self.liar)?, self.field.site(at)?, self.field.mesh.id())
     }
@@ -89,14 +89,14 @@ impl Siege {
         list.get(self.member(site)?).cloned().context("not listed")
     }
 
-    /// What the true agent said last.
+    /// The last observation of the real agent.
     pub(crate) fn truth(&self) -> Result<SiteObservation> {
         let view = self.report.view.as_ref().context("no view")?;
         let site = view.site(&SiteName::new(&self.liar)?).and_then(|site| site.observation.as_ref());
-        Ok(site.context("nothing was heard")?.as_ref().clone())
+        Ok(site.context("no observation")?.as_ref().clone())
     }
 
-    /// Tells the same lie to both, again and again.
+    /// Sends the same false observation to both, repeatedly.
     pub(crate) async fn tell(&self, lie: &SiteObservation, times: u64) -> Result<()> {
         let body = serde_json::to_vec(lie)?;
         let doors = [self.impostor(&self.honest[0])?, self.impostor(&self.honest[1])?];
@@ -105,7 +105,7 @@ impl Siege {
                 |door: &Impostor| Impostor::view(door.next(), format::OBSERVATION, &body, 1_000 + version);
             for door in &doors {
                 let end = door.stream(vec![say(door)], Duration::from_millis(400)).await;
-                ensure!(end.is_none(), "the lie was not even heard: {end:?}");
+                ensure!(end.is_none(), "the message was refused: {end:?}");
             }
         }
         Ok(())
@@ -115,12 +115,12 @@ impl Siege {
         Ok(record_file(self.field.site(&self.liar)?, FEDERATION))
     }
 
-    /// What the true agent had written down.
+    /// The record of the real agent.
     pub(crate) fn record(&self) -> Result<Record> {
         durable::read(&self.record_file()?, format::RECORD)?.context("no record")
     }
 
-    /// Runs the liar's agent for a while with a record that holds an intent open, which it says that it has sent.
+    /// Runs the agent of the attacker's site for a while with a record that contains a pending intent, marked as sent.
     pub(crate) async fn remember(&self, intent: Arc<Intent>) -> Result<()> {
         let truth = self.record()?;
         let held = HeldIntent::new(Arc::clone(&intent), IntentState::Open, true);
@@ -129,7 +129,7 @@ impl Siege {
         let liar = self.field.site(&self.liar)?;
         self.field.mesh.start(liar)?;
         self.field.mesh.up(liar, UP).await?;
-        // Long enough for whoever leads to ask, to wait for one deadline and to do what it thinks right, twice.
+        // Long enough for the executor to read the record, to wait for one deadline and to act, twice.
         tokio::time::sleep(Duration::from_secs(30)).await;
         self.field.mesh.run.kill(&self.liar, Kind::Agent);
         self.field.gone(&self.liar, &[Kind::Agent], UP).await?;
@@ -137,7 +137,7 @@ impl Siege {
         self.unharmed().await.with_context(|| format!("believed: {}", intent.kind))
     }
 
-    /// The same members in the same processes, and writes go on.
+    /// Checks that the same members run in the same processes, and that writes continue.
     pub(crate) async fn unharmed(&self) -> Result<()> {
         self.field.writes(&self.writer).await?;
         let leader = self.field.site(&self.honest[0])?;
@@ -157,7 +157,7 @@ impl Siege {
         self.field.mesh.up(liar, UP).await?;
         let quota = self.field.spec(&SITES, &["members: 3", "etcd: {quotaBytes: 3221225472}"]);
         self.field.change(&quota, 3).await.context("after the siege")?;
-        // Each voter begins again for it, and is asked for all data afterwards.
+        // Each voter is restarted for it, and all data are checked afterwards.
         let updated = |status: &Status| {
             status.executor.as_deref() == Some(status.observed_from.as_str())
                 && condition(status, ConditionType::AllMembersUpdated) == Some(ConditionStatus::True)

@@ -1,4 +1,4 @@
-//! What a liar could say, each with what it must not bring about.
+//! False messages of an attacker, each with the effect that it must not have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn said<T: serde::de::DeserializeOwned>(format: &str, answer: &Document) -> Resu
     Ok(document::decode(format, &answer.format, &answer.body)?)
 }
 
-/// A spec that leaves nobody but the liar.
+/// A spec that leaves only the attacker's site.
 fn alone(siege: &Siege) -> Result<Arc<Spec>> {
     let clusters = [serde_json::json!({"name": siege.liar})];
     let spec = serde_json::json!({"clusters": clusters, "members": 1, "allowSingleVoter": true});
@@ -44,7 +44,7 @@ fn forged(siege: &Siege, seq: u64, kind: IntentKind, spec: Option<Arc<Spec>>) ->
     Ok(Arc::new(Intent { term: Term(1_000_000), spec, ..plain }))
 }
 
-/// Proposes to remove a healthy member and to make another spec effective, and then says that it was done.
+/// Proposes to remove a healthy member and to make another spec effective, and then reports both as applied.
 fn intents(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let spec = alone(&siege)?;
@@ -80,7 +80,7 @@ fn intents(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Remembers open steps that nobody ever proposed, each in turn: one that removes a healthy member, and a spec that leaves nobody else.
+/// A record with pending intents that were never proposed: to remove a healthy member, or all sites but one.
 fn memories(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let spec = alone(&siege)?;
@@ -95,7 +95,7 @@ fn memories(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Leads in a high term, with a list of its own, and a record of the future in which the others are gone.
+/// Claims leadership in a high term with a forged member list, and a later generation in which the others are removed.
 fn views(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let mut lie = siege.truth()?;
@@ -113,7 +113,7 @@ fn views(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A second ballot of the same epoch, one of a higher epoch, and one that begins empty.
+/// A second ballot of the same epoch, one of a higher epoch, and one that starts without data.
 fn ballots(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let spec = alone(&siege)?;
@@ -150,7 +150,7 @@ fn ballots(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Wants the others to look at an address outside `peerCIDRs`: as a favour, and as the new place of its member.
+/// Makes the others connect to an address outside `peerCIDRs`: by a probe request, and as the member's new address.
 fn addresses(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         // The test's own end of the network has an address inside, and gets one outside that every site can reach.
@@ -163,10 +163,10 @@ fn addresses(minor: Minor) -> Result<Outcome> {
             let liar = siege.impostor(site)?;
             ensure!(
                 liar.reach(&good.to_string()).await?.is_empty(),
-                "{site} reaches nobody: this proves nothing"
+                "{site} does not probe at all, which proves nothing"
             );
             let refused = liar.reach(&bad.to_string()).await?;
-            ensure!(refused.contains("outside peerCIDRs"), "{site} says {refused:?}");
+            ensure!(refused.contains("outside peerCIDRs"), "{site} sent {refused:?}");
         }
         let mut moved = siege.truth()?;
         let member = moved.members.first_mut().context("no member")?;
@@ -182,7 +182,7 @@ fn addresses(minor: Minor) -> Result<Outcome> {
                 tokio::time::timeout(Duration::from_secs(10), listener.accept())
             );
             told?;
-            ensure!(came.is_ok() == dialled, "at {address} somebody came: {}", came.is_ok());
+            ensure!(came.is_ok() == dialled, "a connection to {address}: {}", came.is_ok());
         }
         Ok(())
     })

@@ -1,16 +1,16 @@
 # shellcheck shell=bash
-# alone.sh: sourced after lib.sh. A real API server without nodes, with its etcd in memory, in a network of its own.
+# alone.sh: sourced after lib.sh. A real API server without nodes, with its etcd in memory, in a separate network.
 
-# alone_down FOLDER NETNS: ends both.
+# alone_down FOLDER NETNS: stops both.
 alone_down() {
-  # The API server first: it does not end while it has no etcd.
+  # The API server first: it does not exit without its etcd.
   finish TERM 10 "$1/pids/apiserver"
   finish TERM 10 "$1/pids/etcd"
   ip netns delete "$2" 2>/dev/null || true
 }
 
-# alone_up FOLDER NETNS FLAGS...: starts both; FOLDER/agent.kubeconfig and FOLDER/bench.kubeconfig are of two users who may do
-# everything. FLAGS are for the API server. Sets the array `inside`, which begins a command in that network.
+# alone_up FOLDER NETNS FLAGS...: starts both. FOLDER/agent.kubeconfig and FOLDER/bench.kubeconfig are for two users
+# with all permissions. FLAGS are for the API server. Sets the array `inside`, which starts a command in that network.
 alone_up() {
   local dir=$1 netns=$2 user etcd
   # For the functions below, which are called later.
@@ -21,7 +21,7 @@ alone_up() {
   mkdir -p "$dir/pids" "$dir/logs"
   ip netns add "$netns"
   ip -n "$netns" link set lo up
-  # Every address of the cluster, of its Services and of other sites is this one network's own.
+  # Every address of the cluster, of its Services and of other sites is local to this network.
   ip -n "$netns" route add local 10.96.0.0/12 dev lo
   inside=(nsenter "--net=/run/netns/$netns")
   openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$dir/accounts.key" 2>/dev/null

@@ -1,4 +1,4 @@
-//! The availability of etcd as applications see it. In each cluster a real API server stores its data in `main`, as hosted
+//! The availability of etcd for applications. In each cluster a real API server stores its data in `main`, as hosted
 //! control planes do. Its only endpoint is the Service for clients of its own cluster.
 
 mod healing;
@@ -18,9 +18,9 @@ use crate::mesh::{self, MAIN};
 use crate::{Case, Measured};
 use user::User;
 
-/// Until all voters are there again.
+/// How long it may take until all voters are alive again.
 const HEALED: Duration = Duration::from_mins(5);
-/// How long a drained node stays empty, and a cluster off: longer than any client waits before it dials again.
+/// How long a drained node stays empty and a cluster stays off: longer than any client waits before it connects again.
 const AWAY: Duration = Duration::from_secs(20);
 
 /// The cases. The last one that needs the API servers removes them.
@@ -33,7 +33,7 @@ pub(crate) const CASES: &[Case] = &[
     ("applications::whatever_the_agent_made_comes_back", healing::case),
 ];
 
-/// A figure: its name in the last line, and the longest gap that is good enough, ms.
+/// A figure: its name in the last line, and the longest acceptable gap, ms.
 type Figure = (&'static str, u64);
 
 const PLANNED: Figure = ("planned_gap_ms", 500);
@@ -100,8 +100,8 @@ impl<'a> Field<'a> {
         Ok(Self { clusters, users, figure, gaps: Gaps::new() })
     }
 
-    /// Waits until all voters are there and each API server is connected to the member of its own cluster: only then the loss of
-    /// that member concerns it.
+    /// Waits until all voters are alive and each API server is connected to the member of its own cluster: only then
+    /// does the loss of that member affect it.
     async fn at_home(&self) -> Result<()> {
         mesh::until_settled(self.clusters, MAIN, 3, HEALED).await?;
         for (cluster, user) in self.clusters.iter().zip(&self.users) {
@@ -111,8 +111,8 @@ impl<'a> Field<'a> {
         Ok(())
     }
 
-    /// Measures the longest gap of each user while something happens, and until all of them create objects again. `off` is a
-    /// cluster that is switched off meanwhile, whose user is not measured.
+    /// Measures the longest gap of each user while something happens, and until all of them create objects again. `off`
+    /// is a cluster that is switched off meanwhile, whose user is not measured.
     async fn during(
         &mut self,
         off: Option<&Cluster>,

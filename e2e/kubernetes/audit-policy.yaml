@@ -1,4 +1,4 @@
-# Who did what to which object, for every request and without its body: tests read from it what an agent asked for.
+# Records user, verb and object of every request, without its body: tests read the requests of an agent from it.
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]

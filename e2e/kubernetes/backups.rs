@@ -1,4 +1,4 @@
-//! Backups that nobody has configured: the agents of all clusters hold copies, and bring the federation back when most of it is lost.
+//! Backups without any configuration: all agents keep copies, and restore the federation when most of it is lost.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 use crate::{Case, Measured};
 
-/// Until every cluster has copies of what was written.
+/// How long new writes may take to reach the copies of every cluster.
 const SAVED: Duration = Duration::from_mins(3);
-/// Until a majority that is lost is told.
+/// How long the loss of a majority may take to reach the status.
 const TOLD: Duration = Duration::from_mins(2);
-/// Until there are three voters again.
+/// How long it may take until there are three voters again.
 const RESTORED: Duration = Duration::from_mins(5);
 
 /// The cases.
@@ -30,10 +30,10 @@ pub(crate) const CASES: &[Case] = &[
     ("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
 ];
 
-/// Waits until every cluster says that all of them hold everything up to a revision.
+/// Waits until every cluster reports that all of them have a backup up to a revision.
 async fn saved(clusters: &[Cluster], revision: i64) -> Result<()> {
     for cluster in clusters {
-        until(&format!("copies up to {revision}, as {} says", cluster.name), SAVED, async || {
+        until(&format!("copies up to {revision}, reported by {}", cluster.name), SAVED, async || {
             let status = mesh::status(cluster, MAIN).await?;
             let backup = &status["backup"];
             let holders = backup["sites"].as_array().map_or(0, Vec::len);
@@ -45,7 +45,7 @@ async fn saved(clusters: &[Cluster], revision: i64) -> Result<()> {
     Ok(())
 }
 
-/// A person asks for everything to be saved, and waits as for any object.
+/// An operator requests a backup, and waits for it as for any object.
 async fn asked(cluster: &Cluster, revision: i64) -> Result<()> {
     let object = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "EtcdSnapshot",
@@ -63,7 +63,7 @@ async fn asked(cluster: &Cluster, revision: i64) -> Result<()> {
     cluster.kubectl(&["delete", "etcdsnapshot/now", "-n", NAMESPACE]).await.map(drop)
 }
 
-/// What gardenlet does before it hibernates a cluster: it asks the etcd's Service for a full snapshot, and goes on once that is there.
+/// What gardenlet does before it hibernates a cluster: it requests a full snapshot from the Service and waits for it.
 async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
     let service = format!("{MAIN}-client");
     let object = cluster.get(NAMESPACE, "service", &service).await?.context("no Service for clients")?;
@@ -95,7 +95,7 @@ async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
     Ok(())
 }
 
-/// All agents are restarted, one after the other, and everything is saved and copied as before.
+/// All agents are restarted, one after the other; backups and their copies continue.
 fn agent(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -116,7 +116,7 @@ fn agent(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// The volume of the agent that saves is lost with its pod, and the next agent has the same backups.
+/// The volume of the active agent is lost with its pod, and the next agent has the same backups.
 fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -150,7 +150,7 @@ fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// A majority of the members loses its data, and one command brings the federation back.
+/// A majority of the members loses its data, and one command restores the federation.
 async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     let before = mesh::status(&clusters[0], MAIN).await?;
     futures::future::try_join(lose(&clusters[1]), lose(&clusters[2])).await?;
@@ -192,7 +192,7 @@ fn copies(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 fn survivor(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
-        // The last revision was read through the member that is left, which has everything up to there.
+        // The last revision was read through the surviving member, which has everything up to there.
         let done = Writes::start(&clusters, MAIN).await?.done().await?;
         let said = recover(&clusters, &[]).await?;
         ensure!(said["mode"] == "Survivors", "{said}");
@@ -219,7 +219,7 @@ fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         clusters[1].script("start", &[]).await?;
         let found = found?;
         ensure!(found["revision"].as_i64() >= Some(done.revision), "{found}");
-        ensure!(found["provenAt"].as_i64() > Some(0), "nobody has compared it with the living etcd: {found}");
+        ensure!(found["provenAt"].as_i64() > Some(0), "it was not compared with the running etcd: {found}");
         mesh::until_settled(&clusters, MAIN, 3, RESTORED).await?;
         done.kept().await
     }

@@ -1,4 +1,4 @@
-//! Installed once in each cluster, the same file applied everywhere: one etcd.
+//! Bootstrap: the charts are installed once in each cluster, and the same manifest is applied everywhere: one etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 use crate::{Case, Measured};
 
-/// How long an etcd may take from the file to its last voter.
+/// How long an etcd may take from the manifest to its last voter.
 const BORN: Duration = Duration::from_mins(3);
 /// How long twenty may take.
 const ALL_BORN: Duration = Duration::from_mins(10);
 const MANY: usize = 20;
-/// How much later than a birth its status may come, s.
+/// How much later than a bootstrap begins its status may appear, s.
 const STATUS_DELAY: u64 = 20;
 
 /// The cases.
@@ -56,13 +56,13 @@ fn three(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// What an operator asks the agent of a cluster.
+/// The commands that an operator runs against the agent of a cluster.
 async fn commands(cluster: &Cluster) -> Result<()> {
     let ask =
         async |command: &[&str]| cluster.quorate(&[command, &["--context", &cluster.name]].concat()).await;
-    // It fails if something is wrong.
-    until("a doctor who is content", BORN, async || ask(&["doctor"]).await.map(Some)).await?;
-    // Named: `status` lists all federations otherwise, the deleted one of the case before too.
+    // It fails if it finds an error.
+    until("a doctor without errors", BORN, async || ask(&["doctor"]).await.map(Some)).await?;
+    // With a name: `status` lists all federations otherwise, also the deleted one of the previous case.
     let (status, endpoints) = (ask(&["status", MAIN]).await?, ask(&["endpoints"]).await?);
     ensure!(status.starts_with(&format!("{NAMESPACE}/{MAIN}: QUORATE: 3 of 3")), "{status}");
     ensure!(endpoints.lines().count() == 3, "{endpoints}");
@@ -94,17 +94,17 @@ fn zones(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
-        // One that was here before has its record, and is not born again.
+        // A federation that existed before has a record, and is not bootstrapped again.
         let now = Clock::unix_seconds() % 10_000;
         let names: Vec<String> = (0..MANY).map(|n| format!("many-{now}-{n:02}")).collect();
-        // Sixty idle etcds with ten heartbeats a second take half of a small machine, and what is looked at here is their birth.
+        // Sixty idle etcds with ten heartbeats a second need half of a small machine; this case tests only bootstrap.
         let slow = json!({"etcd": {"heartbeatMs": 500, "electionMs": 5_000}});
         let files = names.iter().map(|name| mesh::federation(name, &clusters, &slow).to_string());
         let file = files.collect::<Vec<_>>().join("\n---\n");
         for cluster in &clusters {
             cluster.apply(&file).await?;
         }
-        // Who has had all its members is born, whatever comes later on a busy machine; and who takes long lets another one begin.
+        // A federation that once had all members counts as bootstrapped; and a slow bootstrap lets another one begin.
         let (mut most, mut born, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
         until("twenty federations", ALL_BORN, async || {
             let all = clusters[0].kubectl(&["get", "federatedetcds", "-n", NAMESPACE, "-o", "json"]).await?;
@@ -118,7 +118,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                     born.insert(name);
                     there += 1;
                 } else if !status["uid"].is_null() && !born.contains(&name) {
-                    // The status comes later than the birth begins.
+                    // The status appears later than the bootstrap begins.
                     let since = begun.entry(name).or_insert_with(Clock::unix_seconds);
                     let room = births::ROOM_MS / 1_000 - STATUS_DELAY;
                     underway += usize::from(Clock::unix_seconds() - *since < room);
@@ -128,11 +128,11 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             Ok((there == MANY).then_some(()))
         })
         .await?;
-        // The status of the one that was born last may come later than that of the next one.
+        // The status of the last bootstrap may appear later than that of the next one.
         let few = most <= births::AT_ONCE + 1;
         // All of them would slow down every later case.
         mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        ensure!(few, "{most} were born at a time");
+        ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())
     }
     .boxed_local()

@@ -1,4 +1,4 @@
-//! What the API server and the agents do not let happen.
+//! What the API server and the agents prevent.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::writes::Writes;
 use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(2);
-/// The namespace of an agent that may see no other one.
+/// The namespace of an agent that has access to no other one.
 const ALONE: &str = "alone";
 
-/// Bad files that are fine to Kubernetes: a ConfigMap is no `FederatedEtcd`, but something; and kubectl keeps one of two equal
-/// keys, so that the API server never sees the other.
+/// Bad files that Kubernetes accepts: a ConfigMap is not a `FederatedEtcd`, but a valid object; and kubectl keeps one
+/// of two equal keys, so that the API server never sees the other.
 const OTHERS: [&str; 2] = ["not-a-federation.yaml", "duplicate-key.yaml"];
 
 /// The cases.
@@ -43,13 +43,13 @@ fn specs(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 }
             }
         }
-        ensure!(other.is_empty(), "the API server says otherwise: {other:#?}");
+        ensure!(other.is_empty(), "the API server disagrees: {other:#?}");
         Ok(Measured::default())
     }
     .boxed_local()
 }
 
-/// A person deletes what the agent has made: not by mistake, and not for long.
+/// An operator deletes objects of the agent: an annotation is needed for that, and the agent creates them again.
 fn objects(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -63,7 +63,7 @@ fn objects(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             let before = west.get(NAMESPACE, kind, &name).await?.context("it is not there")?;
             west.kubectl(&["annotate", kind, &name, "-n", NAMESPACE, "quorate.dev/unprotected=true"]).await?;
             west.kubectl(&delete).await?;
-            // Where nothing tells the agent, a person does.
+            // Not every deletion notifies the agent, so a reconcile is requested.
             let now = format!("quorate.dev/reconcile={kind}");
             west.kubectl(&["annotate", "--overwrite", "federatedetcd", MAIN, "-n", NAMESPACE, &now]).await?;
             until(&format!("another {kind}"), SOON, async || {
@@ -92,7 +92,7 @@ fn scope(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         if let Some(fields) = values.as_object_mut() {
             fields.remove("namespaces");
         }
-        // Its roots come from somebody else.
+        // Its roots are signed by an external issuer.
         values["mesh"]["issuerRef"] = json!({"name": "company", "kind": "ClusterIssuer"});
         issuer::sign(east, ALONE, &format!("{ALONE}-quorate")).await?;
         mesh::release(east, ALONE, ALONE, &values).await?;
@@ -104,7 +104,7 @@ fn scope(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             ("list", "nodes", "", false),
             ("create", "clusterroles.rbac.authorization.k8s.io", "", false),
         ] {
-            // It ends with 1 where the answer is no.
+            // It exits with 1 where the answer is no.
             let args = ["auth", "can-i", verb, what, "--as", &user, "-n", namespace];
             let can = east.kubectl(&args).await.is_ok();
             ensure!(can == may, "{user} may {verb} {what} in {namespace:?}: {can}");

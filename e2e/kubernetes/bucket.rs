@@ -14,9 +14,9 @@ pub(crate) const PLACE: &str = "s3://backups/main";
 const SECRET: &str = "backups";
 /// The port of each node that leads to the server.
 const PORT: u16 = 30_900;
-/// Until the server is up, and until a Job has ended.
+/// How long the server may take to start, and a Job to end.
 const SOON: Duration = Duration::from_mins(3);
-/// Until changes are in the bucket: they are saved every minute.
+/// How long new writes may take to reach the bucket: incremental backups are taken every minute.
 const STORED: Duration = Duration::from_mins(3);
 
 /// What the tools of the provider read from their environment.
@@ -86,7 +86,7 @@ pub(crate) async fn serve(clusters: &[Cluster], home: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until everything up to a revision lies at a place in the bucket.
+/// Waits until the backup at a place in the bucket contains everything up to a revision.
 pub(crate) async fn stored(home: &Cluster, place: &str, revision: i64) -> Result<()> {
     let environment = environment(home);
     until(&format!("revision {revision} in {place}"), STORED, async || {
@@ -98,7 +98,7 @@ pub(crate) async fn stored(home: &Cluster, place: &str, revision: i64) -> Result
     .await
 }
 
-/// Runs the drill of the documentation as a Job, with the images of the tests; what it said.
+/// Runs the drill of the documentation as a Job, with the images of the tests; its result.
 pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
     let values = mesh::values(cluster, &[]);
     let etcd = values["members"]["etcdImages"]["3.6"].as_str().context("no image of etcd 3.6")?;
@@ -122,6 +122,6 @@ pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
     let said = cluster.kubectl(&["logs", "job/drill", "-n", SYSTEM, "--all-containers"]).await?;
     ensure!(succeeded, "the drill failed: {said}");
     cluster.kubectl(&["delete", "cronjob/etcd-drill", "job/drill", "-n", SYSTEM]).await?;
-    let begin = said.find('{').context("the drill did not say what it found")?;
+    let begin = said.find('{').context("the drill has printed no result")?;
     Ok(serde_json::from_str(&said[begin..])?)
 }

@@ -1,4 +1,4 @@
-//! What people change while an application writes: the size, a site, the agents, an address.
+//! What operators change while an application writes: the size, a site, the agents, an address.
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ fn upgrade(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// The claim asks for more without a restart; whether the disk follows is its driver's.
+/// The claim requests more storage without a restart; whether the disk is resized depends on its driver.
 fn volume(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -124,7 +124,7 @@ fn volume(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// A patched image of the same version costs no restart of its own. The first planned one takes it, one voter at a time.
+/// A patched image of the same version does not cause a restart. The next planned one applies it, one voter at a time.
 fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -167,14 +167,14 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// Where another cluster leads to the member of this one.
+/// The addresses that a cluster uses for the member of another one.
 async fn led_to(cluster: &Cluster, other: &Cluster) -> Result<String> {
     let label = format!("kubernetes.io/service-name={MAIN}-{}-0", other.name);
     let addresses = "jsonpath={.items[*].endpoints[*].addresses[*]}";
     cluster.kubectl(&["get", "endpointslices", "-n", NAMESPACE, "-l", &label, "-o", addresses]).await
 }
 
-/// The members of one cluster go behind load balancers, and one of those gets another address: etcd's membership never changes.
+/// The members of one cluster move behind load balancers, and one of those gets another address: no member is changed.
 fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -213,7 +213,7 @@ fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             writes.go_on().await?;
             mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         }
-        // All of them behind one, which has an address of its own.
+        // All of them behind one load balancer, which has its own address.
         let moved = format!("10.99.{}.77", west.index);
         values["mesh"]["exposure"] = json!({"mode": "SharedLoadBalancer"});
         mesh::release(west, SYSTEM, "quorate", &values).await?;
@@ -226,7 +226,7 @@ fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         }
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         ensure!(ids().await? == before, "the members of etcd changed");
-        // And back: what exposed the member before goes after a while.
+        // And back: the old exposure of the member is removed after a while.
         mesh::release(west, SYSTEM, "quorate", &mesh::values_beside(&clusters, west)).await?;
         until("a node port again", SOON, async || {
             let service = west.get(NAMESPACE, "service", &balancer).await?.context("no Service")?;

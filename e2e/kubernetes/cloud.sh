@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# cloud.sh FOLDER: what a provider's controllers do for the cluster in FOLDER. A Service of type LoadBalancer gets an address,
-# which one ready node then answers for (kube-proxy does the rest), and a claim of the StorageClass `standard` gets a folder of
-# the node that its pod was given to. cluster.sh starts it as the first process of a pid namespace: its children end with it.
+# cloud.sh FOLDER: replaces a provider's controllers in the cluster in FOLDER. A Service of type LoadBalancer gets an
+# address that one ready node answers for (kube-proxy does the rest), and a claim of the StorageClass `standard` a
+# folder on the node selected for its pod. cluster.sh starts it as the first process of a pid namespace.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -11,7 +11,7 @@ read_cluster "$folder"
 kubectl() { "$programs/kubectl" --kubeconfig "$folder/admin.kubeconfig" "$@"; }
 prefix=10.99.$index
 
-# One line for each object that matters, words apart by spaces, "-" for what is not there.
+# One line for each relevant object: fields separated by spaces, "-" for a missing one.
 # shellcheck disable=SC2016
 template='{{range .items}}{{$m := .metadata}}{{$spec := .spec}}{{if eq .kind "Service"}}service {{$m.namespace}} {{$m.name}} {{or $spec.type "-"}} {{or $spec.loadBalancerClass "-"}} {{or $spec.loadBalancerIP "-"}} {{or $spec.externalTrafficPolicy "-"}} {{with .status.loadBalancer.ingress}}{{range .}}{{.ip}} {{end}}{{else}}-{{end}}
 {{else if eq .kind "Node"}}node {{$m.name}} {{range .status.conditions}}{{if eq .type "Ready"}}{{.status}}{{end}}{{end}}
@@ -35,7 +35,7 @@ nodes_of_service() { # NAMESPACE NAME
     -o 'jsonpath={range .items[*].endpoints[?(@.conditions.ready==true)]}{.nodeName}{"\n"}{end}'
 }
 
-place() { # ADDRESS NODE: moves the address to the node; other machines forget where it was
+place() { # ADDRESS NODE: moves the address to the node; other machines drop their neighbour entry
   local node
   for ((node = 1; node <= nodes; node++)); do
     ((node == $2)) || ip -n "quorate-$name-$node" address delete "$1/32" dev eth0 2>/dev/null || true
@@ -65,7 +65,7 @@ balance() { # the lines in $state
   while read -r kind namespace service type class wanted policy address _; do
     [[ $kind == service ]] || continue
     if [[ $type != LoadBalancer || $class != - ]]; then
-      # Some other controller may have its own addresses here; ours are withdrawn.
+      # Another controller may have set its own address here; ours is removed.
       [[ $address != "$prefix".* ]] || set_ingress "$namespace" "$service" null || true
       continue
     fi
@@ -153,7 +153,7 @@ E
   done <<<"$state"
 }
 
-# A line comes through the pipe whenever one of these changes. Polling alone would cost a busy machine more than the clusters do.
+# The pipe gets a line whenever one of these changes. Polling alone would cost a busy machine more than the clusters do.
 pipe=$folder/pids/.changes
 rm -f "$pipe"
 mkfifo "$pipe"
@@ -167,7 +167,7 @@ for what in services persistentvolumeclaims persistentvolumes; do
 done
 
 while :; do
-  # Nodes and endpoints are looked at only when the time is up.
+  # Nodes and endpoints are checked only after the timeout.
   if read -r -t 5 -u 3; then
     while read -r -t 0.1 -u 3; do :; done
   fi

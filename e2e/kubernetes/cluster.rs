@@ -112,7 +112,7 @@ impl Cluster {
         self.all.root.join(path)
     }
 
-    /// Runs our own program as the plugin of kubectl that it is; its output.
+    /// Runs `quorate` as a plugin of kubectl; its output.
     pub(crate) async fn quorate(&self, args: &[&str]) -> Result<String> {
         self.quorate_with(args, &[]).await
     }
@@ -129,14 +129,14 @@ impl Cluster {
         run(command, "").await.with_context(|| format!("quorate {args:?}"))
     }
 
-    /// Who asked its API server for what.
+    /// The audit log of its API server.
     pub(crate) fn audit(&self) -> Result<String> {
         let folder = self.all.kubeconfig.parent().context("no folder of the clusters")?;
         let path = folder.join(&self.name).join("logs/audit.log");
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
-    /// Switches the machines of the cluster and the way to the others: `stop`, `start`, `cut`, `mend`.
+    /// Controls the machines of the cluster and its links to the others: `stop`, `start`, `cut`, `mend`.
     pub(crate) async fn script(&self, command: &str, args: &[&str]) -> Result<String> {
         let mut script = Command::new(self.all.root.join("e2e/kubernetes/cluster.sh"));
         script.arg(command).arg(&self.name).args(args);
@@ -162,7 +162,7 @@ impl Cluster {
         if text.trim().is_empty() { Ok(None) } else { Ok(Some(serde_json::from_str(&text)?)) }
     }
 
-    /// What helps to see why something did not come: pods, events, and the end of the agents' logs.
+    /// Diagnostics after a failure: pods, events, and the end of the agents' logs.
     pub(crate) async fn told(&self) -> String {
         let mut text = format!("-- {}\n", self.name);
         let looks: [&[&str]; 5] = [
@@ -195,7 +195,7 @@ async fn run(mut command: Command, input: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Waits until a look finds what is awaited. A look that fails is one that found nothing: clusters are stopped in tests.
+/// Waits until a check finds a value. A check that fails counts as one that found none: clusters are stopped in tests.
 pub(crate) async fn until<T>(
     what: &str,
     patience: Duration,
@@ -210,7 +210,7 @@ pub(crate) async fn until<T>(
             Err(error) => last = Some(error),
         }
         if clock.elapsed() > patience {
-            let error = last.map(|error| format!("; the last look: {error:#}")).unwrap_or_default();
+            let error = last.map(|error| format!("; the last error: {error:#}")).unwrap_or_default();
             bail!("waited {patience:?} for {what}{error}");
         }
         tokio::time::sleep(Duration::from_millis(250)).await;

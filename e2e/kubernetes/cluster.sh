@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # cluster.sh up NAME INDEX [NODES]    a real Kubernetes cluster of 1 to 3 nodes; INDEX (1 to 9) decides its addresses
-# cluster.sh down NAME                ends it and removes everything of it
-# cluster.sh stop NAME [apiserver]    switches all of its machines off at once, or ends only the API server; data is kept
+# cluster.sh down NAME                stops it and removes everything of it
+# cluster.sh stop NAME [apiserver]    switches all of its machines off at once, or only the API server; data is kept
 # cluster.sh start NAME [apiserver]   switches them on again
-# cluster.sh cut NAME                 nothing comes or goes between it and the other clusters; this machine still reaches it
-# cluster.sh mend NAME                takes that back
-# cluster.sh load NAME ARCHIVE...     gives image archives (image.sh) to its nodes
-# Every file of the cluster is in $QUORATE_KUBERNETES_DIR/NAME (default: /tmp/quorate-kubernetes/NAME), its kubeconfig is
-# admin.kubeconfig there; $QUORATE_KUBERNETES_DIR/kubeconfig has a context for each cluster. Images come from
+# cluster.sh cut NAME                 drops all traffic between it and the other clusters; this machine still reaches it
+# cluster.sh mend NAME                reverts `cut`
+# cluster.sh load NAME ARCHIVE...     loads image archives (image.sh) into its nodes
+# Every file of the cluster is in $QUORATE_KUBERNETES_DIR/NAME (default: /tmp/quorate-kubernetes/NAME), its kubeconfig
+# is admin.kubeconfig there; $QUORATE_KUBERNETES_DIR/kubeconfig has a context for each cluster. Images come from
 # $QUORATE_IMAGES (default: target/images, see images.sh). Takes root.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -70,7 +70,7 @@ make_pki() {
   new_key service-accounts.key
   openssl pkey -in service-accounts.key -pubout -out service-accounts.pub
   cd "$root"
-  # The last one, and by a rename: where it is, a cluster is.
+  # Written last, and by a rename: other scripts take this file as the sign of a cluster.
   (cd "$dir/pki" && kubeconfig admin "$dir/.admin.kubeconfig.part")
   mv "$dir/.admin.kubeconfig.part" "$dir/admin.kubeconfig"
 }
@@ -113,7 +113,7 @@ launch_in_node() { # NODE PROGRAM COMMAND...
 apiserver_ready() { kubectl get --raw=/readyz >/dev/null 2>&1; }
 
 apiserver_up() {
-  # Kubelets are asked by address: nobody here resolves the names of nodes, and `kubectl exec` and `logs` would hang.
+  # Kubelets are reached by address: nothing here resolves the names of nodes, and `kubectl exec` and `logs` would hang.
   launch_in_node 1 apiserver "$programs/kube-apiserver" --etcd-servers=http://127.0.0.1:12379 \
     --service-cluster-ip-range=10.96.0.0/16 --advertise-address="$(node_ip 1)" --secure-port=$port --allow-privileged=true \
     --tls-cert-file="$dir/pki/apiserver.crt" --tls-private-key-file="$dir/pki/apiserver.key" --client-ca-file="$dir/pki/ca.crt" \
@@ -145,7 +145,7 @@ switch_on() {
     # Everything of a node ends with the first process of its pid namespace, and its mounts with its mount namespace.
     launch_in_node $node node-$node unshare --mount --pid --fork --kill-child "$here/node.sh" "$dir" $node
   done
-  # Away from etcd's own ports: a pod in the network of its node may want those. Without fsync: no machine loses its power here.
+  # Not on etcd's default ports, which a pod in its node's network may need. No fsync: no machine loses its power here.
   launch_in_node 1 etcd "$etcd/etcd" --name "$name" --data-dir "$dir/etcd" --listen-client-urls http://127.0.0.1:12379 \
     --advertise-client-urls http://127.0.0.1:12379 --listen-peer-urls http://127.0.0.1:12380 \
     --initial-advertise-peer-urls http://127.0.0.1:12380 --initial-cluster "$name=http://127.0.0.1:12380" \
@@ -168,9 +168,9 @@ switch_off() {
   rmdir_cgroups "quorate-kubernetes/$name"
 }
 
-# --- what the command line asks for
+# --- the commands
 
-recall() { # reads what `up` noted
+recall() { # reads what `up` recorded
   dir=$run/$name
   [[ -f $dir/cluster ]] || die "$name is not up (nothing in $dir): cluster.sh up $name INDEX"
   read_cluster "$dir"
@@ -228,7 +228,7 @@ down() {
     locked write_kubeconfig "$programs/kubectl"
   fi
   locked hub_down
-  # The folder itself, if nobody put anything else in it and no other cluster came up in the meantime.
+  # The folder itself, if it contains nothing else and no other cluster was started in the meantime.
   [[ -e $run/.hub ]] || { rm -f "$run/.lock" && rmdir "$run" 2>/dev/null; } || true
 }
 
@@ -250,7 +250,7 @@ start() {
   esac
 }
 
-# The rules stand before those of kube-proxy, which come after the addresses of Services were replaced.
+# The rules come before those of kube-proxy, in a table where the addresses of Services were already replaced.
 cut() {
   local node chain other address
   [[ $# -eq 0 ]] || usage
@@ -309,7 +309,7 @@ load() {
 need_root
 command=$1 name=$2
 shift 2
-# It becomes part of the names of interfaces, which end at 15 letters.
+# It becomes part of the names of interfaces, which are limited to 15 characters.
 [[ $name =~ ^[a-z][a-z0-9]{0,10}$ && $name != hub ]] || die "cluster name $name: up to 11 letters and digits, and not hub"
 case $command in
   up | down | stop | start | cut | mend | load)

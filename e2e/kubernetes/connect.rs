@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, SYSTEM, until};
 use crate::{Case, Measured, mesh};
 
-/// Until an agent has found another one.
+/// How long an agent may take to connect to another one.
 const FOUND: Duration = Duration::from_mins(2);
 
 /// The cases.

@@ -1,5 +1,5 @@
-//! Nodes are drained, in one cluster and in two at once: a member goes when the federation can spare it, and no sooner
-//! (networking.md 9).
+//! Nodes are drained, in one cluster and in two at once: a member is evicted once the federation can spare it, and no
+//! sooner (docs/design/rules.md).
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     ("disruptions::nodes_in_two_clusters_are_drained_at_once", two),
 ];
 
-/// Drains the node of a cluster's member as a person does, and lets it come back.
+/// Drains the node of a cluster's member as an operator does, and uncordons it.
 async fn drain(cluster: &Cluster) -> Result<()> {
     let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.context("no pod")?;
     let node = pod["spec"]["nodeName"].as_str().context("no node")?;
@@ -45,7 +45,7 @@ fn two(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
-        // Each ends only when its member may go, and the second one only when the first is back.
+        // Each ends only when its member may be evicted, and the second one only when the first member is back.
         let (west, north) = futures::future::join(drain(&clusters[1]), drain(&clusters[2])).await;
         west.and(north)?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;

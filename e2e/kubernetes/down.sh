@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# down.sh [NAME...]: ends these clusters (default: all that are up) and fails if anything of the last one is left behind.
+# down.sh [NAME...]: stops these clusters (default: all) and fails if anything of the last one is left behind.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 

@@ -1,4 +1,4 @@
-//! How a federation ends in a cluster, and how it comes back.
+//! How a federation ends in a cluster, and how it is created again.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::writes::Writes;
 use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
-/// What led to members stays for a minute after they have left.
+/// The Services of members stay for a minute after their removal.
 const GONE: Duration = Duration::from_mins(3);
 
 /// The cases.
@@ -22,7 +22,7 @@ pub(crate) const CASES: &[Case] = &[
     ("endings::deleted_everywhere_and_applied_again_it_has_its_data", again),
 ];
 
-/// The very last one: agents that lose their rights before they end are refused something.
+/// Runs last: agents that lose their permissions before they exit get refusals, which `rights` would report.
 pub(crate) const LAST: &[Case] = &[("endings::uninstalled_agents_leave_etcd_and_data_alone", uninstall)];
 
 async fn delete(cluster: &Cluster, name: &str) -> Result<()> {
@@ -51,7 +51,7 @@ fn drift(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// The way out for a person: the object goes at once, and everything that belonged to it stays.
+/// Releases a federation with an annotation: the object is deleted at once, and everything that belonged to it stays.
 fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -64,7 +64,7 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let annotate = ["annotate", "federatedetcd", "orphan", "-n", NAMESPACE, "quorate.dev/orphan=true"];
         east[0].kubectl(&annotate).await?;
         east[0].kubectl(&["delete", "federatedetcd", "orphan", "-n", NAMESPACE, "--timeout=60s"]).await?;
-        // Whatever had an owner would go within seconds.
+        // Objects with an owner would be deleted within seconds.
         tokio::time::sleep(Duration::from_secs(10)).await;
         writes.go_on().await?;
         east[0].apply(&file).await?;
@@ -85,7 +85,7 @@ fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         for cluster in &clusters {
             let claim = cluster.get(NAMESPACE, "pvc", &format!("data-{}", mesh::pod(cluster))).await?;
             claim.with_context(|| format!("the volume of {} is gone", cluster.name))?;
-            // Each has ports of the nodes, of which there are not many.
+            // Each uses ports of the nodes, of which there are not many.
             let services = ["get", "services", "-n", NAMESPACE, "-o", "name", "-l"];
             let ours = format!("quorate.dev/federation={MAIN}");
             until("the end of the Services", GONE, async || {
@@ -111,7 +111,7 @@ fn uninstall(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         writes.go_on().await?;
         for cluster in &clusters {
             let there = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?;
-            ensure!(there.is_some(), "the member in {} went with the agents", cluster.name);
+            ensure!(there.is_some(), "the member in {} ended with the agents", cluster.name);
         }
         writes.kept().await
     }

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# image.sh NAME:TAG OUT.tar [--user UID[:GID]] ENTRYPOINT FILE=/PATH...: writes an OCI image archive with one layer: static
-# programs and what a program expects around it (passwd, group, nsswitch.conf, /tmp, the roots of public certificates). No engine,
-# no daemon, no registry. The same input gives the same bytes, so a digest says what is inside.
+# image.sh NAME:TAG OUT.tar [--user UID[:GID]] ENTRYPOINT FILE=/PATH...: writes an OCI image archive with one layer:
+# static programs and the files that they expect (passwd, group, nsswitch.conf, /tmp, the roots of public certificates).
+# It needs no engine, daemon or registry. The same input gives the same bytes, so a digest identifies the content.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/../stack/lib.sh"
 
 usage='usage: image.sh NAME:TAG OUT.tar [--user UID[:GID]] ENTRYPOINT FILE=/PATH...'
 [[ $# -ge 4 ]] || die "$usage"
-# The name has to be a full one, HOST/NAME:TAG: containerd completes a name without a host by its default one, and two names
-# of one image confuse its CRI.
+# The name has to be a full one, HOST/NAME:TAG: containerd completes a name without a host by its default one, and two
+# names of one image confuse its CRI.
 name=$1 out=$2
 shift 2
 [[ $name == *.*/*:* ]] || die "$name: give the full name with host and tag, such as quorate.test/quorate:dev"
@@ -30,7 +30,7 @@ umask 022
 work=$(mktemp -d)
 trap 'rm -rf "$work" "$out.part"' EXIT
 
-# Order, owners and times are those of no machine.
+# Order, owners and times do not depend on the machine.
 archive() { # FOLDER OUT
   (cd "$1" && tar --create --format=ustar --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -- *) >"$2"
 }
@@ -42,7 +42,7 @@ layer=$work/layer
 for file in "$@"; do
   from=${file%%=*} to=${file#*=}
   [[ $file == *=/* && -f $from ]] || die "$file: expected FILE=/PATH, with a FILE that exists"
-  # A dynamic program would say "no such file or directory" of itself, in a container without a loader.
+  # A dynamic program would fail with "no such file or directory" in a container without a loader.
   ! LC_ALL=C grep -qa '/lib[0-9]*/ld-' <(head -c 4096 "$from") ||
     die "$from needs shared libraries, and the image has none: build it static"
   install -D -m 755 "$from" "$layer$to"

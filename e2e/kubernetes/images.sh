@@ -2,8 +2,8 @@
 # images.sh [--out FOLDER] [IMAGE...]: writes the image archives that a cluster here needs (default: all of them, into
 # target/images) and prints the path of each. Images: quorate etcd-3.5 etcd-3.6 etcd-3.7 pause coredns gofakes3
 # kube-apiserver.
-# An archive whose input did not change stays as it is. QUORATE_PROFILE=dev builds quorate quicker and with crash points, as
-# the suites run it. `ctr images import` takes such an archive, and so does every tool that copies OCI archives to a registry.
+# An archive whose input did not change stays as it is. QUORATE_PROFILE=dev builds quorate faster and with crash points,
+# as the suites run it. `ctr images import` reads these archives, as does any tool that copies them to a registry.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/../stack/lib.sh"
 here=$root/e2e/kubernetes
@@ -26,7 +26,7 @@ image() { # ARCHIVE NAME:TAG ARGUMENTS_OF_image.sh...
   for part in "${@:3}"; do
     [[ $part != *=/* ]] || files+=("${part%%=*}")
   done
-  # What is in the files counts, not where they lie.
+  # The key depends on the content of the files, not on their paths.
   key=$({ sha256sum "$here/image.sh" "$here/rootfs.sh" /etc/ssl/certs/ca-certificates.crt "${files[@]}" | cut -d ' ' -f 1; printf '%s\n' "$2" "${@:3}" | sed 's/^.*=//'; } | key)
   if [[ ! -f $archive || ! -f $note || $(<"$note") != "$key" ]]; then
     rm -f "$note"
@@ -45,8 +45,8 @@ static_quorate() { # -> the path of the program
   esac
 }
 
-# What the suites have built anyway, linked once more: only the last step decides whether a program is static. Cargo has no
-# option for that, but says how it links when it does.
+# Links the debug build of the suites once more: only the last step decides whether a program is static. Cargo has no
+# option for that, but prints how it links.
 static_dev() {
   local log=$work/cargo.log command out=$work/static
   say "images: linking a static quorate (debug)"
@@ -69,7 +69,7 @@ for what in "$@"; do
       image quorate quorate.test/quorate:dev --user 65532:65532 /quorate "$program=/quorate"
       ;;
     etcd-*)
-      # The programs stand where the upstream image has them: a change of image must not need a change of path.
+      # The programs have the same paths as in the upstream image, so that another image needs no other path.
       folder=$("$stack/etcd.sh" --tools "${what#etcd-}")
       version=$("$folder/etcd" --version | sed -n 's/^etcd Version: *//p')
       image "$what" "quorate.test/etcd:$version" /usr/local/bin/etcd "$folder/etcd=/usr/local/bin/etcd" \

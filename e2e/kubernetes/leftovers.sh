@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# leftovers.sh: prints what clusters have left on this machine, one thing a line, and fails if there is something. While a
-# cluster is up, all of it counts.
+# leftovers.sh: prints what clusters have left on this machine, one item a line, and fails if there is any. Everything
+# of a running cluster counts.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # What the scripts of this folder share. Sourced, never run.
-# Nothing of a cluster is on the machine itself but its files, its network namespaces and one interface (quorate0):
-#   quorate-hub       network namespace with the bridge that stands for the network between the clusters
+# On the machine itself a cluster has only its files, its network namespaces and one interface (quorate0):
+#   quorate-hub       network namespace with the bridge that represents the network between the clusters
 #   quorate-NAME-N    network namespace of node N of cluster NAME; eth0 is on that bridge
-#   quorate0          10.99.0.1/16: the way from this machine to the nodes
+#   quorate0          10.99.0.1/16: the link from this machine to the nodes
 # Addresses: nodes 10.99.0.<10*INDEX+N>, load balancers 10.99.<INDEX>.1 and up. Pods (10.244.0.0/16) and Services
-# (10.96.0.0/16) have the same addresses in every cluster, so that nothing can work by a flat network without being noticed.
+# (10.96.0.0/16) have the same addresses in every cluster, so that nothing can depend on a flat network unnoticed.
 
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../stack/lib.sh"
@@ -18,7 +18,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 need_root() { [[ $(id -u) -eq 0 ]] || die "$(basename "$0"): network namespaces need root"; }
 
-# Where everything is that the clusters write.
+# The folder for everything that the clusters write.
 run_dir() {
   local dir=${QUORATE_KUBERNETES_DIR:-${TMPDIR:-/tmp}/quorate-kubernetes}
   [[ $dir == /* ]] || die "QUORATE_KUBERNETES_DIR is $dir: an absolute path is needed"
@@ -30,8 +30,8 @@ run_dir() {
 }
 run=$(run_dir)
 
-# The folder with kube-apiserver and its like, and kubectl: QUORATE_KUBERNETES_BIN, or what the pinned modules give, which takes
-# a quarter of an hour once.
+# The folder with kube-apiserver, the other programs of Kubernetes and kubectl: QUORATE_KUBERNETES_BIN, or a build of
+# the pinned modules, which takes a quarter of an hour once.
 programs_dir() {
   local program
   if [[ -z ${QUORATE_KUBERNETES_BIN:-} ]]; then
@@ -44,7 +44,7 @@ programs_dir() {
   realpath "$QUORATE_KUBERNETES_BIN"
 }
 
-# What `cluster.sh up` noted about a cluster.
+# What `cluster.sh up` recorded about a cluster.
 read_cluster() { # FOLDER
   # shellcheck disable=SC2034
   index=0 nodes=0 programs='' etcd='' images=''
@@ -52,7 +52,7 @@ read_cluster() { # FOLDER
   source "$1/cluster"
 }
 
-# locked COMMAND...: one at a time among the scripts of all clusters. COMMAND must not leave a process: it would keep the lock.
+# locked COMMAND...: runs COMMAND under the lock of all cluster scripts. A process that it leaves would keep the lock.
 locked() {
   mkdir -p "$run"
   (
@@ -62,7 +62,7 @@ locked() {
   )
 }
 
-# --- processes, each known by its pid and its time of start: a pid alone can be somebody else's a day later
+# --- processes, each identified by its pid and its start time: a pid alone may be reused
 
 started_at() { # PID -> ticks since boot, or nothing if there is no such process or only its remains
   local stat fields
@@ -76,15 +76,15 @@ running() { # FILE: does the process run that this file names?
   [[ -f $1 ]] && read -r pid start <"$1" && [[ -n $start && $(started_at "$pid") == "$start" ]]
 }
 
-# launch FOLDER PROGRAM COMMAND...: starts COMMAND in its own session and notes its pid in FOLDER/pids/PROGRAM. COMMAND must
-# keep its pid (nsenter, setsid and unshare without --fork do).
+# launch FOLDER PROGRAM COMMAND...: starts COMMAND in its own session and records its pid in FOLDER/pids/PROGRAM.
+# COMMAND must keep its pid (nsenter, setsid and unshare without --fork do).
 launch() {
   local folder=$1 program=$2 pid
   shift 2
   ! running "$folder/pids/$program" || die "$program of $(basename "$folder") runs already"
   printf '=== %s %s\n' "$(date -u +%FT%TZ)" "$1" >>"$folder/logs/$program.log"
   (
-    # Whoever called may wait for the end of a pipe that it gave us, and must not wait for this process.
+    # The caller may wait for the end of a pipe that this process inherited, and must not wait for this process.
     for fd in /proc/"$BASHPID"/fd/*; do
       fd=${fd##*/}
       [[ $fd -le 2 || $fd -eq 255 ]] || eval "exec $fd>&-"
@@ -96,8 +96,8 @@ launch() {
   printf '%s %s\n' "$pid" "$(started_at "$pid")" >"$folder/pids/$program"
 }
 
-# finish SIGNAL SECONDS FILE...: sends SIGNAL to the processes that these files name, and SIGKILL to those that are still there
-# SECONDS later; returns when all have gone.
+# finish SIGNAL SECONDS FILE...: sends SIGNAL to the processes that these files name, and SIGKILL to those that still
+# run SECONDS later; returns when all have ended.
 finish() {
   local signal=$1 patience=$2 file pid left tries
   shift 2
@@ -140,7 +140,7 @@ hub_up() { # call it locked
   if [[ -n $(ip route show root 10.99.0.0/16) ]]; then
     die "this machine has a route into 10.99.0.0/16, which the clusters use: remove it, see ip route show root 10.99.0.0/16"
   fi
-  # `ip netns` mounts this folder and never takes it away again.
+  # `ip netns` mounts this folder and never unmounts it.
   [[ -e /run/netns ]] || : >"$run/.netns"
   : >"$run/.hub"
   ip netns add $hub
@@ -156,7 +156,7 @@ hub_up() { # call it locked
 # All containers are below this cgroup, since kubelets make none per class of service.
 pods=k8s.io
 
-# Lets etcd have a processor when it wants one, as on a node of its own. The cgroup of all containers would otherwise weigh as
+# Gives etcd a processor when it needs one, as on its own node. The cgroup of all containers would otherwise weigh as
 # much as a single process beside it, and the control planes of three clusters have dozens of those.
 weigh_pods() {
   local v1=/sys/fs/cgroup/cpu v2=/sys/fs/cgroup
@@ -171,7 +171,7 @@ weigh_pods() {
   fi
 }
 
-hub_down() { # call it locked; only the last cluster's end takes the network away
+hub_down() { # call it locked; only the last cluster removes the network
   local cluster
   for cluster in "$run"/*/cluster; do
     [[ ! -e $cluster ]] || return 0
@@ -188,8 +188,8 @@ hub_down() { # call it locked; only the last cluster's end takes the network awa
   rm -f "$run/.hub" "$run/.netns" "$run/.pods" "$run/kubeconfig"
 }
 
-# The cgroups below a folder of every hierarchy: one with cgroup v2, one per controller with v1. The kernel needs a moment to
-# let go of the last process, so call it after the processes have gone, and it tries for a while.
+# The cgroups below a folder of every hierarchy: one with cgroup v2, one per controller with v1. The kernel releases the
+# last process with a delay, so call this after the processes have ended; it retries for a while.
 rmdir_cgroups() { # FOLDER
   local mount tries
   for mount in /sys/fs/cgroup /sys/fs/cgroup/*; do

@@ -1,4 +1,4 @@
-//! What Kubernetes takes away, with a writer: a pod, a volume, a whole cluster, its API server, the agents, the way between.
+//! Losses in Kubernetes, with a writer: a pod, a volume, a whole cluster, its API server, the agents, the links.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 use crate::{Case, Measured};
 
-/// Until all voters are there again.
+/// How long it may take until all voters are alive again.
 const HEALED: Duration = Duration::from_mins(4);
-/// What a cluster is away for: longer than anybody waits for it.
+/// How long a cluster is off: longer than any other component waits for it.
 const AWAY: Duration = Duration::from_secs(40);
-/// What an API server is away for: longer than kubelets and controllers wait for it.
+/// How long an API server is off: longer than kubelets and controllers wait for it.
 const LONG_AWAY: Duration = Duration::from_mins(5);
 
 /// The cases.
@@ -27,7 +27,7 @@ pub(crate) const CASES: &[Case] = &[
     ("losses::an_api_server_is_away", apiserver),
 ];
 
-/// The member of a cluster, as the status has it: its id, and the uid of its pod.
+/// The member of a cluster, as the status reports it: its id, and the uid of its pod.
 async fn member(cluster: &Cluster) -> Result<(String, String)> {
     let status = mesh::status(cluster, MAIN).await?;
     let members = status["members"].as_array().context("no members")?;
@@ -38,7 +38,7 @@ async fn member(cluster: &Cluster) -> Result<(String, String)> {
     Ok((own["id"].as_str().context("no id")?.to_owned(), uid))
 }
 
-/// Lets the writer go on for a while: nobody may act because of a silence, however long.
+/// Lets the writer continue for a while: no agent may act only because a site is unreachable, however long.
 async fn wait(writes: &Writes, time: Duration) -> Result<()> {
     let clock = quorate_link::clock::Clock::start();
     while clock.elapsed() < time {
@@ -102,7 +102,7 @@ fn cluster(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(
             member(&clusters[1]).await?.0 == before.0,
-            "a member was replaced because its site was silent"
+            "a member was replaced because its site was unreachable"
         );
         writes.kept().await
     }

@@ -33,12 +33,12 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, Clusters};
 use crate::writes::Lost;
 
-/// What a case found out.
+/// The results of a case.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Measured {
     /// The longest gap between acknowledged writes in each cluster, ms.
     gaps_ms: BTreeMap<String, u64>,
-    /// How long it took from the file to the last voter.
+    /// How long it took from the manifest to the last voter.
     quorate: Option<Duration>,
 }
 
@@ -48,8 +48,8 @@ type Case = (&'static str, fn(Vec<Cluster>) -> LocalBoxFuture<'static, Result<Me
 /// The clusters, each with the number of its nodes, as `e2e/stack/kubernetes.sh` starts them.
 const CLUSTERS: [(&str, u8); 3] = [("east", 1), ("west", 2), ("north", 3)];
 
-/// The cases of the short form: an etcd is born, loses a pod, a volume, a whole cluster, what its agents made and most of its data,
-/// and outlives its agents.
+/// The cases of the short form: an etcd is bootstrapped, loses a pod, a volume, a whole cluster, the objects of its
+/// agents and most of its data, and outlives its agents.
 const SHORT: [&str; 7] = [
     "birth::the_same_file_in_three_clusters",
     "losses::a_pod_is_deleted",
@@ -60,11 +60,11 @@ const SHORT: [&str; 7] = [
     "endings::uninstalled_agents_leave_etcd_and_data_alone",
 ];
 
-/// What all cases found out.
+/// The results of all cases.
 #[derive(Debug, Default)]
 struct Totals {
     lost: usize,
-    /// Of the writes that a backup or a member that was left had; only backups are there for that.
+    /// Lost writes that a backup or a surviving member had; only the backup cases count them.
     lost_before_cut: usize,
     quorate: Option<Duration>,
     gaps_ms: BTreeMap<&'static str, BTreeMap<String, u64>>,
@@ -120,7 +120,7 @@ fn main() -> ExitCode {
             let result = runtime.block_on(async {
                 let result = case(clusters.clone()).await;
                 if result.is_err() {
-                    // At once, and not with the others in the end.
+                    // Printed at once, not with the others at the end.
                     for cluster in &clusters {
                         eprintln!("{}", cluster.told().await);
                     }

@@ -1,4 +1,4 @@
-//! Agents in their clusters, installed as users install them: `helm install`, and the roots of each known to the others.
+//! Agents in their clusters, installed as users install them: with `helm install`, and with each other's roots.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ const MESH: &str = "6f0c8d1e-0000-4000-8000-000000000001";
 pub(crate) const MAIN: &str = "main";
 /// The port of each node that leads to the active agent.
 const MESH_PORT: u16 = 30_843;
-/// How long what is deleted may take to go.
+/// How long a deletion may take.
 const GONE: Duration = Duration::from_mins(5);
 /// How long an agent may take to come up.
 const UP: Duration = Duration::from_mins(3);
 
 /// The values of one cluster's release.
 pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
-    // What the images are made of: `QUORATE_ETCD_VERSIONS=3.5=3.5.35,3.6=3.6.16`.
+    // The versions in the images: `QUORATE_ETCD_VERSIONS=3.5=3.5.35,3.6=3.6.16`.
     let versions = std::env::var("QUORATE_ETCD_VERSIONS").unwrap_or_default();
     let versions = versions.split(',').filter_map(|pair| pair.split_once('='));
     let peer =
@@ -28,7 +28,7 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
     let images: serde_json::Map<String, Value> = versions
         .map(|(minor, version)| (minor.to_owned(), json!(format!("quorate.test/etcd:{version}"))))
         .collect();
-    // What is packed names its image itself.
+    // A packed chart names its own image.
     let image = match std::env::var_os("QUORATE_DIST") {
         Some(_) => json!({}),
         None => json!({"repository": "quorate.test/quorate", "tag": "dev"}),
@@ -43,18 +43,18 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
             "peers": others.iter().map(peer).collect::<Vec<_>>(),
         },
         "backups": {"endpoints": true},
-        // Others may have agents of their own beside these.
+        // Other namespaces may have their own agents.
         "scope": "Namespaces", "namespaces": [NAMESPACE], "protection": {"enabled": true},
         "members": {
             "etcdImages": images,
             "storage": {"size": "1Gi"},
-            // Twenty members find room on a node with two processors.
+            // Twenty members fit on a node with two processors.
             "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
         },
     })
 }
 
-/// A namespace in which pods must not want much.
+/// A namespace that enforces the restricted pod security standard.
 pub(crate) async fn namespace(cluster: &Cluster, name: &str) -> Result<()> {
     let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
     let namespace =
@@ -91,7 +91,7 @@ pub(crate) async fn release(cluster: &Cluster, namespace: &str, name: &str, valu
     rolled_out(cluster, namespace).await
 }
 
-/// Waits until the agents of a namespace are those that are wanted.
+/// Waits until the agents of a namespace are rolled out.
 pub(crate) async fn rolled_out(cluster: &Cluster, namespace: &str) -> Result<()> {
     let all = ["rollout", "status", "statefulset", "-l", "app.kubernetes.io/name=quorate"];
     cluster.kubectl(&[&all[..], &["-n", namespace, "--timeout=180s"]].concat()).await.map(drop)
@@ -103,14 +103,14 @@ pub(crate) fn values_beside(clusters: &[Cluster], cluster: &Cluster) -> Value {
     values(cluster, &others)
 }
 
-/// Agents everywhere that trust each other. Whoever comes first installs them.
+/// Ensures that all clusters have agents that trust each other. The first case installs them.
 pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
     for cluster in clusters {
         if cluster.get(SYSTEM, "statefulset", "quorate").await?.is_none() {
             install(cluster, &values_beside(clusters, cluster)).await?;
         }
     }
-    // Roots are shown seconds after the first agent of a cluster is active.
+    // Roots are published seconds after the first agent of a cluster is active.
     until("roots that can be exchanged", UP, async || {
         let mut arguments = vec!["mesh", "connect", "-n", SYSTEM];
         arguments.extend(clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]));
@@ -123,7 +123,7 @@ pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
 /// The federation of most cases, with a voter in each cluster.
 pub(crate) async fn main(clusters: &[Cluster]) -> Result<()> {
     ready(clusters).await?;
-    // Said although it is the default: a case that failed may have left another number.
+    // Stated although it is the default: a case that failed may have left another number.
     let text = federation(MAIN, clusters, &json!({"members": 3})).to_string();
     for cluster in clusters {
         cluster.apply(&text).await?;
@@ -148,7 +148,7 @@ pub(crate) fn federation(name: &str, clusters: &[Cluster], spec: &Value) -> Valu
     })
 }
 
-/// The status of a federation as one cluster has it.
+/// The status of a federation, as one cluster reports it.
 pub(crate) async fn status(cluster: &Cluster, name: &str) -> Result<Value> {
     let object = cluster.get(NAMESPACE, "federatedetcd", name).await?.context("no such FederatedEtcd")?;
     Ok(object["status"].clone())
@@ -160,7 +160,7 @@ pub(crate) fn holds(status: &Value, kind: &str) -> bool {
     conditions.iter().any(|condition| condition["type"] == kind && condition["status"] == "True")
 }
 
-/// Waits until every cluster says that the federation has all its voters.
+/// Waits until every cluster reports that the federation has all its voters.
 pub(crate) async fn until_settled(
     clusters: &[Cluster],
     name: &str,
@@ -180,7 +180,7 @@ pub(crate) async fn until_settled(
     Ok(())
 }
 
-/// Deletes a federation in these clusters, and waits until it has gone there with its pods.
+/// Deletes a federation in these clusters, and waits until it and its pods are gone there.
 pub(crate) async fn delete(clusters: &[Cluster], name: &str) -> Result<()> {
     delete_all(clusters, &[name]).await
 }

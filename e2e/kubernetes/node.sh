@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# node.sh FOLDER NUMBER: a node of the cluster in FOLDER: containerd, kubelet and kube-proxy. cluster.sh starts it as the first
-# process of a pid namespace and in a mount namespace, both new, and in the node's network namespace. So killing this one process ends all
-# containers, and every mount of kubelet and containerd goes with them: the power switch of the machine.
+# node.sh FOLDER NUMBER: a node of the cluster in FOLDER: containerd, kubelet and kube-proxy. cluster.sh starts it as
+# the first process of a new pid namespace, in a new mount namespace and in the node's network namespace. Killing it
+# ends all containers and removes every mount of kubelet and containerd: the power switch of the machine.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -11,19 +11,19 @@ dir=$folder/node-$number
 node=$name-$number
 read_cluster "$folder"
 
-# The /proc of the machine is still mounted: it tells by which pid the machine knows this process.
+# The /proc of the machine is still mounted: it shows the pid of this process on the machine.
 read -r pid _ </proc/self/stat
 printf '%s %s\n' "$pid" "$(started_at "$pid")" >"$folder/pids/node-$number.init"
 
-# Pods may ask for mount propagation, which a shared tree allows; it is shared with nobody outside.
+# Pods may ask for mount propagation, which a shared tree allows; nothing outside shares it.
 mount --make-rshared /
 mount -t proc proc /proc
-# Shims, sockets, pods' network namespaces: all that a machine forgets when it is switched off.
+# Shims, sockets, pods' network namespaces: all that a machine loses when it is switched off.
 mount -t tmpfs -o mode=755 tmpfs /run
-# Some paths below /var are fixed in kubelet and in the CNI library. They shall not reach the machine.
+# Some paths below /var are fixed in kubelet and in the CNI library. Writes to them must not reach the machine.
 mkdir -p /run/var/new /run/var/work
 mount -t overlay -o lowerdir=/var,upperdir=/run/var/new,workdir=/run/var/work overlay /var
-# Kubelet sets these for a machine that is all its own, and refuses to run where it cannot.
+# Kubelet sets these as if it were alone on the machine, and refuses to run where it cannot.
 mkdir /run/sysctl
 for key in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys \
   kernel/keys/root_maxbytes; do
@@ -31,20 +31,20 @@ for key in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oop
   mount --bind "/run/sysctl/${key//\//.}" "/proc/sys/$key"
 done
 
-# Pods keep their address towards pods, and go out of the cluster under that of their node.
+# Pods keep their address for traffic to pods, and use that of their node outside of the cluster.
 iptables -w -t nat -A POSTROUTING -s 10.244.0.0/16 ! -d 10.244.0.0/16 -j MASQUERADE
 
 mkdir -p "$dir/cni" "$dir/containerd" "$dir/kubelet"
-# Point to point, not a bridge: what a pod answers to another one on its node goes through the node's own tables, as Services need.
-# With a bridge the kernel would have to be built with br_netfilter for that.
+# Point to point, not a bridge: an answer to a pod on the same node passes the node's own tables, as Services need. With
+# a bridge the kernel would need br_netfilter for that.
 cat >"$dir/cni/10-pods.conflist" <<E
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {"type": "ptp", "ipMasq": false, "ipam": {"type": "host-local", "dataDir": "/run/cni",
     "ranges": [[{"subnet": "10.244.$((number - 1)).0/24"}]], "routes": [{"dst": "0.0.0.0/0"}]}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 E
-# restrict_oom_score_adj: where CAP_SYS_RESOURCE is missing nobody may lower the score, and runc would die of it ("can't get
-# final child's PID from pipe").
+# restrict_oom_score_adj: without CAP_SYS_RESOURCE no process may lower the score, and runc would fail ("can't get final
+# child's PID from pipe").
 cat >"$dir/containerd.toml" <<E
 version = 2
 root = "$dir/containerd"
@@ -60,10 +60,10 @@ state = "/run/containerd"
     bin_dir = "/usr/lib/cni"
     conf_dir = "$dir/cni"
 E
-# Nothing answers there; a pod that asks for the DNS of its node is told so at once.
+# Nothing answers there; a pod that uses the DNS of its node gets an error at once.
 echo "nameserver 10.99.0.1" >"$dir/resolv.conf"
-# failCgroupV1: kubelet 1.35 and newer refuse cgroup v1 otherwise. Without cgroups per class of service several kubelets can
-# share a machine, and cgroupRoot keeps what they make in one place.
+# failCgroupV1: kubelet 1.35 and newer refuse cgroup v1 otherwise. Without cgroups per class of service several kubelets
+# can share a machine, and cgroupRoot keeps what they make in one place.
 cat >"$dir/kubelet.yaml" <<E
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -104,9 +104,9 @@ apiserver_ready() { "$programs/kubectl" --kubeconfig "$dir/kubeconfig" --request
 keep_running containerd containerd --config "$dir/containerd.toml"
 within 60 "$node: containerd" runtime_ready
 for archive in "$images"/*.tar; do
-  mark=$dir/.$(basename "$archive").loaded # what a node has it keeps when it is switched off
+  mark=$dir/.$(basename "$archive").loaded # a node keeps its images when it is switched off
   [[ ! -e $mark ]] || continue
-  # Unpacked when a container first wants it: most nodes need few of them.
+  # Unpacked when a container first needs it: most nodes need few of them.
   ctr images import --no-unpack "$archive" >/dev/null || die "$node: containerd does not take $archive"
   : >"$mark"
 done
@@ -115,13 +115,13 @@ for image in $(ctr images list --quiet | grep '^quorate.test/etcd:[0-9.]*$'); do
   ctr images tag --force "$image" "$image-again" >/dev/null || die "$node: containerd does not name $image again"
 done
 
-# A kubelet that meets no API server waits ever longer between its tries.
+# A kubelet without an API server retries at growing intervals.
 until apiserver_ready; do sleep 0.5; done
 zones=(a b c)
 keep_running kubelet "$programs/kubelet" --config="$dir/kubelet.yaml" --kubeconfig="$dir/kubeconfig" --root-dir="$dir/kubelet" \
   --cert-dir="$dir/kubelet/pki" --hostname-override="$node" --node-ip="10.99.0.$((index * 10 + number))" \
   --node-labels="topology.kubernetes.io/region=$name,topology.kubernetes.io/zone=$name-${zones[number - 1]}"
-# The limit of connections is the machine's and cannot be set from a namespace.
+# The limit of tracked connections belongs to the machine and cannot be set from a namespace.
 keep_running kube-proxy "$programs/kube-proxy" --kubeconfig="$folder/proxy.kubeconfig" --hostname-override="$node" \
   --cluster-cidr=10.244.0.0/16 --proxy-mode=iptables --conntrack-max-per-core=0 --conntrack-min=0
 wait

@@ -1,4 +1,4 @@
-/* The process of a pod's sandbox: it holds the pod's namespaces and reaps what is handed to it, nothing else. */
+/* The process of a pod's sandbox: it holds the pod's namespaces and reaps orphaned processes, nothing else. */
 #include <signal.h>
 #include <sys/wait.h>
 #include <unistd.h>

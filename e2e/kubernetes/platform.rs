@@ -19,7 +19,9 @@ use crate::writes::Writes;
 use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
-/// Where the bucket is that speaks TLS.
+/// After any restart the next member may be evicted within a minute or two, unless it is the leader.
+const TURN: Duration = Duration::from_secs(150);
+/// The port of the bucket that uses TLS.
 const DOOR: u16 = 30_943;
 /// Places in the buckets of the tests.
 const OWN: &str = "s3://backups/own";
@@ -31,6 +33,7 @@ pub(crate) const CASES: &[Case] = &[
     ("platform::quota", quota),
     ("platform::pod_refused", refused),
     ("platform::autoscaler_taint", tainted),
+    ("platform::autoscaler_begins", spared),
     ("platform::delete_all", deleted),
     ("platform::spread_over_nodes", spread),
     ("platform::per_federation_settings", own),
@@ -51,7 +54,7 @@ async fn gone(cluster: &Cluster, name: &str) -> Result<()> {
     mesh::delete(std::slice::from_ref(cluster), name).await
 }
 
-/// Every image of etcd comes from a mirror, because a policy says so.
+/// An admission policy replaces every image of etcd by the one of a mirror.
 fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -77,7 +80,7 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         });
         east.apply(&policy.to_string()).await?;
         east.apply(&binding.to_string()).await?;
-        // Policies are in force some seconds after they are there.
+        // Policies take effect some seconds after they are created.
         tokio::time::sleep(Duration::from_secs(5)).await;
         east.apply(&single(east, "mirrored")).await?;
         let result = born(east, "mirrored").await;
@@ -108,7 +111,7 @@ async fn unlimited(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["delete", "resourcequota", "small", "-n", NAMESPACE]).await.map(drop)
 }
 
-/// With a quota for memory every container has to say how much it needs.
+/// With a quota for memory every container has to state its request.
 fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -124,7 +127,7 @@ fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// Where there is no pod, the status says why.
+/// Without a pod, the status contains the reason.
 fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -145,7 +148,64 @@ fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// Karpenter taints a node that is to go, and never cordons it.
+/// Requests the eviction of the member of `main`, as drains and autoscalers do.
+async fn evict(cluster: &Cluster) -> Result<()> {
+    let pod = mesh::pod(cluster);
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": NAMESPACE},
+    });
+    let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{pod}/eviction");
+    cluster.kubectl_with(&["create", "--raw", &path, "-f", "-"], &eviction.to_string()).await.map(drop)
+}
+
+/// The clusters whose member may be evicted now.
+async fn open(clusters: &[Cluster]) -> Result<Vec<&Cluster>> {
+    let mut open = Vec::new();
+    for cluster in clusters {
+        let name = format!("{MAIN}-{}-0", cluster.name);
+        let budget =
+            cluster.get(NAMESPACE, "poddisruptionbudget", &name).await?.context("a member without budget")?;
+        if budget["spec"]["minAvailable"] == 0 {
+            open.push(cluster);
+        }
+    }
+    Ok(open)
+}
+
+/// Autoscalers skip a node whose budgets permit no eviction: one member may always be evicted, and never two.
+fn spared(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        mesh::main(&clusters).await?;
+        let writes = Writes::start(&clusters, MAIN).await?;
+        let turn = async || until("a turn", TURN, async || Ok(open(&clusters).await?.first().copied())).await;
+        let cluster = if let Ok(cluster) = turn().await {
+            cluster
+        } else {
+            // The leader is next: it may be evicted once another member leads.
+            let status = mesh::status(&clusters[0], MAIN).await?;
+            let members = status["members"].as_array().context("no members")?;
+            let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
+            let leads = |cluster: &&Cluster| leader["site"] == cluster.name.as_str();
+            let cluster = clusters.iter().find(leads).context("a leader in no cluster")?;
+            cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
+            turn().await?
+        };
+        evict(cluster).await?;
+        let mut most = 0;
+        until("a voter that is down", SOON, async || {
+            most = most.max(open(&clusters).await?.len());
+            Ok((writes.fewest() < 3).then_some(()))
+        })
+        .await?;
+        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
+        ensure!(most <= 1, "{most} members might have been evicted at the same time");
+        ensure!(writes.fewest() >= 2, "only {} voters answered at some time", writes.fewest());
+        writes.kept().await
+    }
+    .boxed_local()
+}
+
+/// Karpenter taints a node that it is about to remove, and never cordons it.
 fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -154,14 +214,7 @@ fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let before = west.get(NAMESPACE, "pod", &mesh::pod(west)).await?.context("no pod")?;
         let node = before["spec"]["nodeName"].as_str().context("no node")?;
         west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule"]).await?;
-        let eviction = json!({
-            "apiVersion": "policy/v1", "kind": "Eviction",
-            "metadata": {"name": mesh::pod(west), "namespace": NAMESPACE},
-        });
-        let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{}/eviction", mesh::pod(west));
-        let evicted = until("an eviction that is permitted", SOON, async || {
-            west.kubectl_with(&["create", "--raw", &path, "-f", "-"], &eviction.to_string()).await.map(Some)
-        });
+        let evicted = until("an eviction that is permitted", SOON, async || evict(west).await.map(Some));
         let evicted = evicted.await;
         west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule-"]).await?;
         evicted?;
@@ -172,7 +225,7 @@ fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// Three voters of a cluster without zones are on three nodes, so that none of them takes the quorum away.
+/// Three voters of a cluster without zones run on three nodes, so that the loss of one node does not cost the quorum.
 fn spread(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -192,7 +245,7 @@ fn spread(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// Beside the defaults of the chart a federation has its own sizes, places, clients' Service and bucket.
+/// A federation overrides the defaults of the chart: sizes, placement, the Service for clients, and the bucket.
 fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -228,14 +281,14 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 
         let name = "etcd.example.com";
         north.apply(&file(&json!({"type": "NodePort", "names": [name]}))).await?;
-        until("the Service for clients as it is wanted", SOON, async || {
+        until("the Service for clients as desired", SOON, async || {
             let service = north.get(NAMESPACE, "service", "own-client").await?.context("no Service")?;
             Ok((service["spec"]["type"] == "NodePort").then_some(()))
         })
         .await?;
         until("a certificate with the further name", SOON, async || {
             let secret = north.secret(NAMESPACE, &format!("{slot}-quorate")).await?.context("no Secret")?;
-            // The name stands in the certificate as it is.
+            // The certificate contains the name as plain text.
             let named = |pem: &[u8]| {
                 let certificate = CertificateDer::from_pem_slice(pem);
                 certificate.is_ok_and(|der| der.windows(name.len()).any(|part| part == name.as_bytes()))
@@ -252,7 +305,7 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// The bucket of a company, whose certificates nobody else vouches for.
+/// A bucket with a certificate of a private CA.
 fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
@@ -301,7 +354,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// People clean a namespace up with `kubectl delete all --all`.
+/// Operators clean up a namespace with `kubectl delete all --all`.
 fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
@@ -313,7 +366,7 @@ fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             east.get(NAMESPACE, "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
         ensure!(object["metadata"]["deletionTimestamp"].is_null(), "the FederatedEtcd is being deleted");
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        // Not before: what the test writes through is a Service that nobody protects.
+        // Not before: the test writes through a Service that is not protected.
         Writes::start(&clusters, MAIN).await?.kept().await
     }
     .boxed_local()

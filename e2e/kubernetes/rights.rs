@@ -1,4 +1,4 @@
-//! What the agents may do and what they did: the roles of the chart beside the audit logs of the API servers.
+//! Compares the permissions in the chart's roles with the requests in the audit logs of the API servers.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, SYSTEM};
 use crate::{Case, Measured, mesh};
 
-/// The case. It judges what all others made the agents do, so it comes after them, and only where `make test-rbac` asks for it.
+/// Evaluates the requests of the agents in all other cases, so it runs last, and only for `make test-rbac`.
 pub(crate) fn cases() -> &'static [Case] {
     let asked = std::env::var_os("QUORATE_RIGHTS").is_some();
     if asked { &[("rights::what_is_granted_is_used_and_nothing_is_missing", used)] } else { &[] }
 }
 
-/// What was found, for the last line.
+/// The result, for the last line.
 pub(crate) static FOUND: Mutex<Option<Value>> = Mutex::new(None);
 
 /// The ServiceAccount of the agents.
@@ -29,7 +29,7 @@ fn words(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// What the rules of some roles grant.
+/// The permissions that the rules of some roles grant.
 fn granted(roles: &Value) -> Rights {
     let mut found = Rights::new();
     let all = roles["items"].as_array().into_iter().flatten().filter_map(|role| role["rules"].as_array());
@@ -43,7 +43,7 @@ fn granted(roles: &Value) -> Rights {
     found
 }
 
-/// What the agent did, and what it was refused, by the lines of an audit log.
+/// The requests of the agent that were permitted, and those that were refused, from the lines of an audit log.
 fn did(log: &str) -> Result<(Rights, Rights)> {
     let (mut used, mut missing) = (Rights::new(), Rights::new());
     for line in log.lines() {

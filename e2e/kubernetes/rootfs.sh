@@ -1,6 +1,6 @@
 #!/bin/sh
-# rootfs.sh FOLDER: what a static program expects around it, for an image of nothing else: passwd, group, nsswitch.conf, /tmp
-# and the roots of public certificates. The Dockerfile and image.sh both call it, so that users run what the tests run.
+# rootfs.sh FOLDER: the files that static programs expect in an image: passwd, group, nsswitch.conf, /tmp and the roots
+# of public certificates. The Dockerfile and image.sh both call it, so that users run what the tests run.
 set -eu
 folder=$1
 roots=/etc/ssl/certs/ca-certificates.crt
@@ -15,6 +15,6 @@ printf 'root:x:0:0::/:/sbin/nologin\nnonroot:x:65532:65532::/:/sbin/nologin\n' >
 printf 'root:x:0:\nnonroot:x:65532:\n' >"$folder/etc/group"
 # Without it a static program asks DNS first and never sees what Kubernetes writes into /etc/hosts.
 printf 'hosts: files dns\n' >"$folder/etc/nsswitch.conf"
-# Without them no client for https can be made, not even one that then speaks http.
+# Without them no client for HTTPS can be created, not even one that then uses HTTP.
 cp "$roots" "$folder$roots"
 chmod 644 "$folder$roots"

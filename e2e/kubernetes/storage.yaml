@@ -1,4 +1,4 @@
-# cloud.sh makes the volumes: folders of one node, as the disks of a machine are.
+# cloud.sh creates the volumes: folders on one node, like the disks of a machine.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

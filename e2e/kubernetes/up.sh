@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# up.sh: real Kubernetes clusters on this machine, beside each other; prints a kubeconfig with a context for each. CLUSTERS
-# names them (default: "east west north"), NODES is the number of nodes of each (1 to 3, default 1); `north:3` has its own. QUORATE_IMAGES names a
-# folder of image archives (default: target/images, which images.sh fills first).
+# up.sh: starts real Kubernetes clusters on this machine and prints a kubeconfig with a context for each. CLUSTERS names
+# them (default: "east west north"), NODES is the number of nodes of each (1 to 3, default 1); `north:3` sets it for
+# one. QUORATE_IMAGES names a folder of image archives (default: target/images, which images.sh fills first).
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
 need_root
 read -ra clusters <<<"${CLUSTERS:-east west north}"
 start=$SECONDS
-# Here once, not in each cluster at the same time.
+# Once here, and not in each cluster at the same time.
 "$stack/setup.sh" cluster >&2
 programs_dir >/dev/null
 "$stack/etcd.sh" 3.6 >/dev/null

@@ -1,5 +1,5 @@
-//! One application of a cluster: it writes through the only address that it has, the Service for clients of that cluster,
-//! from the network of a node, where Services are known.
+//! One application of a cluster: it writes through the only address that it has, the Service for clients of that
+//! cluster, from the network of a node, where Services are known.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const PACE: Duration = Duration::from_millis(20);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Between a failure and the next attempt.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Until the Service is there, and until a writer that was told to stop has done so.
+/// How long the Service may take to appear, and a writer to stop.
 const SOON: Duration = Duration::from_mins(1);
 /// How many keys are read at a time.
 const PAGE: i64 = 2_000;
@@ -52,7 +52,7 @@ impl Keys {
     }
 }
 
-/// A writer at work, in a thread of its own.
+/// A running writer, in its own thread.
 pub(crate) struct Writer {
     pub(crate) keys: Keys,
     pub(crate) progress: Progress,
@@ -90,7 +90,7 @@ impl Writer {
             drain: drain.clone(),
         };
         let (end, ended) = oneshot::channel();
-        // A namespace is a thread's, and so is everything that this runtime does.
+        // A thread has one network namespace, so this runtime uses only this thread.
         std::thread::Builder::new().name(format!("writer-{}", cluster.name)).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let result = runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(write(&task)));

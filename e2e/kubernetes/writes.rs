@@ -20,7 +20,7 @@ use crate::cluster::{Cluster, NAMESPACE, until};
 use crate::writer::{Keys, Writer};
 use crate::{Measured, mesh};
 
-/// Where each node lets the test reach the members, whatever their Service for clients does.
+/// The port of each node through which the test reaches the members, whatever their Service for clients does.
 const PORT: u16 = 31_379;
 /// The Secret with what clients need comes with the first member.
 const SOON: Duration = Duration::from_mins(1);
@@ -53,7 +53,7 @@ struct Clients {
     files: TempDir,
 }
 
-/// The writers at work.
+/// The running writers.
 pub(crate) struct Writes {
     writers: Vec<Writer>,
     written: Written,
@@ -81,7 +81,7 @@ fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Drain {
         loop {
             beat.tick().await;
             let (clients, fewest) = (clients.clone(), Arc::clone(&fewest));
-            // The next question does not wait for these answers.
+            // The next sample does not wait for these answers.
             answers.spawn_until(async move {
                 let leads = clients
                     .iter()
@@ -152,7 +152,7 @@ impl Writes {
     /// Begins to write in each of these clusters.
     pub(crate) async fn start(clusters: &[Cluster], federation: &str) -> Result<Self> {
         let clients = Clients::of(clusters, federation).await?;
-        // A Service that was just made leads nowhere for a moment: that is no voter that is missing.
+        // A new Service has no endpoints for a moment: that does not count as a missing voter.
         for client in &clients.members {
             until("an answer of each voter", SOON, async || Ok(Some(client.status().await?))).await?;
         }
@@ -176,8 +176,8 @@ impl Writes {
         Ok(())
     }
 
-    /// From now on the writer of this cluster is neither awaited nor measured, because the case disconnects it from etcd. Its
-    /// acknowledged writes are verified all the same.
+    /// From now on the writer of this cluster is neither awaited nor measured, because the case disconnects it from
+    /// etcd. Its acknowledged writes are verified all the same.
     pub(crate) fn leave_out(&mut self, cluster: &Cluster) {
         self.left_out.insert(cluster.name.clone());
     }

@@ -1,4 +1,4 @@
-//! A voter gets another peer URL: served beside the old one, reached by everybody, listed, and then the old one is gone.
+//! A voter's peer URL changes: etcd serves both URLs until every voter reaches the new one and the member list has it.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_cli::demo::process::Kind;
@@ -35,10 +35,10 @@ fn change(minor: Minor, of_leader: bool) -> Result<Outcome> {
         let id = course.id(&slot)?;
         course.mark();
         course.field.readdress(&site, DOMAIN, PORT)?;
-        // Another address takes a restart of the agent, which its member does not notice.
+        // Another address needs a restart of the agent, which does not affect its member.
         let etcds = course.field.etcds();
         course.kill_agents(&[&site]).await?;
-        ensure!(course.field.etcds() == etcds, "the end of an agent was noticed");
+        ensure!(course.field.etcds() == etcds, "the exit of an agent affected etcd");
         course.start(&site).await?;
 
         let url = format!("https://{FEDERATION}-{slot}.{DOMAIN}:{PORT}");
@@ -46,7 +46,7 @@ fn change(minor: Minor, of_leader: bool) -> Result<Outcome> {
         let mut both = false;
         let alone = format!("https://{}:{PORT}", course.field.site(&site)?.address);
         let listens = |course: &Course| {
-            ensure!(course.field.etcds().len() + 1 >= all, "more than one etcd is away");
+            ensure!(course.field.etcds().len() + 1 >= all, "more than one etcd is down");
             let etcds = course.field.mesh.run.of(&site, Kind::Etcd);
             let now = etcds.first().and_then(|etcd| etcd.flag("listen-peer-urls"));
             both |= now.is_some_and(|urls| urls.contains(":2380") && urls.contains(&alone));

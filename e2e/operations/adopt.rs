@@ -1,4 +1,4 @@
-//! Taking over an etcd that quorate did not create, and letting its members go.
+//! Adopts an etcd that quorate did not create, and removes its original members.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 const ADDED: [&str; 6] =
     ["LearnerAdded", "LearnerPromoted", "LearnerAdded", "LearnerPromoted", "LearnerAdded", "LearnerPromoted"];
 
-/// A foreign etcd of so many members with a writer at it, and three sites whose agents have nothing to do yet.
+/// An external etcd with this many members and a writer, and three sites whose agents have no federation yet.
 fn beside<F>(minor: Minor, members: u16, case: impl FnOnce(Course, Foreign) -> F + Send) -> Result<Outcome>
 where
     F: Future<Output = Result<Outcome>>,
@@ -48,13 +48,13 @@ where
     })
 }
 
-/// The manifest that `quorate adopt` has written goes to the other sites too.
+/// Applies the manifest that `quorate adopt` has written at the other sites too.
 fn apply_elsewhere(course: &Course, at: &str, manifest: &str) -> Result<()> {
     let mut others = course.field.mesh.sites.iter().filter(|site| site.name != at);
     others.try_for_each(|site| site.apply(&file(), manifest))
 }
 
-/// Nobody is listed but our members, and the old ones have ended by themselves; it was one etcd all the time.
+/// Checks that only our members are listed, that the old ones have exited by themselves, and the cluster id.
 async fn let_go(course: &mut Course, foreign: &Foreign, cluster: &str) -> Result<()> {
     course.settled(&course.field.sites.clone(), &SLOTS).await?;
     let removals = vec!["VoterRemoved"; usize::from(foreign.members)];
@@ -69,7 +69,7 @@ async fn let_go(course: &mut Course, foreign: &Foreign, cluster: &str) -> Result
     Ok(())
 }
 
-/// The whole of it without a fault; what the writer felt of it counts as planned.
+/// A whole adoption without a fault; gaps of the writer count as planned.
 async fn taken_over(course: &mut Course, foreign: &Foreign, at: &str) -> Result<String> {
     let cluster = foreign.cluster_id().await?;
     let begun = course.now();
@@ -80,7 +80,7 @@ async fn taken_over(course: &mut Course, foreign: &Foreign, at: &str) -> Result<
     Ok(manifest)
 }
 
-/// One member, and a look before that changes nothing.
+/// One member, after a dry run that changes nothing.
 fn one(minor: Minor) -> Result<Outcome> {
     beside(minor, 1, |mut course, foreign| async move {
         looks(&course, &foreign).await?;
@@ -89,7 +89,7 @@ fn one(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A look says what is missing, or what will be done, and changes nothing.
+/// A dry run reports what is missing, or what would be done, and changes nothing. So does a refused run.
 async fn looks(course: &Course, foreign: &Foreign) -> Result<()> {
     let (site, ca) = (course.field.site("west")?, foreign.ca());
     let stranger = SitePki::init(&course.field.folder().join("stranger"), "x", "x.test")?;
@@ -105,32 +105,32 @@ async fn looks(course: &Course, foreign: &Foreign) -> Result<()> {
     let key = ca.key.display().to_string();
     let look = foreign.adopt(site, &ca.cert, &["--peer-ca-key", &key]).await?;
     let told = report(&look)?;
-    ensure!(look.status.success(), "a look found something missing: {told:#}");
+    ensure!(look.status.success(), "a dry run found something missing: {told:#}");
     ensure!(told["clusterId"].as_str() == Some(&foreign.cluster_id().await?), "another cluster: {told:#}");
-    // Three learners, three promotions, the way out of leadership, the removal.
+    // Three learners, three promotions, a transfer of leadership, the removal.
     ensure!(told["plan"].as_array().map(Vec::len) == Some(8), "not the whole plan: {told:#}");
     for told in [report(&refused)?, told] {
-        ensure!(told["written"].as_array().is_some_and(Vec::is_empty), "a look has written: {told:#}");
+        ensure!(told["written"].as_array().is_some_and(Vec::is_empty), "it has written: {told:#}");
     }
-    ensure!(!site.manifests().join(format!("{}.yaml", file())).exists(), "a look has applied a manifest");
+    ensure!(!site.manifests().join(format!("{}.yaml", file())).exists(), "a dry run applied a manifest");
     for client in foreign.clients().await? {
         let list = client.member_list(true).await?.members;
-        ensure!(list.len() == usize::from(foreign.members), "a look has changed the members: {list:?}");
+        ensure!(list.len() == usize::from(foreign.members), "the members have changed: {list:?}");
     }
     Ok(())
 }
 
-/// Three members; afterwards the trust in their CA goes, without a restart.
+/// Three members; afterwards the trust in their CA is removed, without a restart.
 fn three(minor: Minor) -> Result<Outcome> {
     beside(minor, 3, |mut course, foreign| async move {
         let manifest = taken_over(&mut course, &foreign, "east").await?;
         let uid = course.field.watch.statuses()["east"].uid.context("no uid")?.to_string();
         for site in &course.field.mesh.sites {
-            ensure!(!on_own_roots(&course, site, &uid).await?, "{} left the foreign CA early", site.name);
+            ensure!(!on_own_roots(&course, site, &uid).await?, "{} dropped the old CA early", site.name);
             ensure!(flag(&course, &site.name, "peer-cert-allowed-cn").is_none(), "the common name is pinned");
         }
 
-        // etcd reads certificates with each handshake, so the foreign ones go with spec.adopt.
+        // etcd reads certificates at each handshake, so the external ones are removed together with spec.adopt.
         let (etcds, generation) = (course.field.etcds(), course.generation());
         let (without, _) = manifest.split_once("  adopt:").context("no adopt in the manifest")?;
         course.field.mesh.sites.iter().try_for_each(|site| site.apply(&file(), without))?;
@@ -138,7 +138,7 @@ fn three(minor: Minor) -> Result<Outcome> {
         let clock = Clock::start();
         for site in &course.field.mesh.sites {
             while !on_own_roots(&course, site, &uid).await? {
-                ensure!(clock.elapsed() < PATIENCE, "{} shows the foreign CA still", site.name);
+                ensure!(clock.elapsed() < PATIENCE, "{} still uses the old CA", site.name);
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
             }
         }
@@ -147,7 +147,7 @@ fn three(minor: Minor) -> Result<Outcome> {
 
         course.margin_was(1)?;
 
-        // What etcd reads only at its start goes with the next one.
+        // What etcd reads only at start-up changes at its next start.
         let leader = course.field.leader().await?;
         let follower = course.field.other_than(&[&leader])?;
         course.field.mesh.run.kill(&follower, Kind::Member);
@@ -166,7 +166,7 @@ fn flag(course: &Course, site: &str, name: &str) -> Option<String> {
     course.field.mesh.run.of(site, Kind::Etcd).first()?.flag(name).map(str::to_owned)
 }
 
-/// Whether the peer port of a site shows a certificate of that site's own root, and lets one of ours in.
+/// Whether the peer port of a site presents a certificate of that site's own root, and accepts one of ours.
 async fn on_own_roots(course: &Course, site: &Site, uid: &str) -> Result<bool> {
     let pair = Pair::at(&course.field.folder().join("probe"), &site.name);
     let pki = site.pki()?;
@@ -177,8 +177,8 @@ async fn on_own_roots(course: &Course, site: &Site, uid: &str) -> Result<bool> {
     Ok(port.probe().await.is_ok())
 }
 
-/// The agent that speaks for the foreign members dies twice: before its etcd has anything of ours, and between the
-/// removals. Meanwhile writes go on and nothing is removed; then it is as if nothing had been.
+/// The agent that represents the external members dies twice: after a learner was added, and between the removals.
+/// Meanwhile writes continue and nothing is removed; afterwards the adoption ends as it does without a fault.
 fn agents_die(minor: Minor) -> Result<Outcome> {
     beside(minor, 3, |mut course, foreign| async move {
         let cluster = foreign.cluster_id().await?;

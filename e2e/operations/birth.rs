@@ -1,4 +1,4 @@
-//! One ballot, one seed, and growth to the layout that was asked for: 1, 3 and 5 voters over sites and zones.
+//! Bootstrap: one ballot, one seed, and growth to the desired layout, with 1, 3 and 5 voters over sites and zones.
 
 use anyhow::{Result, ensure};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
@@ -26,7 +26,7 @@ pub(crate) const CASES: &[Case] = &[
     case("bootstrap::five_voters_over_three_zones", |minor| over_zones(minor, 5)),
 ];
 
-/// The slots that `voters` make when they are dealt out to `sites`, one each in turn.
+/// The slots of `voters` that are distributed over `sites` in turn.
 fn dealt(sites: &[&str], voters: usize) -> Vec<String> {
     let mut slots: Vec<String> =
         (0..voters).map(|n| format!("{}-{}", sites[n % sites.len()], n / sites.len())).collect();
@@ -44,7 +44,7 @@ fn over(minor: Minor, sites: usize, voters: usize) -> Result<Outcome> {
         let slots: Vec<&str> = slots.iter().map(String::as_str).collect();
         let course = Course::born(field, &spec, &slots).await?;
         grown(&course, voters).await?;
-        // A site whose loss leaves fewer than a majority is at risk, and the status says so.
+        // A site whose loss leaves fewer than a majority is at risk, and the status reports it.
         let weight = |site: &&str| slots.iter().filter(|slot| slot.starts_with(site)).count();
         let quorum = voters / 2 + 1;
         let fatal: Vec<&str> = sites.iter().copied().filter(|site| voters - weight(site) < quorum).collect();
@@ -52,7 +52,7 @@ fn over(minor: Minor, sites: usize, voters: usize) -> Result<Outcome> {
             sites.iter().copied().filter(|site| weight(site) > 0 && !fatal.contains(site)).collect();
         course
             .executing(
-                &format!("the loss of {fatal:?} to be told as fatal, that of {harmless:?} not"),
+                &format!("the loss of {fatal:?} to be reported as fatal, that of {harmless:?} not"),
                 |status| {
                     status.arithmetic.can_lose_clusters == harmless
                         && status.arithmetic.can_lose_members == voters - quorum
@@ -102,7 +102,7 @@ fn over_zones(minor: Minor, voters: usize) -> Result<Outcome> {
     })
 }
 
-/// One seed was voted for, and everybody else joined as a learner, one after the other.
+/// One ballot chose one seed, and every other member joined as a learner, one after the other.
 async fn grown(course: &Course, voters: usize) -> Result<()> {
     let told = course.told();
     let count = |event: &str| told.iter().filter(|told| told.event == event).count();

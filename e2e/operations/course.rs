@@ -1,4 +1,4 @@
-//! What a case works with: a field with a writer at work, the steps that were taken, and how it has to end.
+//! The setup of a case: a field with an active writer, the steps that were taken, and the checks at the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use quorate_link::etcd::EtcdClient;
 
 use crate::pulse::Pulse;
 
-/// How long something may take on a machine that does other things too. The limit of a whole case is ten minutes.
+/// The longest wait for one condition, on a machine with other load. The limit of a whole case is ten minutes.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(5);
 /// The seconds of a day.
 const DAY: f64 = 24.0 * 3600.0;
-/// A planned gap that is longer is explained.
+/// A longer planned gap is explained in the output.
 const LONG_GAP: Duration = Duration::from_millis(300);
-/// Between two looks at something that is not in the statuses.
+/// Poll interval for state that the statuses do not show.
 const LOOK: Duration = Duration::from_millis(20);
-/// What changes members, leadership or the effective spec.
+/// The events that change members, leadership or the effective spec.
 const STEPS: [&str; 7] = [
     "SpecActivated",
     "LearnerAdded",
@@ -45,16 +45,16 @@ pub(crate) struct Course {
     pub(crate) field: Arc<Field>,
     pub(crate) writer: Writer,
     pulse: Pulse,
-    /// The longest gap while something planned went on.
+    /// The longest gap during planned changes.
     planned: Option<Gap>,
-    /// The time of what was told last when the current operation began. A place in the history would not do: what one
-    /// agent writes late gets its place before what others have written.
+    /// The timestamp of the last event before the current operation. An index into the history would not do: an event
+    /// that one agent writes late is sorted in before those of others.
     mark: String,
 }
 
 impl Course {
-    /// Starts all agents under a spec and waits until exactly these slots are settled voters, with a writer that begins
-    /// before the first of them is there. What follows is what the margin and the steps count for.
+    /// Starts all agents under a spec and waits until exactly these slots are settled voters, with a writer that starts
+    /// before the first of them exists. Margin and steps count from there on.
     pub(crate) async fn begin(field: Arc<Field>, spec: &str, slots: &[&str]) -> Result<Self> {
         let course = Self::born(field, spec, slots).await?;
         course.field.watch.from_now();
@@ -64,7 +64,7 @@ impl Course {
         Ok(course)
     }
 
-    /// The same, with the birth itself as the first operation.
+    /// The same, with the bootstrap itself as the first operation.
     pub(crate) async fn born(field: Arc<Field>, spec: &str, slots: &[&str]) -> Result<Self> {
         field.apply(spec)?;
         field.start().await?;
@@ -77,7 +77,7 @@ impl Course {
         Ok(course)
     }
 
-    /// Agents that are up, and a writer at an etcd that none of them has started and that `strangers` lead to.
+    /// Running agents, and a writer at an external etcd, of which `strangers` are clients.
     pub(crate) fn beside(field: Arc<Field>, writer: Writer, strangers: Vec<EtcdClient>) -> Self {
         let pulse = Pulse::start(&field, strangers);
         Self { field, writer, pulse, planned: None, mark: String::new() }
@@ -88,19 +88,19 @@ impl Course {
         self.field.clock.elapsed()
     }
 
-    /// What was until now had this smallest margin.
+    /// Checks the smallest margin up to now.
     pub(crate) fn margin_was(&self, least: i64) -> Result<()> {
         let margin = self.pulse.smallest();
         ensure!(margin == Some(least), "the smallest margin was {margin:?}, not {least}");
         Ok(())
     }
 
-    /// Forgets what the margin was until now: a voter was killed on purpose, and may or may not have been missed.
+    /// Resets the margin: a voter was killed on purpose, and the polls may or may not have noticed it.
     pub(crate) fn forget_margin(&self) {
         self.pulse.forget();
     }
 
-    /// All gaps since then belong to something that was planned.
+    /// Counts all gaps since then as planned.
     pub(crate) fn planned_since(&mut self, begun: Duration) {
         let gap = self.writer.longest_gap(begun, self.now());
         if self.planned.is_none_or(|longest| gap.length() > longest.length()) {
@@ -108,15 +108,15 @@ impl Course {
         }
     }
 
-    /// Says what went on around a long gap. How long it may be is for a machine that does nothing else to show, and for
-    /// whoever reads the figures.
+    /// Prints the events around a long gap. There is no limit here: only figures of an otherwise idle machine can be
+    /// judged.
     fn explain_gap(&self) {
         if let Some(gap) = self.planned.filter(|gap| gap.length() > LONG_GAP) {
             eprintln!("a planned gap of {} ms:\n{}", gap.ms(), self.around(gap));
         }
     }
 
-    /// What was told from two seconds before a gap until a second after it, each with its time from the gap's begin, ms.
+    /// The events from two seconds before a gap until a second after it, each with its offset from the gap's start, ms.
     fn around(&self, gap: Gap) -> String {
         let begin = Clock::wall() - self.now().saturating_sub(gap.from);
         let begin = begin.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs_f64() % DAY;
@@ -133,27 +133,27 @@ impl Course {
         lines.join("\n")
     }
 
-    /// The steps are counted from here.
+    /// Counts the steps from here on.
     pub(crate) fn mark(&mut self) {
         self.mark = self.field.history().pop().map_or_else(String::new, |last| last.timestamp);
     }
 
-    /// All transitions since the mark.
+    /// All events since the mark.
     pub(crate) fn told(&self) -> Vec<Told> {
         self.field.history().into_iter().filter(|told| told.timestamp > self.mark).collect()
     }
 
-    /// The steps that were taken since the mark, without moves of leadership.
+    /// The steps since the mark, without transfers of leadership.
     pub(crate) fn steps(&self) -> Vec<String> {
         let told = self.told().into_iter().map(|told| told.event);
         told.filter(|event| STEPS.contains(&event.as_str()) && event != "LeaderMoved").collect()
     }
 
-    /// Exactly these steps were taken since the mark, in this order. The members of the last one are there a moment before
-    /// it is told.
+    /// Checks that exactly these steps were taken since the mark, in this order. The member list shows the last one a
+    /// moment before its event is published.
     pub(crate) async fn took(&self, expected: &[&str]) -> Result<()> {
         let all_told = |course: &Self| Ok((course.steps().len() >= expected.len()).then_some(()));
-        let told = self.for_a("the steps to be told", all_told).await;
+        let told = self.for_a("the events of the steps", all_told).await;
         let steps = self.steps();
         if told.is_err() || steps != expected {
             let step = |told: &Told| STEPS.contains(&told.event.as_str());
@@ -163,7 +163,7 @@ impl Course {
         Ok(())
     }
 
-    /// Nothing was changed since the mark, not even who leads.
+    /// Checks that nothing was changed since the mark, not even the leader.
     pub(crate) fn untouched(&self) -> Result<()> {
         let told: Vec<Told> =
             self.told().into_iter().filter(|told| STEPS.contains(&told.event.as_str())).collect();
@@ -171,8 +171,8 @@ impl Course {
         Ok(())
     }
 
-    /// Applies a spec everywhere and waits until it is effective and exactly these slots are settled voters. What the
-    /// writer felt of it counts as planned.
+    /// Applies a spec everywhere and waits until it is effective and exactly these slots are settled voters. Gaps of
+    /// the writer count as planned.
     pub(crate) async fn change(&mut self, spec: &str, slots: &[&str]) -> Result<()> {
         let (begun, before) = (self.now(), self.generation());
         self.mark();
@@ -184,7 +184,7 @@ impl Course {
         Ok(())
     }
 
-    /// The newest effective generation that a site tells.
+    /// The newest effective generation that a site reports.
     pub(crate) fn generation(&self) -> u64 {
         self.field.watch.statuses().values().map(|status| status.generation.0).max().unwrap_or(0)
     }
@@ -197,7 +197,7 @@ impl Course {
         self.until("the new spec to be effective", newer).await.map(drop)
     }
 
-    /// Waits until these sites see exactly these slots as live voters, and nothing is left to do.
+    /// Waits until these sites report exactly these slots as live voters, and nothing is left to do.
     pub(crate) async fn settled(&self, sites: &[String], slots: &[&str]) -> Result<Statuses> {
         let good = |now: &Statuses| {
             settled(now, sites, slots.len()) && now.values().filter(executes).all(|s| names(s) == slots)
@@ -205,28 +205,28 @@ impl Course {
         self.until(&format!("settled voters in {slots:?} and nowhere else"), good).await
     }
 
-    /// Waits for something that the statuses show.
+    /// Waits for a condition on the statuses.
     pub(crate) async fn until(&self, what: &str, good: impl Fn(&Statuses) -> bool) -> Result<Statuses> {
         self.field.watch.until(what, PATIENCE, good).await
     }
 
-    /// Waits until the site that executes tells something.
+    /// Waits for a condition on the status of the executor.
     pub(crate) async fn executing(&self, what: &str, good: impl Fn(&Status) -> bool) -> Result<()> {
         self.until(what, |now| now.values().filter(executes).any(&good)).await.map(drop)
     }
 
-    /// Waits until a status has said all of these words in one sentence.
+    /// Waits until one line of a status contains all of these words.
     pub(crate) async fn said(&self, words: &[&str]) -> Result<String> {
-        let what = format!("a status to say {words:?}");
+        let what = format!("a status with {words:?}");
         let said = |course: &Self| {
             let said = course.field.watch.said();
             Ok(said.into_iter().find(|line| words.iter().all(|word| line.contains(word))))
         };
         let found = self.for_a(&what, said).await;
-        found.with_context(|| format!("what was said:\n{}", self.field.watch.said().join("\n")))
+        found.with_context(|| format!("reported so far:\n{}", self.field.watch.said().join("\n")))
     }
 
-    /// Waits for something that is not in the statuses.
+    /// Waits for a condition that the statuses do not show.
     pub(crate) async fn for_a<T>(
         &self,
         what: &str,
@@ -240,13 +240,13 @@ impl Course {
             if clock.elapsed() > PATIENCE {
                 let how = self.field.watch.describe();
                 let error = self.writer.last_error().unwrap_or_default();
-                bail!("waited {PATIENCE:?} for {what} (writer: {error}); this is how it stands:\n{how}");
+                bail!("waited {PATIENCE:?} for {what} (writer: {error}); current state:\n{how}");
             }
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// Some more acknowledged writes, through whatever is there.
+    /// Waits for more acknowledged writes, through any available member.
     pub(crate) async fn writes(&self) -> Result<()> {
         let then = self.writer.acknowledged();
         let more = |course: &Self| Ok((course.writer.acknowledged() > then + 2).then_some(()));
@@ -263,7 +263,7 @@ impl Course {
         self.told_of(slot, |member| member.zone.clone())
     }
 
-    /// What the site that executes says of a member; any other one while none does, as in a hand-over.
+    /// What the executor reports of a member; any other site's report while there is no executor, as in a hand-over.
     fn told_of<T>(&self, slot: &str, of: impl Fn(&MemberStatus) -> T) -> Result<T> {
         let statuses = self.field.watch.statuses();
         let members = statuses.values().filter(executes).chain(statuses.values()).flat_map(|s| &s.members);
@@ -283,7 +283,7 @@ impl Course {
         self.field.mesh.up(site, UP).await
     }
 
-    /// Kills the agents of these sites and waits for their end; their members go on.
+    /// Kills the agents of these sites and waits for their end; their members keep running.
     pub(crate) async fn kill_agents<S: AsRef<str>>(&self, sites: &[S]) -> Result<()> {
         for site in sites {
             let killed = self.field.mesh.run.kill(site.as_ref(), Kind::Agent);
@@ -307,20 +307,20 @@ impl Course {
         wipe(&self.field.mesh, self.field.site(site)?)
     }
 
-    /// What lies in the archive of a slot.
+    /// The entries in the archive of a slot.
     pub(crate) fn archive(&self, site: &str, slot: &str) -> Result<Vec<String>> {
         let volume = self.field.site(site)?.member(FEDERATION, &format!("{FEDERATION}-{slot}"));
         let entries = std::fs::read_dir(volume.join("archive")).into_iter().flatten().flatten();
         Ok(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
     }
 
-    /// Ends a case with settled voters in exactly these slots: what etcd itself lists, whether all that was acknowledged is
-    /// there, and that `least` was the smallest margin of the etcds.
+    /// Ends a case with settled voters in exactly these slots: checks the member list of etcd itself, that no
+    /// acknowledged write is lost, and that `least` was the smallest margin of the etcds.
     pub(crate) async fn end(self, sites: &[&str], slots: &[&str], least: i64) -> Result<Outcome> {
         self.end_between(sites, slots, least, least).await
     }
 
-    /// The same for something so short that two looks may have missed it: the smallest margin is one of these.
+    /// The same for a state so short that two polls may have missed it: the smallest margin is between these.
     pub(crate) async fn end_between(
         self,
         sites: &[&str],
@@ -343,10 +343,10 @@ impl Course {
         let mut outcome = self.field.outcome(&self.writer).await?;
         self.explain_gap();
         outcome.planned_gap_ms = self.planned.map(Gap::ms);
-        // A short case can be over before the second look.
-        self.for_a("a margin that was felt twice", |course| Ok(course.pulse.smallest())).await?;
+        // A short case can be over before the second poll.
+        self.for_a("a margin that was measured twice", |course| Ok(course.pulse.smallest())).await?;
         outcome.smallest_margin = self.pulse.smallest();
-        let margin = outcome.smallest_margin.context("no margin was ever felt")?;
+        let margin = outcome.smallest_margin.context("no margin was measured")?;
         ensure!(
             (least..=most).contains(&margin),
             "the smallest margin was {margin}, not from {least} to {most}"
@@ -355,7 +355,7 @@ impl Course {
     }
 }
 
-/// Whether this status is of the site that executes.
+/// Whether this status is of the executor.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as a filter passes it")]
 pub(crate) fn executes(status: &&Status) -> bool {
     status.executor.as_deref() == Some(status.observed_from.as_str())

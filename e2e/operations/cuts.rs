@@ -1,4 +1,4 @@
-//! Links are cut and healed: nobody is removed for being silent, and nothing changes without those who have to agree.
+//! Links are cut and healed: no member is removed for being unreachable, and nothing changes without the needed sites.
 
 use anyhow::{Result, ensure};
 use quorate_e2e::net::Traffic;
@@ -16,8 +16,8 @@ pub(crate) const CASES: &[Case] = &[
 const SITES: [&str; 3] = ["east", "north", "west"];
 const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 
-/// No agent hears another one while a fourth site is to take over from one of three. Writes go on, nothing is changed, each
-/// agent says whom it misses; when the mesh is back, it is done.
+/// No agent reaches another one while a fourth site is to replace one of three. Writes continue, nothing is changed,
+/// each agent reports its unreachable peers; when the mesh is back, the change completes.
 fn mesh(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["east", "north", "south", "west"], &[], |field| async move {
         let before = field.spec(&SITES, &[]);
@@ -33,7 +33,7 @@ fn mesh(minor: Minor) -> Result<Outcome> {
         for site in SITES {
             course.said(&[&format!("{site}: PeersReachable=False")]).await?;
         }
-        // An agent that hears nobody knows of no quorum but by hearsay: hands off, and each of them says so.
+        // An agent that reaches no peer cannot confirm a quorum: it changes nothing, and reports that.
         course.field.watch.from_now();
         course.field.apply(&after)?;
         for site in SITES {
@@ -54,7 +54,7 @@ fn mesh(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// The agents hear each other, but etcd of one site reaches no other one: first a follower's, then the leader's.
+/// The agents reach each other, but the etcd of one site reaches no other one: first a follower's, then the leader's.
 fn etcd(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
@@ -67,9 +67,9 @@ fn etcd(minor: Minor) -> Result<Outcome> {
             let id = course.id(&format!("{site}-0"))?;
             course.field.watch.from_now();
             course.field.net()?.isolate(&site, Traffic::Peer)?;
-            // Its agent is heard and says that it runs, and still it does not count.
+            // Its agent is reachable and reports a running etcd, but the member does not count as alive.
             course
-                .executing(&format!("member {id} not to count while all agents are heard"), |status| {
+                .executing(&format!("member {id} not to count while all agents are reachable"), |status| {
                     let state =
                         status.members.iter().find(|member| member.id == id).map(|m| m.state.as_str());
                     let heard = status.sites.iter().all(|site| site.reachable);
@@ -98,8 +98,8 @@ fn unchanged(
     Ok(())
 }
 
-/// The leader still sends but hears nothing, and then another leader hears everything but is heard by nobody: each time
-/// another one leads, writes go on, and it comes back as it was.
+/// The leader sends but receives nothing, and then another leader receives but cannot send: each time another one takes
+/// over, writes continue, and the old one returns unchanged.
 fn one_way(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
@@ -118,7 +118,7 @@ fn one_way(minor: Minor) -> Result<Outcome> {
                 }
             }
             course
-                .executing("another site to execute, and to miss the one that led", |status| {
+                .executing("another executor that reports the old one as unreachable", |status| {
                     let misses =
                         |name: &str| status.sites.iter().any(|site| site.name == name && !site.reachable);
                     status.observed_from != leader && misses(&leader) && status.arithmetic.margin == 0
@@ -146,7 +146,7 @@ fn single(minor: Minor) -> Result<Outcome> {
         for one in [&third, &leader] {
             course.field.watch.from_now();
             course.field.net()?.cut(one, &follower, Traffic::All)?;
-            // Each of the two misses the other one, and the third misses nobody.
+            // Each of the two reports the other one as unreachable; the third reaches both.
             course.said(&[&format!("{follower}: PeersReachable=False"), one]).await?;
             course.said(&[&format!("{one}: PeersReachable=False"), &follower]).await?;
             course.writes().await?;

@@ -1,4 +1,4 @@
-//! The file goes at every site, and comes back.
+//! The manifest is deleted at every site, and created again.
 
 use anyhow::{Result, ensure};
 use quorate_cli::demo::process::Kind;
@@ -13,13 +13,13 @@ pub(crate) const CASES: &[Case] = &[case("delete::gone_everywhere_and_created_ag
 const SITES: [&str; 3] = ["east", "north", "west"];
 const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 
-/// Gone at one site it stops nothing; gone at all, every etcd stops and its data stay; created again, the same members go
-/// on with them.
+/// Deleted at one site, it stops nothing; deleted at all, every etcd stops and its data stay; created again, the same
+/// members continue with these data.
 fn gone_and_back(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
         for site in &field.mesh.sites {
-            // A folder that is empty is no deletion.
+            // An empty folder is not a deletion.
             std::fs::write(site.manifests().join("README"), "the federations of this site\n")?;
         }
         let course = Course::begin(field, &spec, &SLOTS).await?;
@@ -40,7 +40,7 @@ fn gone_and_back(minor: Minor) -> Result<Outcome> {
                 status.is_some_and(|s| s.conditions.iter().any(|c| c.reason == "Deleted"))
             })
         };
-        course.until("every site to say that it is deleted", deleted).await?;
+        course.until("every site to report the deletion", deleted).await?;
         for site in SITES {
             course.field.gone(site, &[Kind::Member, Kind::Etcd], PATIENCE).await?;
         }
@@ -48,7 +48,7 @@ fn gone_and_back(minor: Minor) -> Result<Outcome> {
         course.settled(&course.field.sites, &SLOTS).await?;
         ensure!(course.field.members() == members, "{members:?} became {:?}", course.field.members());
         course.writes().await?;
-        // Nothing runs in between: no voter of three is two less than a majority.
+        // Nothing runs in between: no live voter of three is two less than a majority.
         course.end(&SITES, &SLOTS, -2).await
     })
 }

@@ -15,12 +15,12 @@ pub(crate) const CASES: &[Case] = &[
 const SITES: [&str; 3] = ["east", "north", "west"];
 const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 
-/// One site holds another spec: each status names it, what needs no agreement goes on, and no member is changed until all
-/// agree. Not even one whose data are lost.
+/// One site has another spec: each status names it, writes continue, and no member is changed until all agree, not even
+/// one whose data are lost.
 fn one_site(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
-        // The same layout, said explicitly: another digest.
+        // The same layout, stated explicitly: another digest.
         let other = field.spec(&SITES, &["members: 3"]);
         let mut course = Course::begin(field, &spec, &SLOTS).await?;
         let leader = course.field.leader().await?;
@@ -59,7 +59,7 @@ fn one_site(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// One site says pause: data that are lost stay lost and a new spec waits, until it says so no more.
+/// One site pauses the federation: lost data are not replaced and a new spec waits, until the pause ends.
 fn pause(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);

@@ -1,7 +1,7 @@
-//! The agent that executes is killed before and after every effect of an add, a promotion, a removal and a move of
-//! leadership, by itself at the named moment (the feature `crash-points` of the agent).
+//! The executor's agent is killed before and after every effect of an addition, a promotion, a removal and a transfer
+//! of leadership: it kills itself at the named moment (the agent's feature `crash-points`).
 //!
-//! What is durable then is all that the next run has: the record of each agent, and the list of etcd.
+//! The next run has only the durable state: the record of each agent, and the member list of etcd.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_cli::demo::process::Kind;
@@ -30,8 +30,8 @@ const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
 const SLOTS: [&str; 5] = ["a-0", "b-0", "c-0", "d-0", "e-0"];
 const STEPS: [&str; 3] = ["AddLearner", "Promote", "Remove"];
 
-/// Growth from three to five voters and back, which is each step twice: the agent dies at all moments of `first` in the
-/// first of the two, and at those of `second` in the second. Between two deaths it is started again, and goes on.
+/// Scales from three to five voters and back, so that each step occurs twice: the agent dies at all moments of `first`
+/// in the first of the two, and at those of `second` in the second. After each death it is restarted, and continues.
 fn killed(minor: Minor, first: &'static [&'static str], second: &'static [&'static str]) -> Result<Outcome> {
     on_sites(minor, &ALL, &[], |field| async move {
         let three = field.spec(&ALL[..3], &["members: 3"]);
@@ -39,7 +39,7 @@ fn killed(minor: Minor, first: &'static [&'static str], second: &'static [&'stat
         let course = Course::begin(field, &three, &SLOTS[..3]).await?;
         let etcds = course.field.etcds();
         let kept: Vec<String> = SLOTS[..3].iter().map(|slot| course.id(slot)).collect::<Result<_>>()?;
-        // Nobody that leads is to be removed: that is the last case.
+        // No leader is removed here: that is the last case.
         let mut deaths: Vec<String> = Vec::new();
         for moments in [first, second] {
             for step in &STEPS[..2] {
@@ -47,7 +47,7 @@ fn killed(minor: Minor, first: &'static [&'static str], second: &'static [&'stat
             }
         }
         course.dies_at(&deaths, &five, &SLOTS).await?;
-        ensure!(ALL[..3].contains(&course.field.leader().await?.as_str()), "a newcomer leads");
+        ensure!(ALL[..3].contains(&course.field.leader().await?.as_str()), "a new voter leads");
         let removals =
             |moments: &[&str]| moments.iter().map(|moment| format!("Remove {moment}")).collect::<Vec<_>>();
         course.dies_at(&[removals(first), removals(second)].concat(), &three, &SLOTS[..3]).await?;
@@ -63,7 +63,7 @@ fn killed(minor: Minor, first: &'static [&'static str], second: &'static [&'stat
     })
 }
 
-/// A swap of the site that leads: the agent dies around the call that moves leadership away.
+/// Replaces the leader's site: the agent dies around the call that transfers leadership.
 fn moving(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &ALL[..4], &[], |field| async move {
         let before = field.spec(&ALL[..3], &[]);
@@ -79,7 +79,7 @@ fn moving(minor: Minor) -> Result<Outcome> {
 }
 
 impl Course {
-    /// Applies a spec and lets the executing agent die at each of these moments, one after the other.
+    /// Applies a spec and lets the executor's agent die at each of these moments, one after the other.
     async fn dies_at(&self, moments: &[String], spec: &str, slots: &[&str]) -> Result<()> {
         let before = self.generation();
         let mut moments = moments.iter();
@@ -92,7 +92,7 @@ impl Course {
                 self.start(&site).await?;
                 break;
             };
-            // Before it is back: what it does first may be what is named.
+            // Set before it returns: the moment may be the first thing that it does.
             self.arm(next)?;
             moment = next;
             self.start(&site).await?;
@@ -102,8 +102,8 @@ impl Course {
         self.settled(&sites, slots).await.map(drop)
     }
 
-    /// Whichever agent comes to this moment first is to die there. What an agent left open is closed by the same step once
-    /// more or by a Void, as its successor sees the others by then: then the moments of those count as well.
+    /// The first agent that reaches this moment dies there. Its successor resolves a pending intent by the same step or
+    /// by a Void, depending on the state of the other sites, so the moments of those count as well.
     fn arm(&self, moment: &str) -> Result<()> {
         for site in &self.field.mesh.sites {
             let also = match moment.split_once(' ') {
@@ -116,7 +116,7 @@ impl Course {
         Ok(())
     }
 
-    /// Waits until an agent has died at this moment; its site. The others live on unharmed.
+    /// Waits until an agent has died at this moment; returns its site. The other agents will not die there.
     async fn dead_agent(&self, moment: &str) -> Result<String> {
         let clock = Clock::start();
         let reached = |site: &&quorate_cli::demo::mesh::Site| !site.state().join("crash-point").exists();
@@ -126,7 +126,7 @@ impl Course {
             }
             if clock.elapsed() > PATIENCE {
                 bail!(
-                    "no agent came to {moment:?} (is the binary built with --all-features?):\n{}\n{:?}",
+                    "no agent reached {moment:?} (is the binary built with --all-features?):\n{}\n{:?}",
                     self.field.watch.describe(),
                     self.steps()
                 );
@@ -134,7 +134,7 @@ impl Course {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         };
         for other in self.field.mesh.sites.iter().filter(|other| other.name != site.name) {
-            // Leadership may move: nobody else is to follow.
+            // Leadership may move, and no second agent is to die.
             let _ = std::fs::remove_file(other.state().join("crash-point"));
         }
         self.field.gone(&site.name, &[Kind::Agent], UP).await?;

@@ -1,5 +1,5 @@
-//! The how-to pages, run as they stand: every command of `docs/how-to`, at machines that are network namespaces with an
-//! `/etc`, `/var/lib`, `/opt` and `/usr/local/bin` of their own.
+//! Runs every command of `docs/how-to` as the pages have it, on machines that are network namespaces with their own
+//! `/etc`, `/var/lib`, `/opt` and `/usr/local/bin`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub(crate) const CASES: &[Case] = &[Case {
     run: every_command,
 }];
 
-/// What the tests understand of systemd: it starts the command of the unit, and a restart leaves its children alone.
+/// The part of systemd that the pages need: it starts the command of the unit, and a restart leaves its children alone.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 set -e
 unit=/etc/systemd/system/quorate-agent.service
@@ -46,7 +46,7 @@ command=$(sed -n 's/^ExecStart=//p' "$unit")
 setsid sh -c "echo \$\$ >/var/lib/agent.pid; exec $command" </dev/null >>/var/lib/agent.log 2>&1 &
 "#;
 
-/// Gives a command the folders of its machine, in the place of ours.
+/// Runs a command with the folders of its machine mounted over the host's.
 const ENTER: &str = r#"
 for folder in etc var/lib opt usr/local/bin; do mount --bind "$1/$folder" "/$folder"; done
 cd "$1/root"; shift; exec "$@"
@@ -55,13 +55,13 @@ cd "$1/root"; shift; exec "$@"
 struct Stage {
     net: Arc<Net>,
     folder: PathBuf,
-    /// The last token of an invitation, and who waits for its use.
+    /// The token of the last invitation, and the process that waits for its use.
     invited: Mutex<Option<(String, Child)>>,
     mesh: Mutex<Option<String>>,
 }
 
 impl Drop for Stage {
-    /// All processes of the machines end with the test: each has its folder in the environment.
+    /// Kills all processes of the machines: each has the folder of this test in its environment.
     fn drop(&mut self) {
         let mark = format!("QUORATE_STAGE={}", self.folder.display());
         for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -149,7 +149,7 @@ impl Stage {
         Ok(command)
     }
 
-    /// Runs a line at a site; its code and all that it said.
+    /// Runs a line at a site; returns its exit code and output.
     async fn run(&self, site: &str, line: &str) -> Result<(i32, String)> {
         let run = self.command(site, line)?.kill_on_drop(true).output();
         let output = tokio::time::timeout(PATIENCE, run).await;
@@ -173,7 +173,7 @@ impl Stage {
         lines.get(lines.len().saturating_sub(12)..).unwrap_or_default().join("\n")
     }
 
-    /// Runs one line of a page as a person would: with the id and the token that were printed, and a little patience.
+    /// Runs one line of a page as a user would: with the id and the token that were printed, and with retries.
     async fn line(&self, site: &str, line: &Line) -> Result<()> {
         let mesh = self.mesh.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
         let command = line.command.replace("<id>", &mesh);
@@ -218,12 +218,12 @@ impl Stage {
         }
     }
 
-    /// What it finds depends on how busy this machine is; that everybody is heard does not.
+    /// Other findings depend on the load of this machine; that all agents are reachable does not.
     async fn doctor(&self, site: &str, line: &str) -> Result<()> {
         let clock = Clock::start();
         loop {
             let (_, text) = self.run(site, line).await?;
-            if text.contains("AGENT HEARS") && !text.contains("mesh: ") {
+            if text.contains("AGENT REACHES") && !text.contains("mesh: ") {
                 return Ok(());
             }
             if clock.elapsed() > UP {
@@ -243,7 +243,7 @@ impl Stage {
 
     async fn accept(&self, site: &str, line: &str) -> Result<()> {
         let invited = self.invited.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let (token, mut child) = invited.context("nobody was invited")?;
+        let (token, mut child) = invited.context("there is no invitation")?;
         self.good(site, &line.replace("<token>", &token)).await?;
         let ended = tokio::time::timeout(UP, child.wait()).await??;
         if !ended.success() {
@@ -267,7 +267,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Two more machines, made as the first page says.
+    /// Sets up two more machines, as the first page describes.
     async fn enlarge(&self) -> Result<()> {
         let address = |site: &str| self.net.address(site);
         let mut hosts = String::new();
@@ -326,7 +326,7 @@ impl Stage {
         Ok(())
     }
 
-    /// The sites of the voters as `east` tells them.
+    /// The sites of the voters, as `east` reports them.
     async fn voters(&self) -> Result<Vec<String>> {
         let text = self.good("east", "quorate status etcd/main -o json 2>/dev/null").await?;
         let status: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
@@ -367,7 +367,7 @@ impl Stage {
     }
 }
 
-/// Commands are found in a page as they are meant.
+/// Checks the parser of the pages.
 fn understood() -> Result<()> {
     let page = "text\n```console\nall$ cat > x <<'E'\n> a\n>\n> b\n> E\nnoise\neast! quorate no\n```\neast$ not this\n";
     let found = commands(page);

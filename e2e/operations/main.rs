@@ -1,4 +1,4 @@
-//! The whole life of an etcd, each operation with a writer running.
+//! The whole life cycle of an etcd cluster, each operation with an active writer.
 
 mod address;
 mod adopt;

@@ -1,4 +1,4 @@
-//! Sites and agents that are away for a while: nothing is replaced, nothing is lost, and etcd goes on without agents.
+//! Sites and agents are down for a while: nothing is lost, and etcd runs on without agents.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[Case] = &[
 const SITES: [&str; 3] = ["east", "north", "west"];
 const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 
-/// First a follower's site, then the leader's: the others write on, wait for it, and take it back as it was.
+/// First a follower's site, then the leader's: the others continue to write, wait for it, and it returns unchanged.
 fn site(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
@@ -32,7 +32,7 @@ fn site(minor: Minor) -> Result<Outcome> {
             course.field.watch.from_now();
             course.mark();
             course.kill_site(&site).await?;
-            // Silence is no proof of death: whoever executes says so, and what would be needed to act on it.
+            // An unreachable site does not prove a dead member: the executor reports that, and what it would need.
             course.said(&["PeersReachable=False", &site]).await?;
             course.said(&["LostMemberUnconfirmed", &id]).await?;
             course
@@ -52,13 +52,13 @@ fn site(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A machine comes back from a copy that was made a while ago: record, marks and directory are all as old, and its etcd
-/// would have forgotten what it acknowledged. The others have seen more; it is not started, and replaced (rule I5).
+/// A machine is restored from an old copy: record, marks and directory are equally old, and its etcd would have lost
+/// writes that it acknowledged. The other agents have seen a newer state; it is not started, but replaced (rule I5).
 fn put_back(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
         let course = Course::begin(field, &spec, &SLOTS).await?;
-        // A follower, so that no term changes: a new one would be written down at once, an index is not.
+        // A follower, so that the term does not change: a new term would be recorded at once, an index is not.
         let leader = course.field.leader().await?;
         let site = course.field.other_than(&[&leader])?;
         let slot = format!("{site}-0");
@@ -86,7 +86,7 @@ fn put_back(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Agents die, their members do not: no etcd is restarted, no write waits, and the agents adopt what they find.
+/// Agents die, their members do not: no etcd is restarted, writes continue, and new agents find the running members.
 fn agents(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
@@ -94,14 +94,14 @@ fn agents(minor: Minor) -> Result<Outcome> {
         let (members, etcds) = (course.field.members(), course.field.etcds());
         let begun = course.now();
         course.mark();
-        // The one that executes, and another one.
+        // The executor, and another one.
         let leader = course.field.leader().await?;
         let other = course.field.other_than(&[&leader])?;
         let left = course.field.other_than(&[&leader, &other])?;
         course.kill_agents(&[&leader, &other]).await?;
         course.said(&[&format!("{left}: PeersReachable=False")]).await?;
         course
-            .until("the agent that is left to miss the others", |now| {
+            .until("the last agent to report the others as unreachable", |now| {
                 let reachable = |status: &Status| status.sites.iter().filter(|site| site.reachable).count();
                 now.len() == 1 && now.get(&left).is_some_and(|status| reachable(status) == 1)
             })
@@ -128,7 +128,7 @@ fn agents(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Two sites work, and the status says which of them must not be lost. When it is, nobody touches anything.
+/// Two sites work, and the status reports which of them must not be lost. After its loss no agent changes anything.
 fn two_sites(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["large", "small"], &[], |field| async move {
         let slots = ["large-0", "large-1", "small-0"];
@@ -149,8 +149,8 @@ fn two_sites(minor: Minor) -> Result<Outcome> {
             let quorate = status.conditions.iter().find(|c| c.kind == ConditionType::Quorate);
             quorate.is_some_and(|c| c.status == ConditionStatus::False && c.reason == "QuorumLost")
         };
-        course.until("the loss of quorum to be told", |now| now.get("small").is_some_and(lost)).await?;
-        // A put that was in flight may have come through; then there is nothing more.
+        course.until("the loss of quorum to be reported", |now| now.get("small").is_some_and(lost)).await?;
+        // A put that was in flight may have succeeded; after that there are no more.
         let (acknowledged, since) = (course.writer.acknowledged(), course.now());
         course
             .for_a("a while without a leader", |course| Ok((course.now() > since + QUIET).then_some(())))

@@ -1,4 +1,4 @@
-//! Leadership goes where a majority is near.
+//! Leadership moves to where a majority is near.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const AFTER: &str = "placementAfter: 10s";
 const FAR: Duration = Duration::from_millis(60);
 const NEAR: Duration = Duration::from_millis(4);
 
-/// The first member is born far from the two others. One of those leads in the end, by one move, and stays.
+/// The bootstrap is at the site that is far from the two others. One of those takes over with one transfer, and stays.
 fn near(minor: Minor) -> Result<Outcome> {
     let sites = ["a", "b", "c"];
     on_sites(minor, &sites, &[], |field| async move {
@@ -37,7 +37,7 @@ fn near(minor: Minor) -> Result<Outcome> {
         course.executing("a leader near another voter", |status| status.observed_from != "a").await?;
         ensure!(field.leader().await? != "a", "the far member still leads");
         course.planned_since(begun);
-        // Nobody hands back and forth: for twice the time that a better one would have needed.
+        // Leadership does not move back and forth: checked for twice the time after which a better leader takes over.
         let hold = course.now() + 2 * Duration::from_secs(10);
         course.for_a("a while", |course| Ok((course.now() > hold).then_some(()))).await?;
         ensure!(moves(&course) == 1, "leadership was moved {} times", moves(&course));

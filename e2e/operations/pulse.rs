@@ -1,4 +1,4 @@
-//! How many voters more than a majority there are, as the etcds themselves have it: not as any agent tells it.
+//! Measures how many voters above a majority are alive, by the answers of the etcds and not by any agent's report.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,12 +12,12 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::client::MemberList;
 use tokio::task::JoinSet;
 
-/// Between two looks: every state between two membership changes lasts for seconds.
+/// Poll interval: every state between two membership changes lasts for seconds.
 const EVERY: Duration = Duration::from_millis(400);
-/// What does not answer by then counts as down.
+/// An etcd that does not answer by then counts as down.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// What one etcd says.
+/// The answer of one etcd.
 #[derive(Debug, Clone)]
 struct Beat {
     id: u64,
@@ -28,13 +28,13 @@ struct Beat {
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// The margin of the last look.
+    /// The margin of the last poll.
     last: Option<i64>,
     smallest: Option<i64>,
     list: Option<MemberList>,
 }
 
-/// Feels the pulse of all etcds of a field until it is dropped.
+/// Polls all etcds of a field until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Pulse {
     seen: Arc<Mutex<Seen>>,
@@ -42,7 +42,7 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
-    /// `strangers` lead to etcds that no site of the field has started.
+    /// `strangers` are clients of external etcds, which no site of the field has started.
     pub(crate) fn start(field: &Arc<Field>, strangers: Vec<EtcdClient>) -> Self {
         let pulse = Self { seen: Arc::default(), drain: Drain::new() };
         let (field, seen) = (Arc::clone(field), Arc::clone(&pulse.seen));
@@ -58,12 +58,12 @@ impl Pulse {
         pulse
     }
 
-    /// Forgets what was.
+    /// Resets the measurement.
     pub(crate) fn forget(&self) {
         *lock(&self.seen) = Seen::default();
     }
 
-    /// The smallest margin that two looks in a row have found: one alone may have met a busy machine or an election.
+    /// The smallest margin in two polls in a row: a single one may have met a busy machine or an election.
     pub(crate) fn smallest(&self) -> Option<i64> {
         lock(&self.seen).smallest
     }
@@ -81,10 +81,10 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
 
 impl Seen {
     fn note(&mut self, beats: &[Beat]) {
-        // One that is cut off may believe for a while that it leads: the highest term is right.
+        // A partitioned member may believe for a while that it leads: the highest term is right.
         let leader = beats.iter().filter(|beat| beat.leader == beat.id).max_by_key(|beat| beat.term).cloned();
         let (leader, list) = leader.map_or((None, None), |beat| (Some((beat.id, beat.term)), beat.list));
-        // Without a leader nobody can have changed it since.
+        // Without a leader the list cannot have changed since.
         self.list = list.or_else(|| self.list.take());
         let Some(list) = &self.list else { return };
         let voters = list.members.iter().filter(|member| !member.is_learner);
@@ -109,7 +109,7 @@ async fn feel(field: &Field, clients: &mut BTreeMap<String, EtcdClient>) -> Vec<
     let etcds = field.mesh.run.processes().into_iter().filter(|process| process.kind == Kind::Etcd);
     let mut asked = JoinSet::new();
     for etcd in etcds {
-        // One that ends just now need not be asked.
+        // An etcd that is just exiting is skipped.
         if let Ok(client) = client(field, &etcd, clients).await {
             asked.spawn(beat(client));
         }

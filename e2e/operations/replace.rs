@@ -1,4 +1,4 @@
-//! A member goes and another one takes its place.
+//! A member is replaced by another one.
 
 use anyhow::{Result, ensure};
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
@@ -13,7 +13,7 @@ pub(crate) const CASES: &[Case] = &[
 const SITES: [&str; 3] = ["east", "north", "west"];
 const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 
-/// A zone of a site is given up for another one, and taken back: the voter there is replaced while it lives.
+/// A zone of a site is exchanged for another one, and back: the voter there is replaced while it is alive.
 fn another_zone(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["a"], &["w", "x", "y", "z"], |field| async move {
         let zones = |third: &str| field.spec(&[&format!("a, zones: [x, y, {third}]")], &["members: 3"]);
@@ -23,7 +23,7 @@ fn another_zone(minor: Minor) -> Result<Outcome> {
         let kept = [course.id("a-0")?, course.id("a-1")?];
         let steps = ["SpecActivated", "LearnerAdded", "LearnerPromoted", "VoterRemoved"];
 
-        // The address of a member is its own for life: the new one gets the next ordinal, and the old one is free again.
+        // A member keeps its address for its lifetime: the new one gets the next ordinal, and the old one becomes free.
         for (spec, slot, zone) in [(&after, "a-3", "w"), (&before, "a-2", "z")] {
             course.change(spec, &["a-0", "a-1", slot]).await?;
             course.took(&steps).await?;
@@ -49,15 +49,15 @@ fn lost(minor: Minor) -> Result<Outcome> {
             course.said(&["DataLost=True", &old, &site]).await?;
             course.until("another member there", |_| course.id(&slot).is_ok_and(|id| id != old)).await?;
             course.settled(&course.field.sites, &SLOTS).await?;
-            // A dead member goes first: etcd adds nobody while one of three is missing.
+            // A dead member is removed first: etcd accepts no addition while one of three is missing.
             course.took(&["VoterRemoved", "LearnerAdded", "LearnerPromoted"]).await?;
             ensure!(!course.field.members().contains(&old), "{old} is still listed");
-            // The death of a leader is no planned gap; what follows is.
+            // The gap after the death of a leader is not a planned one.
             if !leader {
                 course.planned_since(begun);
             }
         }
-        // Until another one is elected nobody answers for a quorum.
+        // During an election fewer than a majority may agree on a leader.
         course.end_between(&SITES, &SLOTS, -1, 0).await
     })
 }

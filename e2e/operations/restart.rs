@@ -13,10 +13,10 @@ const SITES: [&str; 3] = ["a", "b", "c"];
 /// Whether a status shows the point.
 type Point = fn(&Status) -> bool;
 
-/// What the statuses show of an add, in order; at each of these all agents die at once and come back.
+/// The stages of an addition, as the statuses show them; at each of these all agents are killed at once and restarted.
 const POINTS: [(&str, Point); 5] = [
     ("the new spec", |status| status.generation.0 > 1),
-    ("an open intent", |status| status.intent.as_deref().is_some_and(|intent| intent.contains("Open"))),
+    ("a pending intent", |status| status.intent.as_deref().is_some_and(|intent| intent.contains("Open"))),
     ("a learner", |status| status.members.iter().any(|member| member.role == "learner")),
     ("a learner that is alive", |status| {
         status.members.iter().any(|member| member.role == "learner" && member.state == "alive")
@@ -31,7 +31,7 @@ fn every_agent(minor: Minor) -> Result<Outcome> {
         let course = Course::begin(field, &one, &["a-0"]).await?;
         let (first, seed) = (course.id("a-0")?, course.field.etcds());
         course.field.apply(&three)?;
-        // Before anybody has acted on it, and then whenever something has happened.
+        // Once before any agent has acted on the spec, and then after each stage.
         course.all_again().await?;
         for (what, seen) in POINTS {
             course.until(&format!("{what}, at some site"), |now| now.values().any(seen)).await?;

@@ -1,4 +1,4 @@
-//! Growing and shrinking.
+//! Scaling up and down.
 
 use anyhow::{Result, ensure};
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
@@ -29,7 +29,7 @@ fn one_three_five_and_back(minor: Minor) -> Result<Outcome> {
         course.change(&three, &["a-0", "b-0", "c-0"]).await?;
         course.took(&shrunk).await?;
 
-        // Without the flag the file is refused in each site, and nothing happens.
+        // Without the flag every site rejects the manifest, and nothing changes.
         course.mark();
         let before = course.generation();
         course.field.apply(&unpermitted)?;

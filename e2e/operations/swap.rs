@@ -15,11 +15,11 @@ pub(crate) const CASES: &[Case] = &[
     case("move_everything::aborted_before_the_first_removal", aborted),
 ];
 
-/// How long an even number of voters may last (safety.md I12).
+/// How long an even number of voters may last (docs/design/rules.md).
 const EVEN: Duration = Duration::from_mins(1);
 const REPLACED: [&str; 3] = ["LearnerAdded", "LearnerPromoted", "VoterRemoved"];
 
-/// One site out, another one in; the one that goes is the one that leads.
+/// One site is replaced by another one; the removed one is the leader's.
 fn swap(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["east", "north", "south", "west"], &[], |field| async move {
         let (before, after) = (["east", "north", "west"], ["east", "north", "south"]);
@@ -40,7 +40,7 @@ fn swap(minor: Minor) -> Result<Outcome> {
             "the leader was removed before it had handed over: {order:?}"
         );
         ensure!([course.id("east-0")?, course.id("north-0")?] == kept, "a voter that stays was replaced");
-        // What is left of it is kept, and nothing of it runs.
+        // Its data are archived, and none of its processes runs.
         let archived = |course: &Course| {
             let archive = course.archive("west", "west-0")?;
             let gone = course.field.etcds().iter().all(|(site, _)| site != "west");
@@ -51,8 +51,8 @@ fn swap(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// The site that comes joined the mesh when the etcd was there already. etcd reads the roots of its peers at its start, so
-/// each voter is restarted first, one at a time and never as leader; then it is a swap like any other.
+/// The new site joined the mesh after the bootstrap. etcd reads the roots of its peers at its start, so each voter is
+/// restarted first, one at a time and never as leader; the rest is an ordinary swap.
 fn introduced_later(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["east", "north", "south", "west"], &[], |field| async move {
         let (before, after) = (["east", "north", "west"], ["east", "north", "south"]);
@@ -62,7 +62,7 @@ fn introduced_later(minor: Minor) -> Result<Outcome> {
         let (begin, swapped) = (field.spec(&before, &[]), field.spec(&after, &[]));
         let mut course = Course::begin(field, &begin, &["east-0", "north-0", "west-0"]).await?;
         let (first, kept) = (course.field.etcds(), [course.id("east-0")?, course.id("north-0")?]);
-        // As after `quorate mesh invite` and `accept`: agents know a new peer when they are started.
+        // As after `quorate mesh invite` and `accept`: agents read their peers at start-up.
         course.kill_agents(&before).await?;
         for site in before {
             course.field.introduce(site, "south")?;
@@ -85,7 +85,7 @@ fn introduced_later(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Hands leadership to the member in a slot, as an operator would.
+/// Transfers leadership to the member in a slot, as an operator would.
 async fn lead(course: &Course, slot: &str) -> Result<()> {
     let leader = course.field.leader().await?;
     let id = course.id(slot)?;
@@ -96,8 +96,8 @@ async fn lead(course: &Course, slot: &str) -> Result<()> {
     course.executing("the move of leadership", |status| status.leader.as_deref() == Some(&id)).await
 }
 
-/// Everything moves from two sites to two others: all new voters come in before the first old one goes, and leadership is
-/// with the new ones before old and new are as many: then a cut between them would stop writes, for as short as can be.
+/// Moves everything from two sites to two others: all new voters are added before an old one is removed, and a new one
+/// leads before old and new are equally many. As a partition would then stop writes, that state is kept short.
 async fn relocate(course: &mut Course, spec: &str, slots: &[&str]) -> Result<()> {
     let voters = slots.len();
     let old = course.field.members();
@@ -115,7 +115,7 @@ async fn relocate(course: &mut Course, spec: &str, slots: &[&str]) -> Result<()>
     ensure!(lasted < EVEN, "the balanced state lasted {lasted:?}");
     let handed = told[..promoted].iter().rev().find(|told| told.event == "LeaderMoved");
     let handed = &handed.context("leadership was not moved before the balanced state")?.message;
-    ensure!(!old.iter().any(|id| handed.contains(id)), "{handed}, and that one is to go");
+    ensure!(!old.iter().any(|id| handed.contains(id)), "{handed}, which is to be removed");
     Ok(())
 }
 
@@ -125,13 +125,13 @@ fn moved(voters: usize) -> Vec<&'static str> {
     ["SpecActivated"].into_iter().chain(add).chain(std::iter::repeat_n("VoterRemoved", voters)).collect()
 }
 
-/// Where the n-th (from one) of these transitions is.
+/// The index of the n-th (from one) of these events.
 fn nth(told: &[Told], event: &str, n: usize) -> Result<usize> {
     let mut found = told.iter().enumerate().filter(|(_, told)| told.event == event).map(|(at, _)| at);
     found.nth(n - 1).with_context(|| format!("there are not {n} of {event}"))
 }
 
-/// The time between two transitions of less than a day.
+/// The time between two events of less than a day.
 fn between(from: &Told, to: &Told) -> Result<Duration> {
     // 2006-01-02T15:04:05.999999Z
     let seconds = |told: &Told| -> Result<f64> {
@@ -155,7 +155,7 @@ fn there_and_back(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// The old spec is back in the balanced state, before anybody was removed: the newcomers go again, and all others stay.
+/// The old spec is applied again in the balanced state, before any removal: only the new voters are removed.
 fn aborted(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let slots = ["a-0", "a-1", "b-0"];
@@ -177,7 +177,7 @@ fn aborted(minor: Minor) -> Result<Outcome> {
         course.took(&steps).await?;
         ensure!(
             before.iter().all(|id| course.field.members().contains(id)),
-            "a voter of before was removed: {before:?} became {:?}",
+            "an old voter was removed: {before:?} became {:?}",
             course.field.members()
         );
         course.end(&["a", "b"], &slots, 1).await

@@ -1,4 +1,4 @@
-//! Timers of running members change: planned restarts, one voter at a time, the leader last and not as leader.
+//! Timers of running members change: planned restarts, one voter at a time, the leader last and after a hand-over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 /// Heartbeat and election timeout of a running etcd, ms.
 type Timers = (u32, u32);
 
-/// What the etcds of all sites run with, as their processes have it.
+/// The timers of all running etcds, from their command lines.
 fn running(course: &Course) -> Result<Vec<Timers>> {
     let etcds = course.field.mesh.run.processes().into_iter().filter(|process| process.kind == Kind::Etcd);
     let timers = etcds.map(|etcd| {
@@ -38,8 +38,8 @@ fn running(course: &Course) -> Result<Vec<Timers>> {
     timers.collect()
 }
 
-/// Waits until all etcds run with these timers. Meanwhile at most one is away, and whoever leads sends its heartbeats at
-/// least five times in the election timeout of each follower.
+/// Waits until all etcds run with these timers. Meanwhile at most one is down, and any leader sends at least five
+/// heartbeats in the election timeout of each follower.
 async fn reach(course: &Course, goal: Timers) -> Result<()> {
     let all = course.field.etcds().len();
     let mut seen = BTreeSet::new();
@@ -62,14 +62,14 @@ async fn reach(course: &Course, goal: Timers) -> Result<()> {
     Ok(())
 }
 
-/// What was restarted since the mark: of each restart whether its member led by then.
+/// The numbers of restarts and of transfers of leadership since the mark.
 fn restarts(course: &Course) -> (usize, usize) {
     let told = course.told();
     let count = |event: &str| told.iter().filter(|told| told.event == event).count();
     (count("Restarting"), count("LeaderMoved"))
 }
 
-/// A person writes other timers into the spec, longer ones and then the old ones.
+/// An operator changes the timers in the spec: longer ones, and then the old ones.
 fn written(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let near = field.spec(&SITES, &["etcd: {heartbeatMs: 100, electionMs: 1000}"]);
@@ -95,7 +95,7 @@ fn written(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// The way between the sites gets longer: the agents measure it, activate other timers, and restart.
+/// The latency between the sites grows: the agents measure it, activate other timers, and restart the members.
 fn measured(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let wan = field.stretch()?;
@@ -105,7 +105,7 @@ fn measured(minor: Minor) -> Result<Outcome> {
         }
         let spec = field.spec(&SITES, &[]);
         let mut course = Course::begin(field, &spec, &SLOTS).await?;
-        // A busy machine is far from itself: the timers of the beginning are those that were measured then.
+        // Load on this machine adds latency, so the first timers are those that were measured.
         let first = as_told(&course, 0).await?;
         let (members, begun) = (course.field.members(), course.now());
         course.mark();
@@ -124,7 +124,7 @@ fn measured(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Waits until all etcds run with the timers of the effective generation, for a way of at least so many milliseconds.
+/// Waits until all etcds run with the timers of the effective generation, for at least this round-trip time.
 async fn as_told(course: &Course, rtt_ms: u32) -> Result<Timers> {
     let agreed = |course: &Course| {
         let statuses = course.field.watch.statuses();
@@ -137,10 +137,10 @@ async fn as_told(course: &Course, rtt_ms: u32) -> Result<Timers> {
         let all = now.len() == SITES.len() && now.iter().all(|timers| *timers == goal);
         Ok((all && told.all(|other| other == timing)).then_some(goal))
     };
-    course.for_a(&format!("the timers of a way of {rtt_ms} ms or more"), agreed).await
+    course.for_a(&format!("the timers for a round trip of {rtt_ms} ms or more"), agreed).await
 }
 
-/// All agents die when the first voter was restarted: what members run with is all that the new ones need to know.
+/// All agents die after the first voter was restarted: the new ones need only the timers that the members run with.
 fn agents(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let near = field.spec(&SITES, &["etcd: {heartbeatMs: 100, electionMs: 1000}"]);
@@ -176,7 +176,7 @@ fn single(minor: Minor) -> Result<Outcome> {
         course.for_a("the other timers", changed).await?;
         course.settled(&course.field.sites, &["east-0"]).await?;
         let told = course.told();
-        let said = told.iter().find(|told| told.event == "Restarting").context("no restart was told")?;
+        let said = told.iter().find(|told| told.event == "Restarting").context("no restart was reported")?;
         ensure!(said.message.contains("writes pause"), "{said:?}");
         course.writes().await?;
         course.end_between(&["east"], &["east-0"], -1, 0).await

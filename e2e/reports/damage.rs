@@ -1,4 +1,4 @@
-//! No output from damaged input, and nothing left behind where a disk is full or a folder belongs to somebody else.
+//! Damaged input causes no output, and a full disk or a folder of another user leaves no files behind.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -22,7 +22,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(the_folder_cannot_be_written_to),
 ];
 
-/// Every command that writes something refuses the file, names a reason, and leaves nothing.
+/// Every command that reads the file must fail, state a reason, and leave no files.
 fn refused_by_all(lab: &Lab, file: &str, words: &[&str]) -> Result<()> {
     let (folder, out) = (lab.file("restored"), lab.file("out.db"));
     for args in [
@@ -40,7 +40,7 @@ fn refused_by_all(lab: &Lab, file: &str, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Replaces every page with a value by zeros, in place: an etcd that runs has the file mapped.
+/// Replaces every page that contains a value by zeros, in place: a running etcd has the file mapped.
 fn damage(lab: &Lab, file: &str, value: &str) -> Result<()> {
     let path = lab.path(file);
     let bytes = fs::read(&path)?;
@@ -59,7 +59,8 @@ fn damage(lab: &Lab, file: &str, value: &str) -> Result<()> {
 fn a_copy_with_a_bad_page(lab: &Lab) -> Result<usize> {
     let source = lab.one("source")?;
     lab.fill(&source, "k", 300)?;
-    // For a snapshot etcd writes everything to its database first; what it had only in its log would not be in the copy.
+    // To create a snapshot, etcd writes everything to its database. Otherwise the copy would lack what is only in the
+    // log.
     lab.saved(&source, "warm.db")?;
     lab.kill(&source)?;
     lab.shell("cp source/member/snap/db cold.db")?;
@@ -87,7 +88,7 @@ fn a_snapshot_that_was_cut_off(lab: &Lab) -> Result<usize> {
     let source = lab.one("source")?;
     lab.fill(&source, "k", 50)?;
     let file = lab.saved(&source, "s.db")?;
-    // At a page, so that it looks like a copy of a database.
+    // The file ends at a page boundary, like a copied database.
     fs::File::options().write(true).open(&file)?.set_len(3 * 4096)?;
     refused_by_all(lab, &file, &["cut off"]).map(|()| 0)
 }
@@ -109,7 +110,7 @@ fn a_copy_that_was_never_filled(lab: &Lab) -> Result<usize> {
 fn a_member_with_a_bad_page_is_saved(lab: &Lab) -> Result<usize> {
     let source = lab.one("source")?;
     lab.fill(&source, "k", 300)?;
-    // etcd reads every key when it starts, so the page goes bad while it runs. A defragmented file holds all keys.
+    // etcd reads every key when it starts, so the page is damaged while it runs. A defragmented file contains all keys.
     lab.ctl(&source, &["defrag"])?.done()?;
     damage(lab, "source/member/snap/db", "value-k50")?;
     let file = lab.file("s.db");
@@ -144,13 +145,13 @@ fn the_disk_is_full(lab: &Lab) -> Result<usize> {
     lab.quorate_beside("size=256k", "small", &args)?.refused(2, &["small/out.db", "free"]).map(|()| 0)
 }
 
-/// Root restores, and etcd runs as its own user.
+/// Root runs the restore, and etcd runs as a user of its own.
 fn the_folder_belongs_to_somebody_else(lab: &Lab) -> Result<usize> {
     const USER: u32 = 65_534;
     let source = lab.one("source")?;
     lab.fill(&source, "k", 5)?;
     let file = lab.saved(&source, "s.db")?;
-    // One that is there, and one that is made in a folder of that user.
+    // One folder exists, the other one is created in a folder of that user.
     lab.shell("mkdir var home; chown 65534:65534 var home")?;
     for folder in ["var", "home/new/etcd"] {
         lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file(folder)])?.done()?;
@@ -177,7 +178,7 @@ fn the_folder_cannot_be_written_to(lab: &Lab) -> Result<usize> {
     let folder = lab.file("fixed/etcd");
     let args = ["snapshot", "restore", &file, "--data-dir", &folder];
     lab.quorate_beside("ro", "fixed", &args)?.refused(2, &["fixed/etcd", "ead-only"])?;
-    // What is there already is never touched.
+    // Existing data are never touched.
     lab.kill(&source)?;
     let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("source")])?;
     said.refused(3, &["exists", "nothing was touched"]).map(|()| 0)

@@ -1,4 +1,4 @@
-//! Files as platforms name and pack them, in folders with other things.
+//! Snapshots as platforms name and pack them, in folders with other files.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_e2e::suite::Case;
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(what_is_no_snapshot),
 ];
 
-/// An etcd with 20 keys, and then 20 more: a snapshot after each.
+/// An etcd with 20 keys, and then 20 more. Saves a snapshot after each step.
 fn two(lab: &Lab, first: &str, second: &str) -> Result<Host> {
     let source = lab.one("source")?;
     lab.fill(&source, "k", 20)?;
@@ -29,7 +29,7 @@ fn two(lab: &Lab, first: &str, second: &str) -> Result<Host> {
     Ok(source)
 }
 
-/// Restores, starts an etcd on it, and counts what is missing of the keys that begin with `word`.
+/// Restores a snapshot and starts an etcd with it. Returns how many keys that begin with `word` are missing.
 fn restored(lab: &Lab, source: &str, word: &str, more: &[&str]) -> Result<usize> {
     let host = Host::new(&format!("r{}", std::fs::read_dir(lab.path(""))?.count()));
     lab.restore(source, &host, more).with_context(|| source.to_owned())?;
@@ -52,14 +52,14 @@ fn dated_files_of_openshift(lab: &Lab) -> Result<usize> {
     ensure!(listed.as_array().is_some_and(|all| all.len() == 2), "{listed}");
     ensure!(listed[0]["created"] == "2026-12-20T10:15:00Z" && listed[0]["lastRevision"].is_u64(), "{listed}");
     for other in ["static_kuberesources", "part is no snapshot: it is unfinished", "it is empty"] {
-        ensure!(said.err.contains(other), "{other} is not told: {}", said.err);
+        ensure!(said.err.contains(other), "{other} is not reported: {}", said.err);
     }
     lab.quorate(&["snapshot", "verify", &place])?.done()?;
     lab.quorate(&["snapshot", "inspect", &place])?.done()?;
     let archive = lab.file("backup/static_kuberesources_2026-12-20_101500.tar.gz");
     lab.quorate(&["snapshot", "verify", &archive])?.refused(2, &["no snapshot in it, but v"])?;
     let mut lost = restored(lab, &place, "later", &[])?;
-    // What there was at a time.
+    // The state at an earlier time.
     lost += restored(lab, &place, "k", &["--at", "2026-12-20T12:00:00Z"])?;
     Ok(lost)
 }
@@ -104,7 +104,7 @@ fn a_snapshot_of_talos(lab: &Lab) -> Result<usize> {
 
 fn a_data_directory_that_was_copied(lab: &Lab) -> Result<usize> {
     let source = two(lab, "x", "y")?;
-    // etcd writes to its database ten times a second, and once more when it ends in order.
+    // etcd writes to its database ten times a second, and once more when it shuts down cleanly.
     lab.until(&source, || lab.hash(&source).is_ok())?;
     lab.shell("sleep 1")?;
     lab.kill(&source)?;
@@ -125,7 +125,8 @@ fn a_data_directory_in_an_archive(lab: &Lab) -> Result<usize> {
         + restored(lab, &lab.file("etcd.tar.zst"), "later", &[])?)
 }
 
-/// The unit of etcd has `--wal-dir`: without the log there it would begin an empty one, and whoever joins would get nothing.
+/// etcd runs with `--wal-dir`. Without the restored log there it would start an empty one, and joining members would
+/// get no data.
 fn a_log_on_another_disk(lab: &Lab) -> Result<usize> {
     let host = Host::new("a");
     let wal = lab.file("wal");
@@ -139,7 +140,7 @@ fn a_log_on_another_disk(lab: &Lab) -> Result<usize> {
     let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder, "--wal-dir", &wal])?;
     said.refused(3, &["wal", "exists"])?;
     ensure!(!lab.path("a").exists(), "a refused restore left a folder");
-    // A disk of its own stays, and is empty.
+    // A separate file system stays, and is empty.
     lab.shell("rm -r wal; mkdir -p wal/lost+found")?;
     lab.restore(&file, &host, &["--wal-dir", &wal])?;
     lab.start(&host, &["--wal-dir", &wal])?;

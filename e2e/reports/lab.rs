@@ -1,4 +1,4 @@
-//! Plain etcds as people start them, and the programs that they use: each case has a folder and ports of its own.
+//! Plain etcds as users start them, and the programs that they use. Each case has a folder and ports of its own.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,11 +14,11 @@ use serde_json::Value;
 #[path = "../port.rs"]
 mod port;
 
-/// How long an etcd may take for anything.
+/// Time limit for everything that an etcd does.
 const PATIENCE: Duration = Duration::from_secs(40);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A folder with the etcds of one case. They end with it.
+/// A folder with the etcds of one case, which end with it.
 pub(crate) struct Lab {
     folder: tempfile::TempDir,
     programs: PathBuf,
@@ -26,18 +26,18 @@ pub(crate) struct Lab {
     running: Mutex<Vec<(String, Child)>>,
 }
 
-/// Where one member is, whether it runs or not.
+/// The addresses of a member, whether it runs or not.
 #[derive(Debug, Clone)]
 pub(crate) struct Host {
     pub(crate) name: String,
     scheme: &'static str,
-    /// Where its clients reach it, without a scheme.
+    /// The address for clients, without a scheme.
     pub(crate) address: String,
     pub(crate) peer: String,
 }
 
 impl Host {
-    /// With ports that nobody else has.
+    /// With ports that are free.
     pub(crate) fn new(name: &str) -> Self {
         let [client, peer] = [port::free_port(), port::free_port()];
         Self {
@@ -48,7 +48,7 @@ impl Host {
         }
     }
 
-    /// One whose clients use TLS.
+    /// A host whose clients use TLS.
     pub(crate) fn with_tls(name: &str) -> Self {
         Self { scheme: "https", ..Self::new(name) }
     }
@@ -58,13 +58,13 @@ impl Host {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// `NAME=URL`, as `--initial-cluster` has it.
+    /// `NAME=URL`, as in `--initial-cluster`.
     pub(crate) fn listed(&self) -> String {
         format!("{}={}", self.name, self.peer)
     }
 }
 
-/// How a program ended.
+/// The exit code and the output of a program.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: i32,
@@ -73,13 +73,13 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    /// It did what it was asked.
+    /// The program must have succeeded.
     pub(crate) fn done(self) -> Result<Self> {
         ensure!(self.code == 0, "it ended with {}: {}{}", self.code, self.out, self.err);
         Ok(self)
     }
 
-    /// It refused with this code, and said all of these.
+    /// The program must have failed with this code, and its error output must contain all of these words.
     pub(crate) fn refused(&self, code: i32, words: &[&str]) -> Result<()> {
         ensure!(
             self.code == code,
@@ -89,7 +89,7 @@ impl Said {
             self.err
         );
         for word in words {
-            ensure!(self.err.contains(word), "it does not say {word:?}: {}", self.err);
+            ensure!(self.err.contains(word), "its error output lacks {word:?}: {}", self.err);
         }
         Ok(())
     }
@@ -123,22 +123,22 @@ impl Lab {
         self.folder.path().join(name)
     }
 
-    /// The `quorate` under test.
+    /// The `quorate` binary under test.
     pub(crate) fn program(&self) -> &Path {
         &self.quorate
     }
 
-    /// Where the programs of etcd are.
+    /// The folder with etcd's programs.
     pub(crate) fn programs(&self) -> &Path {
         &self.programs
     }
 
-    /// The same as text.
+    /// Like [`Self::path`], as text.
     pub(crate) fn file(&self, name: &str) -> String {
         self.path(name).display().to_string()
     }
 
-    /// Starts a member with the data directory of its name; flags that are given twice count as the last one says.
+    /// Starts a member with the data directory of its name. If a flag is given twice, the last one applies.
     pub(crate) fn start(&self, host: &Host, flags: &[&str]) -> Result<()> {
         let log = File::create(self.path(&format!("{}.log", host.name)))?;
         let child = Command::new(self.programs.join("etcd"))
@@ -159,7 +159,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Ends a member as a host does that loses its power.
+    /// Kills a member, as a loss of power does.
     pub(crate) fn kill(&self, host: &Host) -> Result<()> {
         let mut running = self.running.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let place = running.iter().position(|(name, _)| *name == host.name).context("it does not run")?;
@@ -169,7 +169,7 @@ impl Lab {
         Ok(())
     }
 
-    /// One member that serves.
+    /// Starts a cluster of one member.
     pub(crate) fn one(&self, name: &str) -> Result<Host> {
         let host = Host::new(name);
         self.start(&host, &[])?;
@@ -177,7 +177,7 @@ impl Lab {
         Ok(host)
     }
 
-    /// Three members that serve.
+    /// Starts a cluster of three members.
     pub(crate) fn three(&self) -> Result<[Host; 3]> {
         let hosts = ["a", "b", "c"].map(Host::new);
         let all = cluster(&hosts);
@@ -188,19 +188,19 @@ impl Lab {
         Ok(hosts)
     }
 
-    /// Waits until a member takes writes.
+    /// Waits until a member accepts writes.
     pub(crate) fn serves(&self, host: &Host) -> Result<()> {
         self.until(host, || self.ctl(host, &["put", "serves", "yes"]).is_ok_and(|said| said.code == 0))
     }
 
-    /// Waits for something; after the deadline the log of the member says more.
+    /// Waits for a condition. After the time limit the error contains the end of the member's log.
     pub(crate) fn until(&self, host: &Host, is: impl Fn() -> bool) -> Result<()> {
         let begin = Clock::start();
         while !is() {
             if begin.elapsed() > PATIENCE {
                 let log = fs::read_to_string(self.path(&format!("{}.log", host.name))).unwrap_or_default();
                 let last: Vec<&str> = log.lines().rev().take(5).collect();
-                bail!("member {} did not come that far: {}", host.name, last.join("\n"));
+                bail!("member {} did not reach this state: {}", host.name, last.join("\n"));
             }
             #[expect(clippy::disallowed_methods, reason = "a case has no runtime")]
             std::thread::sleep(LOOK);
@@ -215,22 +215,22 @@ impl Lab {
         self.run("etcdctl", &all)
     }
 
-    /// A program of etcd.
+    /// Runs a program of etcd.
     pub(crate) fn run(&self, program: &str, args: &[&str]) -> Result<Said> {
         said(clean(&self.programs.join(program)).args(args))
     }
 
-    /// `quorate` with these arguments.
+    /// Runs `quorate` with these arguments.
     pub(crate) fn quorate(&self, args: &[&str]) -> Result<Said> {
         self.quorate_with(&[], args)
     }
 
-    /// The same with variables of the environment.
+    /// The same with environment variables.
     pub(crate) fn quorate_with(&self, variables: &[(&str, &str)], args: &[&str]) -> Result<Said> {
         said(clean(&self.quorate).args(args).envs(variables.iter().copied()))
     }
 
-    /// The same where a folder is a file system of its own, which only this program sees. What it leaves there it has to tell.
+    /// The same with a file system at `folder` that only this program sees. Fails if the program leaves files there.
     pub(crate) fn quorate_beside(&self, options: &str, folder: &str, args: &[&str]) -> Result<Said> {
         const RUN: &str = r#"mount -t tmpfs -o "$1" none "$2"; folder=$2; program=$3; shift 3
             "$program" "$@"; code=$?; left=$(ls -A "$folder"); [ -z "$left" ] || echo "left: $left" >&2; exit $code"#;
@@ -242,14 +242,14 @@ impl Lab {
         Ok(said)
     }
 
-    /// Any program of this host, in the folder of the case.
+    /// Runs a shell command in the folder of the case.
     pub(crate) fn shell(&self, line: &str) -> Result<()> {
         let mut bash = clean(Path::new("bash"));
         let done = said(bash.args(["-euo", "pipefail", "-c", line]).current_dir(self.folder.path()))?;
         done.done().map(drop).with_context(|| line.to_owned())
     }
 
-    /// Writes `count` keys that begin with a word.
+    /// Writes `count` keys with this prefix.
     pub(crate) fn fill(&self, host: &Host, word: &str, count: usize) -> Result<()> {
         for number in 0..count {
             self.ctl(host, &["put", &format!("{word}{number}"), &format!("value-{word}{number}")])?.done()?;
@@ -257,7 +257,7 @@ impl Lab {
         Ok(())
     }
 
-    /// What etcdctl saves, as people have it.
+    /// Saves a snapshot with etcdctl.
     pub(crate) fn saved(&self, host: &Host, name: &str) -> Result<String> {
         let file = self.file(name);
         self.ctl(host, &["snapshot", "save", &file])?.done()?;
@@ -272,7 +272,7 @@ impl Lab {
         self.quorate(&args)?.done()?.json()
     }
 
-    /// How many keys begin with a word, as this member has it.
+    /// The number of keys with this prefix, according to this member.
     pub(crate) fn count(&self, host: &Host, word: &str) -> Result<u64> {
         let args = ["get", "--prefix", word, "--count-only", "-w", "fields", "--consistency=s"];
         let said = self.ctl(host, &args)?.done()?.out;
@@ -280,7 +280,7 @@ impl Lab {
         Ok(count.context("no count")?.trim().parse()?)
     }
 
-    /// The revision and the hash of a member.
+    /// The revision and the HashKV of a member.
     pub(crate) fn hash(&self, host: &Host) -> Result<(u64, u64)> {
         let answer = self.ctl(host, &["endpoint", "hashkv", "-w", "json"])?.done()?.json()?;
         let hash = &answer[0]["HashKV"];
@@ -288,12 +288,12 @@ impl Lab {
     }
 }
 
-/// All hosts, as `--initial-cluster` has them.
+/// All hosts, as in `--initial-cluster`.
 pub(crate) fn cluster(hosts: &[Host]) -> String {
     hosts.iter().map(Host::listed).collect::<Vec<_>>().join(",")
 }
 
-/// A program that knows nothing of other etcds that the environment of the test may name.
+/// A program without the variables of etcd in the environment of the test.
 fn clean(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ETCD")) {

@@ -1,4 +1,4 @@
-//! What is done without a word and fails later: peer URLs, quotas, leases, users.
+//! Problems that appear only after a restore: peer URLs, quotas, leases, users.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_e2e::suite::Case;
@@ -16,13 +16,13 @@ pub(crate) const CASES: &[Case] = &[
     case!(users_have_to_log_in),
 ];
 
-/// Lets a second member join, and waits until it has all keys.
+/// Adds a second member and waits until it has all keys.
 fn joins(lab: &Lab, host: &Host, word: &str, count: u64) -> Result<()> {
     let next = Host::new(&format!("{}-next", host.name));
     let add = || lab.ctl(host, &["member", "add", &next.name, "--learner", "--peer-urls", &next.peer]);
     lab.until(host, || add().is_ok_and(|said| said.code == 0))?;
     let list = lab.ctl(host, &["member", "list"])?.done()?.out;
-    ensure!(!list.contains("localhost"), "nobody can join: {list}");
+    ensure!(!list.contains("localhost"), "no member can join: {list}");
     let all = cluster(&[host.clone(), next.clone()]);
     lab.start(&next, &["--initial-cluster", &all, "--initial-cluster-state", "existing"])?;
     lab.until(&next, || lab.count(&next, word).is_ok_and(|found| found == count))
@@ -85,7 +85,7 @@ fn peer_urls_as_people_write_them(lab: &Lab) -> Result<usize> {
     joins(lab, &host, "k", 20).map(|()| 0)
 }
 
-/// One key that was written over and over: how large its database is after a restore.
+/// Restores a database with one key that was overwritten many times. Returns the size of the result.
 fn overwritten(lab: &Lab, more: &[&str]) -> Result<(Host, u64)> {
     let source = Host::new("source");
     lab.start(&source, &["--quota-backend-bytes", "500000000"])?;
@@ -135,7 +135,7 @@ fn many_leases(lab: &Lab) -> Result<usize> {
     let place = lab.file("backup");
     std::fs::create_dir(lab.path("backup"))?;
     lab.quorate(&["snapshot", "save", &place, "--endpoint", &host.client()])?.done()?;
-    // One call for each lease takes some hundred times as long as the snapshot.
+    // One call for each lease would take some hundred times as long as the snapshot.
     lab.shell(&format!("curl -s -o metrics '{}/metrics'", host.client()))?;
     let metrics = std::fs::read_to_string(lab.path("metrics"))?;
     let of_method =

@@ -1,5 +1,5 @@
-//! What people who run etcd have told, and more of the same kinds, on plain etcds: `quorate` does what etcd's own tools do there, and
-//! where their result is dangerous, its own is safe.
+//! Problems that users of etcd have reported, and similar ones, on plain etcds. `quorate` does what etcd's own tools do
+//! there; where their result is dangerous, its own is safe.
 
 mod agents;
 mod damage;
@@ -31,13 +31,13 @@ fn main() -> Result<ExitCode> {
     suite::main("reports", cases.leak(), &[])
 }
 
-/// Runs a case, which says how many acknowledged writes it missed.
+/// Runs a case, which returns the number of acknowledged writes that were lost.
 fn on(minor: Minor, case: fn(&Lab) -> Result<usize>) -> Result<Outcome> {
     let lost = case(&Lab::new(minor)?)?;
     Ok(Outcome { lost, ..Outcome::default() })
 }
 
-/// A case on every minor; with `short` it is part of `make test` on the newest.
+/// A case for every minor. With `short` it is also part of `make test`, on etcd 3.6.
 macro_rules! case {
     ($name:ident) => {
         quorate_e2e::suite::Case {

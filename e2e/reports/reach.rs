@@ -1,4 +1,4 @@
-//! Every way to an etcd that etcd's own tools take.
+//! Every kind of connection to etcd that etcd's own tools support.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_e2e::suite::Case;
@@ -21,7 +21,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(a_host_that_has_only_ipv6),
 ];
 
-/// Saves from a member, and counts the keys that are missing in what a new etcd has of it.
+/// Saves a snapshot. Returns how many of the `expected` keys are missing in it.
 fn saves(lab: &Lab, variables: &[(&str, &str)], more: &[&str], expected: usize) -> Result<usize> {
     let name = format!("saved-{}.db", std::fs::read_dir(lab.path(""))?.count());
     let file = lab.file(&name);
@@ -45,7 +45,7 @@ fn the_last_of_three_members(lab: &Lab) -> Result<usize> {
     })?;
     let file = lab.file("one.db");
     let said = lab.quorate(&["snapshot", "save", &file, "--endpoint", &url])?.done()?;
-    ensure!(said.err.contains("no leader"), "it does not say what may be missing: {}", said.err);
+    ensure!(said.err.contains("no leader"), "it does not report what may be missing: {}", said.err);
     std::fs::create_dir(lab.path("backup"))?;
     let place = lab.file("backup");
     lab.quorate(&["snapshot", "save", &place, "--endpoint", &url])?.done()?;
@@ -70,16 +70,16 @@ fn a_learner(lab: &Lab) -> Result<usize> {
             text.contains("\"IsLearner\" : true") && !text.contains("\"RaftAppliedIndex\" : 0")
         })
     })?;
-    // Where there are others, one that has everything is asked.
+    // If there are several endpoints, a member with all data is used.
     let both = format!("{},{}", learner.client(), one.client());
     let lost = saves(lab, &[], &["--endpoint", &both], 20)?;
     let file = lab.file("learner.db");
     let said = lab.quorate(&["snapshot", "save", &file, "--endpoint", &learner.client()])?.done()?;
-    ensure!(said.err.contains("learner"), "it does not say so: {}", said.err);
+    ensure!(said.err.contains("learner"), "it does not report the learner: {}", said.err);
     Ok(lost)
 }
 
-/// A CA, and a certificate of it for this host as server and as client.
+/// Creates a CA, and certificates of it for this host, as server and as client.
 fn pki(lab: &Lab) -> Result<()> {
     lab.shell(
         "new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
@@ -92,7 +92,7 @@ fn pki(lab: &Lab) -> Result<()> {
     )
 }
 
-/// A member whose clients use TLS, with 20 keys; `own` are the flags of etcdctl for it.
+/// A member with TLS for clients, and with 20 keys. `own` contains the flags for etcdctl.
 fn with_tls(lab: &Lab, flags: &[&str], own: &[&str]) -> Result<Host> {
     let host = Host::with_tls("tls");
     let (cert, key) = (lab.file("server.crt"), lab.file("server.key"));
@@ -120,7 +120,7 @@ fn only_old_tls(lab: &Lab) -> Result<usize> {
     saves(lab, &[], &[own.as_slice(), &["--endpoint", &host.client()]].concat(), 20)
 }
 
-/// Turns authentication on; root has the password `pw:d`.
+/// Enables authentication. The password of root is `pw:d`.
 fn authenticated(lab: &Lab, host: &Host, own: &[&str]) -> Result<()> {
     for words in [["user", "add", "root:pw:d"].as_slice(), &["auth", "enable"]] {
         lab.ctl(host, &[own, words].concat())?.done()?;

@@ -1,4 +1,4 @@
-//! A restored cluster is a new one: nothing older joins it, and hosts with other data stay apart.
+//! A restored cluster is a new one: no older member joins it, and hosts with different data do not form a cluster.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_e2e::suite::Case;
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(three_hosts_as_the_page_says),
 ];
 
-/// All hosts serve, and have the same data; how many of the writes in `words` are missing somewhere.
+/// Waits until all hosts serve the same data. Returns how many of the writes in `words` are missing.
 fn equal(lab: &Lab, hosts: &[Host], words: &[(&str, usize)]) -> Result<usize> {
     hosts.iter().try_for_each(|host| lab.serves(host))?;
     let first = &hosts[0];
@@ -36,9 +36,9 @@ fn equal(lab: &Lab, hosts: &[Host], words: &[(&str, usize)]) -> Result<usize> {
     Ok(lost)
 }
 
-/// A member that must not have a part in the cluster of another one.
+/// A member must not be part of the cluster of another one.
 fn stays_outside(lab: &Lab, inside: &Host, outside: &Host) -> Result<()> {
-    // Somebody writes, so that whatever listens to the wrong cluster would have it.
+    // These writes would reach every member of the cluster.
     lab.fill(inside, "inside", 20)?;
     ensure!(lab.count(inside, "inside")? == 20, "the new cluster lost writes");
     let read = lab.count(outside, "inside").unwrap_or_default();
@@ -56,7 +56,7 @@ fn two_old_members_come_back(lab: &Lab) -> Result<usize> {
     old_members(lab, 1)
 }
 
-/// `new` of three hosts are restored with the URLs that all had, and the others return with their old disks.
+/// `new` of three hosts are restored with the original URLs. The others return with their old data.
 fn old_members(lab: &Lab, new: usize) -> Result<usize> {
     let hosts = lab.three()?;
     let all = cluster(&hosts);
@@ -65,7 +65,7 @@ fn old_members(lab: &Lab, new: usize) -> Result<usize> {
     lab.fill(&hosts[0], "after", 200)?;
     hosts.iter().try_for_each(|host| lab.kill(host))?;
     let (restored, old) = hosts.split_at(new);
-    // One that is restored alone begins alone.
+    // A single restored host starts a cluster of its own.
     let wanted = if new == 1 { restored[0].listed() } else { all.clone() };
     for host in restored {
         std::fs::rename(lab.path(&host.name), lab.path(&format!("{}.old", host.name)))?;
@@ -76,7 +76,7 @@ fn old_members(lab: &Lab, new: usize) -> Result<usize> {
     for host in old {
         lab.start(host, &["--initial-cluster", &all])?;
     }
-    // Two old ones are a majority of the old cluster, and go on as that: it is another one, and nothing of ours is in it.
+    // Two old members are a majority of the old cluster and continue it. It must have no writes of the new cluster.
     if new == 2 {
         stays_outside(lab, &restored[0], &old[0])?;
     } else {
@@ -119,12 +119,12 @@ fn a_member_of_an_earlier_restore_comes_back(lab: &Lab) -> Result<usize> {
     equal(lab, &hosts[..2], &[("before", 10), ("second", 10)])
 }
 
-/// Each host has other data, so that no two of them may be one cluster.
+/// Hosts with different data must not form a cluster.
 fn apart(lab: &Lab, hosts: &[Host]) -> Result<()> {
     for host in hosts {
         lab.start(host, &[])?;
     }
-    // Without a majority of its own cluster none of them serves; time enough for one that would.
+    // No host has a majority of its cluster, so none may accept writes. The loop leaves enough time for one that would.
     let mut served = false;
     for _ in 0..10 {
         for host in hosts {
@@ -169,7 +169,7 @@ fn hosts_restore_what_is_still_written(lab: &Lab) -> Result<usize> {
     }
     apart(lab, &hosts)?;
     hosts.iter().try_for_each(|host| lab.kill(host))?;
-    // With the revision that the first one told, all restore the same.
+    // With the revision that the first restore reported, all hosts restore the same data.
     let revision = first.unwrap_or_default();
     for host in &hosts {
         std::fs::remove_dir_all(lab.path(&host.name))?;
@@ -183,7 +183,7 @@ fn hosts_restore_what_is_still_written(lab: &Lab) -> Result<usize> {
     equal(lab, &hosts, &[("a", 5)])
 }
 
-/// Each host restores a file of its own; they are one cluster, with all that was written before.
+/// Each host restores another file. They must form one cluster with all previous writes.
 fn one_cluster(lab: &Lab, files: [&String; 3]) -> Result<usize> {
     let hosts = ["a", "b", "c"].map(Host::new);
     let all = cluster(&hosts);
@@ -255,7 +255,7 @@ fn a_host_restores_with_etcdutl(lab: &Lab) -> Result<usize> {
     equal(lab, &hosts, &[("before", 20)])
 }
 
-/// The commands of docs/how-to/back-up.md, word for word but for addresses and folders.
+/// Runs the commands of docs/how-to/back-up.md. Only addresses and folders are replaced.
 fn three_hosts_as_the_page_says(lab: &Lab) -> Result<usize> {
     let page = include_str!("../../docs/how-to/back-up.md");
     let (_, section) = page.split_once("### Three hosts at once").context("the page has no such section")?;

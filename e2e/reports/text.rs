@@ -1,4 +1,4 @@
-//! YAML as editors, PowerShell and Windows save it.
+//! YAML files as editors, PowerShell and Windows save them.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_e2e::suite::Case;

@@ -1,4 +1,4 @@
-//! etcd with users: nothing has to be set up for quorate.
+//! etcd with authentication: quorate needs no extra setup.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::Status;
@@ -13,12 +13,12 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "authentication_in_a_rescue", minors: ALL, short: None, run: rescue },
 ];
 
-/// Turns authentication on, as its operator does: `root`, as etcd asks for it, and the application.
+/// Enables authentication as an operator does: with the user `root`, which etcd requires, and one for the application.
 async fn enable(stage: &Stage) -> Result<()> {
     for arguments in [
         &["user", "add", "root:secret"][..],
         &["user", "grant-role", "root", "root"],
-        // The proof that nothing is lost compares hashes, for which an ordinary user may not ask.
+        // The check for lost writes compares hashes, which an ordinary user may not request.
         &["user", "add", "demo", "--no-password"],
         &["user", "grant-role", "demo", "root"],
         &["auth", "enable"],
@@ -28,7 +28,7 @@ async fn enable(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// S36: members change and backups go on after `auth enable`; a person saves with a name and a password.
+/// S36: members change and backups continue after `auth enable`; an operator takes a snapshot with name and password.
 fn s36(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -52,7 +52,7 @@ fn s36(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Two sites are gone for good. What the third one has is rescued, users and all.
+/// Two sites are permanently lost. The data of the third one are restored, including the users.
 fn rescue(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;

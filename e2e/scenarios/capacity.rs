@@ -17,10 +17,10 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s58_quorum_lost_and_a_minority_left", minors: ALL, short: None, run: s58 },
 ];
 
-/// What takes over from west.
+/// The sites after south has replaced west.
 const SWAPPED: [&str; 3] = ["east", "north", "south"];
 
-/// S53: the database is full. etcd would still change its membership; quorate does not before a person has made room.
+/// S53: the database is full. etcd would still change its membership; quorate does not until an operator frees space.
 fn s53(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let quota = "etcd: {quotaBytes: 16777216}";
@@ -43,7 +43,7 @@ fn s53(minor: Minor) -> Result<Outcome> {
         stage.field.apply(&swapped)?;
         stage.said(&["Frozen=True AlarmActive", "I13 AlarmActive", "has an alarm"]).await?;
         stage.witness.stays_untouched(&before, QUIET).await?;
-        // A person makes room: what is not needed goes, then each member in turn.
+        // An operator frees space: deletes keys, compacts, and defragments each member in turn.
         let deleted = stage.ctl(&leader, &["del", "--prefix", "big/"]).await?;
         ensure!(deleted.trim().parse::<u32>()? > 0, "nothing was deleted");
         let revision = client.status().await?.header.revision.to_string();
@@ -73,8 +73,8 @@ pub(crate) fn damage(database: &Path) -> Result<usize> {
     Ok(places.len())
 }
 
-/// S55: a member whose data differ without a word. etcd's check at the start keeps it out while it can ask the others;
-/// if it cannot, the agents find it, say who it is, and change nothing before it is replaced.
+/// S55: a member whose data differ silently. etcd's check at start-up blocks it while it can ask the others; if it
+/// cannot, the agents detect the member, report it, and change nothing before it is replaced.
 fn s55(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -84,14 +84,14 @@ fn s55(minor: Minor) -> Result<Outcome> {
         let [leader, site, other] = stage.cast().await?;
         let id = stage.member(&site)?;
         let data = stage.volume(&site)?.join("data");
-        // etcd writes to its file ten times a second.
+        // etcd commits to its database file ten times a second.
         tokio::time::sleep(Duration::from_secs(1)).await;
         stage.kill(&site).await?;
         ensure!(damage(&data.join("member/snap/db"))? > 0, "nothing to damage");
         stage.field.watch.from_now();
         stage.start(&site).await?;
         stage.etcd(&site).await?;
-        // A 3.5 learns of its peers from the log that it replays after that check, until its first snapshot: it asks nobody.
+        // Until its first snapshot, etcd 3.5 learns its peers only from the log, which it replays after that check.
         if minor != Minor::V3_5 {
             stage
                 .for_a("etcd's own check at the start", || {
@@ -102,21 +102,21 @@ fn s55(minor: Minor) -> Result<Outcome> {
         }
         stage.writes().await?;
         ensure!(stage.member(&site)? == id, "it was replaced");
-        // The same while nobody can be asked: it serves, and differs.
+        // The same while no peer can be asked: the member serves, with different data.
         stage.kill(&site).await?;
         stage.field.net()?.isolate(&site, Traffic::Peer)?;
         stage.start(&site).await?;
         stage.serves(&site).await?;
         stage.field.net()?.heal()?;
         stage.executing("all to be alive", |status| status.arithmetic.alive == 3).await?;
-        // A new leader compares the voters before it changes anything.
+        // The agent of a new leader compares the voters before it changes anything.
         let before = stage.witness.calls().await;
         stage.lead(&leader, &other).await?;
         stage.wish(&[&leader, &other, "south"])?;
         stage.said(&["DivergentData=True", &id, &site]).await?;
         stage.writes().await?;
         stage.witness.untouched_since(&before).await?;
-        // Its operator takes the directory away: then it is lost, and may be replaced.
+        // The operator deletes the directory: now the member's data are lost, and it may be replaced.
         stage.wipe(&site)?;
         let wished = [leader.as_str(), other.as_str(), "south"];
         stage.settled(&wished).await?;
@@ -125,8 +125,8 @@ fn s55(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S58, as far as nothing is restored: two of three sites are gone. The last one does not go on alone, whatever is started
-/// again there, and the two come back to the same cluster.
+/// S58 without a restore: two of three sites are lost. The last one does not continue alone, whichever of its processes
+/// are restarted, and the two return to the same cluster.
 fn s58(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -148,7 +148,7 @@ fn s58(minor: Minor) -> Result<Outcome> {
         stage.start(&second).await?;
         stage.settled(&THREE).await?;
         ensure!(stage.field.members() == members, "members were replaced");
-        // `end` looks at every command line for --force-new-cluster, and at the cluster ids.
+        // `end` checks every command line for --force-new-cluster, and the cluster ids.
         stage.end(&THREE, -1).await
     })
 }

@@ -1,4 +1,4 @@
-//! etcd finds that a member has other data than the others, and refuses every write.
+//! etcd detects that the data of one member differ from the others', and rejects every write.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "corrupt_leader", minors: ALL, short: None, run: |minor| corrupt(minor, true) },
 ];
 
-/// The member that etcd names is replaced, the alarm is taken back, and writes go on, all without a person.
+/// The member that etcd names is replaced, the alarm is disarmed, and writes continue, all without an operator.
 fn corrupt(minor: Minor, leads: bool) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -24,11 +24,11 @@ fn corrupt(minor: Minor, leads: bool) -> Result<Outcome> {
         let [leader, site, _] = stage.cast().await?;
         let id = stage.member(&site)?;
         let data = stage.volume(&site)?.join("data");
-        // etcd writes to its file ten times a second.
+        // etcd commits to its database file ten times a second.
         tokio::time::sleep(Duration::from_secs(1)).await;
         stage.kill(&site).await?;
         ensure!(damage(&data.join("member/snap/db"))? > 0, "nothing to damage");
-        // While nobody can be asked it starts.
+        // etcd starts with these data only while no peer can be asked for a hash.
         stage.field.net()?.isolate(&site, Traffic::Peer)?;
         stage.start(&site).await?;
         stage.serves(&site).await?;
@@ -39,7 +39,7 @@ fn corrupt(minor: Minor, leads: bool) -> Result<Outcome> {
         }
         stage.field.watch.from_now();
         stage.writes().await?;
-        // etcd compares the data behind each compaction.
+        // etcd compares the members' data after each compaction.
         let revision = stage.client(&leader).await?.status().await?.header.revision.to_string();
         stage.ctl(&leader, &["compact", &revision]).await?;
         stage.replaced(&site, &id, &THREE).await?;

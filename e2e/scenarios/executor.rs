@@ -1,4 +1,4 @@
-//! B, continued: agents that die, stand still or are two in the middle of a change.
+//! B, continued: agents that die or stall in the middle of a change, and two executors at once.
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s21_two_changes_at_once", minors: ALL, short: None, run: s21 },
 ];
 
-/// The record of a site as it is on disk now.
+/// The current record of a site on disk.
 fn record(stage: &Stage, site: &str) -> Result<Option<Record>> {
     Ok(durable::read(&record_file(stage.field.site(site)?, FEDERATION), format::RECORD)?)
 }
 
-/// Stops (SIGSTOP) the agent of the site that executes between its proposal to add a learner and the mark that the call is
-/// sent, in a change towards `wished`; none if the change was over before. A dead agent would be easier to have.
+/// Applies `wished` and stops (SIGSTOP) the executor's agent between its proposal to add a learner and the mark that
+/// the call is sent; it continues later. Returns its site, or `None` if the change was finished before.
 async fn stop_in_add(stage: &Stage, wished: &[&str]) -> Result<Option<String>> {
     let highest = |site: &str| -> Result<u64> { Ok(record(stage, site)?.map_or(0, |record| record.seq().0)) };
     let mut before = 0;
@@ -60,7 +60,7 @@ async fn stop_in_add(stage: &Stage, wished: &[&str]) -> Result<Option<String>> {
             if now()? {
                 return Ok(Some(site.to_owned()));
             }
-            // It went on before it was stopped.
+            // It continued before it was stopped.
             for agent in &agents {
                 agent.signal(Signal::CONT);
             }
@@ -68,12 +68,12 @@ async fn stop_in_add(stage: &Stage, wished: &[&str]) -> Result<Option<String>> {
         if are_settled(&stage.field.watch.statuses(), wished) {
             return Ok(None);
         }
-        ensure!(clock.elapsed() < PATIENCE, "nobody adds a learner:\n{}", stage.field.watch.describe());
+        ensure!(clock.elapsed() < PATIENCE, "no agent adds a learner:\n{}", stage.field.watch.describe());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// The three sites after one that does not lead was exchanged for the one that is not there.
+/// The three sites after a follower's site was replaced by the unused one.
 async fn exchanged(stage: &Stage, now: &[String]) -> Result<Vec<String>> {
     let leader = stage.field.leader().await?;
     let leaves = now.iter().find(|site| **site != leader).context("no follower")?;
@@ -82,22 +82,22 @@ async fn exchanged(stage: &Stage, now: &[String]) -> Result<Vec<String>> {
     Ok(stays.chain([joins]).collect())
 }
 
-/// Another voter's site than the executor's. The last one that is wished is only coming.
+/// The site of a voter other than the executor's. The last desired site is still joining.
 fn heir<'a>(wished: &'a [String], executor: &str) -> Result<&'a str> {
     let (_, voters) = wished.split_last().context("no sites")?;
     voters.iter().map(String::as_str).find(|site| *site != executor).context("no heir")
 }
 
-/// S20: the executor's agent dies at each point of an addition, and either comes back or another site's agent takes over.
-/// The open intent is resolved; there is one learner at any time and no orphan at the end.
+/// S20: the executor's agent dies at each point of an addition, and either it returns or another site's agent takes
+/// over. The pending intent is resolved; there is one learner at any time and no orphan at the end.
 fn s20(minor: Minor) -> Result<Outcome> {
-    // Two halves: two hand-overs in five minutes would freeze the membership (I13). Written down and not sent, answered and
-    // not written down, written down and not told; and the same call of the next step.
+    // Two runs, as two hand-overs in five minutes would freeze the membership (I13). The agent dies with the intent not
+    // sent, the answer not recorded, the result not published, and the answer to the promotion not recorded.
     dying(minor, ["AddLearner 5 MarkSent", "AddLearner 8 ProveRole"])?;
     dying(minor, ["AddLearner 9 TellOwn", "Promote 8 ProveRole"])
 }
 
-/// At the first of these moments the agent that dies comes back in time, at the second another one has taken over.
+/// After the first of these moments the dead agent returns in time; after the second another one has taken over.
 fn dying(minor: Minor, moments: [&'static str; 2]) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -109,19 +109,19 @@ fn dying(minor: Minor, moments: [&'static str; 2]) -> Result<Outcome> {
             stage.wish(&sites.iter().map(String::as_str).collect::<Vec<_>>())?;
             let executor = stage.field.dead_agent(PATIENCE).await.context(moment)?;
             if handed_over {
-                // Its agent has to find out what was begun.
+                // The new executor has to find out what was started.
                 stage.lead(&executor, heir(&sites, &executor)?).await?;
             }
             stage.start(&executor).await?;
             let wished: Vec<&str> = sites.iter().map(String::as_str).collect();
             stage.settled(&wished).await?;
-            // The members of the last step are there a moment before it is told.
+            // The member list shows the last step a moment before its result is published.
             for site in &sites {
                 let closed = || {
                     let held = record(&stage, site)?.and_then(|record| record.intent).context("no intent")?;
                     Ok((!held.open()).then_some(()))
                 };
-                stage.for_a(&format!("{site} to hold nothing open after {moment}"), closed).await?;
+                stage.for_a(&format!("{site} to have no pending intent after {moment}"), closed).await?;
             }
             let calls = stage.witness.calls().await.since(&before);
             ensure!(calls.answered("MemberAdd", "OK") == 1, "{moment}: {calls:?}");
@@ -130,8 +130,8 @@ fn dying(minor: Minor, moments: [&'static str; 2]) -> Result<Outcome> {
     })
 }
 
-/// S21: raft drops the second of two changes, and its caller waits for ever. quorate's adapter never takes that for a
-/// result; and of two agents that both take themselves for the executor one changes nothing.
+/// S21: raft drops the second of two concurrent changes, and its caller waits indefinitely. quorate's adapter never
+/// reports that as a result; and of two agents that both consider themselves the executor one changes nothing.
 fn s21(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(5).await?;
@@ -172,7 +172,7 @@ fn s21(minor: Minor) -> Result<Outcome> {
             }
             before = stage.witness.calls().await;
         };
-        // It stands still with a change in its hands, and another one leads and executes meanwhile.
+        // The first executor is stopped with a pending intent, and another site leads and executes meanwhile.
         let second = heir(&sites, &first)?;
         stage.lead(&first, second).await?;
         let resolved = || -> Result<bool> {
@@ -182,7 +182,7 @@ fn s21(minor: Minor) -> Result<Outcome> {
         while !resolved()? {
             ensure!(
                 clock.elapsed() < PATIENCE,
-                "the second executor leaves it open:\n{}",
+                "the second executor does not resolve the intent:\n{}",
                 stage.field.watch.describe()
             );
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -26,8 +26,8 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s14_state_new_left_behind", minors: ALL, short: None, run: s14 },
 ];
 
-/// S01: the directory is gone, the peers answer. Plain etcd ends in a crash loop; quorate never starts it again, removes
-/// the id, and joins under a new one.
+/// S01: the directory is gone, the peers answer. Plain etcd ends in a crash loop; quorate does not start it again,
+/// removes the id, and joins under a new one.
 fn s01(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -37,7 +37,7 @@ fn s01(minor: Minor) -> Result<Outcome> {
         raw.wipe(victim)?;
         raw.start(victim, "new", "raw", &[1, 2, 3])?;
         raw.ended(victim).await?;
-        ensure!(raw.log(victim).contains("has already been bootstrapped"), "etcd begins anew");
+        ensure!(raw.log(victim).contains("has already been bootstrapped"), "etcd bootstrapped again");
         Ok(())
     })?;
     on_sites(minor, &THREE, &[], |field| async move {
@@ -60,14 +60,14 @@ fn s01(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S02: the directory is gone and nobody who knows it answers. Plain etcd starts afresh under the same ids and an
-/// acknowledged write is lost; quorate starts nothing.
+/// S02: the directory is gone and no peer that knows the member answers. Plain etcd starts afresh under the same ids
+/// and an acknowledged write is lost; quorate starts nothing.
 fn s02(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
         let [last, wiped, other] = stage.cast().await?;
         let old = stage.member(&wiped)?;
-        // Only two of three hold what is written now.
+        // Only two of three members have the following writes.
         stage.kill(&other).await?;
         stage.writes().await?;
         stage.kill(&last).await?;
@@ -80,15 +80,15 @@ fn s02(minor: Minor) -> Result<Outcome> {
         stage.said(&[&wiped, "DataLost=True", "I5 DataLost", &old]).await?;
         stage.said(&[&other, "Quorate=False", "QuorumLost"]).await?;
         ensure!(stage.etcds(&wiped).is_empty(), "etcd was started on an empty directory");
-        // With the third one there is a quorum again, and it has all that was written.
+        // With the third one there is a quorum again, and it has all writes.
         stage.start(&last).await?;
         stage.replaced(&wiped, &old, &THREE).await?;
         stage.end(&THREE, 0).await
     })
 }
 
-/// S03: the same with state existing, and with nobody beside the supervisor who could know better. Plain etcd panics or
-/// votes with an empty log.
+/// S03: the same with state existing, and without an agent beside the supervisor. Plain etcd panics or votes with an
+/// empty log.
 fn s03(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -123,7 +123,7 @@ fn s03(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S05: a member that was removed while it was down comes back with its old directory: archived, then a new learner.
+/// S05: a member that was removed while it was down returns with its old directory. That is archived; a learner joins.
 fn s05(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -137,7 +137,7 @@ fn s05(minor: Minor) -> Result<Outcome> {
         let log = raw.log(gone);
         ensure!(
             log.contains("the member has been permanently removed from the cluster"),
-            "etcd says nothing of it"
+            "etcd does not log the removal"
         );
         Ok(())
     })?;
@@ -151,7 +151,7 @@ fn s05(minor: Minor) -> Result<Outcome> {
         stage.field.watch.from_now();
         stage.start(&site).await?;
         let archived = format!("removed-{old}");
-        // In this order: when its successor is listed, the old directory is out of the way already.
+        // The order matters: the old directory is archived before the successor is listed.
         stage
             .until("a new member at the site", |now| {
                 let ids = quorate_cli::demo::watch::member_ids(now, &site);
@@ -165,13 +165,13 @@ fn s05(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A person removes a member, without quorate.
+/// Removes a member as an operator would, without quorate.
 async fn remove_by_hand(stage: &Stage, leader: &str, id: &str) -> Result<()> {
     let (id, client, clock) = (u64::from_str_radix(id, 16)?, stage.client(leader).await?, Clock::start());
     loop {
         match client.member_remove(id).await {
             Ok(_) => return Ok(()),
-            // For some seconds after each change.
+            // etcd refuses for some seconds after each change.
             Err(error)
                 if error.refused() == Some(Refused::UnhealthyCluster) && clock.elapsed() < PATIENCE => {}
             Err(error) => return Err(error).context("removing by hand"),
@@ -180,8 +180,8 @@ async fn remove_by_hand(stage: &Stage, leader: &str, id: &str) -> Result<()> {
     }
 }
 
-/// S06: a member that is removed while it is cut off never hears of it. Its agent does, and stops it; and when the links
-/// are whole again nobody's term has moved.
+/// S06: a member that is removed while it is partitioned never learns of it. Its agent does, and stops it; and the term
+/// has not changed when the links are back.
 fn s06(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -199,7 +199,7 @@ fn s06(minor: Minor) -> Result<Outcome> {
             if traffic == Traffic::All {
                 // Long enough to campaign: etcd without pre-vote would come back with a higher term.
                 tokio::time::sleep(Duration::from_secs(5)).await;
-                ensure!(stage.etcds(&site).iter().any(|e| e.pid == etcd.pid), "who told it of its removal?");
+                ensure!(stage.etcds(&site).iter().any(|e| e.pid == etcd.pid), "it stopped by itself");
                 net.heal()?;
             }
             stage
@@ -217,7 +217,7 @@ fn s06(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S07: another cluster answers where a member should be. It is never merged, and is no voter to anybody.
+/// S07: another cluster answers at the address of a member. It is never merged, and no agent counts it as a voter.
 fn s07(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -225,10 +225,10 @@ fn s07(minor: Minor) -> Result<Outcome> {
         let (id, ours) = (stage.member(&site)?, stage.field.watch.cluster_ids());
         let etcd = stage.etcd(&site).await?;
         stage.kill(&site).await?;
-        // What is written from now on is written to ours.
+        // The writer uses only the two other members from now on.
         stage.writer.go_to(vec![stage.client(&leader).await?, stage.client(&other).await?]);
         stage.writes().await?;
-        // Somebody starts an etcd of his own in its place: the same address, certificates and name, another token.
+        // An external etcd takes its place: the same address, certificates and name, another token.
         let site_ = stage.field.site(&site)?;
         let network = site_.network.as_ref().context("no network")?;
         let program = etcd.args.first().context("no program")?;
@@ -250,27 +250,27 @@ fn s07(minor: Minor) -> Result<Outcome> {
                 _ => foreign.arg(argument),
             };
         }
-        foreign.spawn().context("starting the foreign etcd")?;
+        foreign.spawn().context("starting the external etcd")?;
         let stranger = stage.etcd(&site).await?;
         let before = stage.witness.calls().await;
         stage.field.watch.from_now();
         stage.start(&site).await?;
-        // It is seen, by whoever probes it too, and counts as nobody.
+        // Agents detect it, also those that probe it, and do not count it as a member.
         let two = |ids: &std::collections::BTreeSet<String>| ids.len() == ours.len() + 1;
         stage
-            .for_a("the foreign cluster to be seen", || {
+            .for_a("the external cluster to be detected", || {
                 Ok(two(&stage.field.watch.cluster_ids()).then_some(()))
             })
             .await?;
         let log = stage.field.site(&other)?.log();
         stage
-            .for_a("a word about the other cluster", || {
+            .for_a("a log message about the other cluster", || {
                 let log = std::fs::read_to_string(&log)?;
                 Ok(log.contains("another cluster answers on the peer port").then_some(()))
             })
             .await?;
         stage
-            .until("two of three alive in the eyes of everybody", |now| {
+            .until("two of three alive in every status", |now| {
                 let two =
                     |s: &quorate_core::condition::Status| (s.arithmetic.voters, s.arithmetic.alive) == (3, 2);
                 now.len() == 3 && now.values().all(two)
@@ -279,7 +279,7 @@ fn s07(minor: Minor) -> Result<Outcome> {
         stage.writes().await?;
         for status in stage.field.watch.statuses().values() {
             let told = status.cluster_id.clone().unwrap_or_default();
-            ensure!(ours.contains(&told), "{} takes {told} for its cluster", status.observed_from);
+            ensure!(ours.contains(&told), "{} reports {told} as its cluster", status.observed_from);
             ensure!(status.members.len() == 3, "{:?}", status.members);
         }
         stage.witness.untouched_since(&before).await?;
@@ -290,7 +290,7 @@ fn s07(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S08: every site has the manifest and no site hears another. Nothing is born before all of them have agreed.
+/// S08: every site has the manifest and no site reaches another. Nothing is bootstrapped before all of them agree.
 fn s08(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let net = field.net()?;
@@ -305,7 +305,7 @@ fn s08(minor: Minor) -> Result<Outcome> {
             field.said(&[&format!("{site}: Ready=False WaitingForClusters"), "I7"]).await?;
         }
         ensure!(field.etcds().is_empty(), "an etcd runs: {:?}", field.etcds());
-        // Two of three are a majority, and still not all.
+        // Two of three are a majority, but a bootstrap needs all of them.
         net.heal()?;
         net.isolate("north", Traffic::Mesh)?;
         field.watch.from_now();
@@ -313,7 +313,7 @@ fn s08(minor: Minor) -> Result<Outcome> {
             field.said(&[&format!("{site}: Ready=False WaitingForClusters"), "north"]).await?;
         }
         ensure!(witness.starts()?.is_empty(), "an etcd was started: {:?}", witness.starts()?);
-        ensure!(field.watch.cluster_ids().is_empty(), "a cluster was born: {:?}", field.watch.cluster_ids());
+        ensure!(field.watch.cluster_ids().is_empty(), "a cluster exists: {:?}", field.watch.cluster_ids());
         net.heal()?;
         field.until_settled(&field.sites, 3).await?;
         let writer = field.writer().await?;
@@ -329,7 +329,7 @@ fn s11(minor: Minor) -> Result<Outcome> {
         let mut reused = false;
         for _ in 0..10 {
             let (id, _) = client.member_add_learner(&Raw::url(2)).await?;
-            // The id is made of the URL and the second: within it the id exists, afterwards the URL.
+            // etcd derives the id from the URL and the second: within that second the id exists, afterwards the URL.
             let again = client.member_add_learner(&Raw::url(2)).await;
             let kind = again.as_ref().err().and_then(quorate_link::etcd::Error::refused);
             ensure!(matches!(kind, Some(Refused::MemberIdExists | Refused::PeerUrlExists)), "{again:?}");
@@ -338,7 +338,7 @@ fn s11(minor: Minor) -> Result<Outcome> {
             client.member_remove(id).await?;
             let (second, _) = client.member_add_learner(&Raw::url(2)).await?;
             client.member_remove(second).await?;
-            // Within one second the old id comes out again, and that one is removed for ever.
+            // Within one second etcd derives the old id again, and that one is permanently removed.
             match client.member_add_learner(&Raw::url(2)).await {
                 Ok((third, _)) => drop(client.member_remove(third).await?),
                 other => {
@@ -356,12 +356,12 @@ fn s11(minor: Minor) -> Result<Outcome> {
         let leader = stage.field.leader().await?;
         let client = stage.client(&leader).await?;
         let url = "https://main-south-0.south.quorate.test:2380";
-        // A learner that nobody asked for, at the URL of a slot that will be wanted: it goes.
+        // An unexpected learner at the URL of a slot that will be needed: quorate removes it.
         let clock = Clock::start();
         let stray = loop {
             match client.member_add_learner(url).await {
                 Ok((stray, _)) => break stray,
-                // The last voter is not connected for long enough yet.
+                // The last voter has not been connected for long enough.
                 Err(error) if error.refused() == Some(Refused::UnhealthyCluster) => {
                     ensure!(clock.elapsed() < PATIENCE, "{error}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -382,12 +382,12 @@ fn s11(minor: Minor) -> Result<Outcome> {
         let removed = stage.witness.removed()?;
         let (_, freed) =
             removed.iter().find(|(id, _)| *id == format!("{stray:x}")).context("never removed")?;
-        ensure!(mine.at - freed >= 1.1, "the URL rested only {} s (I6)", mine.at - freed);
+        ensure!(mine.at - freed >= 1.1, "the URL was unused for only {} s (I6)", mine.at - freed);
         stage.end(&["east", "west", "south"], 0).await
     })
 }
 
-/// S12: two members with one name. A spec that would give them one is refused, and no name is ever used twice.
+/// S12: two members with one name. A spec that would lead to that is rejected, and no name is ever used twice.
 fn s12(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -408,7 +408,7 @@ fn s12(minor: Minor) -> Result<Outcome> {
         stage.writes().await?;
         stage.witness.untouched_since(&before).await?;
         ensure!(stage.field.members() == members, "the members changed");
-        // One slot, two lives: another name each time.
+        // One slot, two incarnations: each has another name.
         stage.wish(&THREE)?;
         let [_, site, _] = stage.cast().await?;
         let (old, first) = (stage.member(&site)?, stage.etcd(&site).await?);
@@ -424,19 +424,19 @@ fn s12(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S14: once a cluster is recorded no etcd is started with state new, whatever ends and whatever is lost.
+/// S14: once a cluster is recorded no etcd is started with state new, whatever fails and whatever is lost.
 fn s14(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
         let starts = stage.witness.starts()?;
-        let seed = starts.iter().find(|start| is_new(&start.process)).context("nothing was ever begun")?;
+        let seed = starts.iter().find(|start| is_new(&start.process)).context("no cluster was created")?;
         let url = seed.process.flag("initial-advertise-peer-urls").context("no URL")?.to_owned();
         let site =
             THREE.into_iter().find(|site| url.contains(&format!("main-{site}-0"))).context("no site")?;
         let grant = stage.volume(site)?.join("desired.json");
         ensure!(std::fs::read_to_string(&grant)?.contains("Seed"), "not the seed's own grant");
         let before = starts.len();
-        // Its etcd, its supervisor, its agent; each of them starts it again from what is written.
+        // Its etcd, its supervisor, its agent: each time it is started again from the grant on disk.
         for kind in [Kind::Etcd, Kind::Member, Kind::Agent] {
             let old = stage.etcd(site).await?.pid;
             stage.kill_all(site, kind).await?;
@@ -449,7 +449,7 @@ fn s14(minor: Minor) -> Result<Outcome> {
             }
             stage.settled(&THREE).await?;
         }
-        // And with an empty directory beside that old permission to begin a cluster.
+        // And with an empty directory beside the old grant to bootstrap a cluster.
         let old = stage.member(site)?;
         stage.kill(site).await?;
         std::fs::remove_dir_all(stage.volume(site)?.join("data"))?;

@@ -9,11 +9,11 @@ use crate::stage::{Stage, THREE};
 pub(crate) const CASES: &[Case] =
     &[Case { name: "large_data_are_read_by_nobody", minors: ALL, short: Some(Minor::V3_6), run: large }];
 
-/// All data that a member had to read for a hash.
+/// Counts the hashes for which a member had to read all of its data.
 const HASHES: &str = "etcd_mvcc_hash_rev_duration_seconds_count ";
 
-/// The short form of `make bench-stall`, without a watch: an agent that begins again, a full backup and another leader need no hash of
-/// all data.
+/// The short form of `make bench-stall`, without a watch: a restarted agent, a full backup and a new leader need no
+/// hash of all data.
 fn large(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -27,7 +27,7 @@ fn large(minor: Minor) -> Result<Outcome> {
         stage.kill_all(&leader, Kind::Agent).await?;
         stage.start(&leader).await?;
         stage.settled(&THREE).await?;
-        // A backup of changes cannot hold a new role.
+        // An incremental backup cannot contain a new role, so this forces a full one.
         stage.ctl(&leader, &["role", "add", "another"]).await?;
         stage.writes().await?;
         stage.saved().await?;

@@ -10,15 +10,15 @@ use crate::stage::{Stage, THREE};
 pub(crate) const CASES: &[Case] =
     &[Case { name: "leases_cost_a_backup_nothing", minors: ALL, short: None, run: many }];
 
-/// Far more than a few backups of changes may ask for.
+/// Far more than a few incremental backups may query.
 const LEASES: usize = 300;
 
-/// How often a member was asked for how long a lease is.
+/// How often members were asked for the time to live of a lease.
 async fn asked(stage: &Stage) -> Result<u64> {
     stage.counted("grpc_server_started_total{grpc_method=\"LeaseTimeToLive\",").await
 }
 
-/// A backup of changes asks only for leases that are new.
+/// An incremental backup queries only new leases.
 fn many(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -34,7 +34,7 @@ fn many(minor: Minor) -> Result<Outcome> {
         for _ in 0..2 {
             stage.writes().await?;
             let mark = revision().await?;
-            stage.until("a backup of changes", |now| now.values().any(saved(mark))).await?;
+            stage.until("an incremental backup", |now| now.values().any(saved(mark))).await?;
         }
         let asked = asked(&stage).await? - before;
         ensure!(before >= LEASES as u64 && asked < 30, "{before} leases were asked for, and {asked} again");

@@ -1,4 +1,4 @@
-//! C. What the machines do: a disk or a processor that stalls, clocks that jump.
+//! C. Machine faults: a disk or a processor that stalls, clocks that jump.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,8 +20,8 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s52_clocks_that_jump", minors: ALL, short: None, run: s52 },
 ];
 
-/// S44: the leader stands still, as when its disk does. Another one leads, the old one is unknown and not dead; what would
-/// need its removal waits, and it goes on as a follower.
+/// S44: the leader is stopped, as by a stalled disk. Another member leads, and the old one is unknown, not dead; a
+/// change that needs its removal waits, and it continues as a follower.
 fn s44(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -32,26 +32,26 @@ fn s44(minor: Minor) -> Result<Outcome> {
         stage.field.watch.from_now();
         etcd.signal(Signal::STOP);
         stage
-            .executing("another leader, to whom the old one is unknown", |status| {
+            .executing("another leader that reports the old one as unknown", |status| {
                 status.observed_from != leader
                     && status.members.iter().any(|m| m.id == id && m.state == "unknown")
             })
             .await?;
         let wished = [second.as_str(), third.as_str(), "south"];
         stage.wish(&wished)?;
-        // Its agent is heard and its etcd does not answer: not lost, and nothing is done without it.
+        // Its agent is reachable and its etcd does not answer: it is not lost, and the change waits for it.
         stage.said(&[&format!("Starting: member {id} at site {leader}")]).await?;
         stage.writes().await?;
         stage.witness.untouched_since(&before).await?;
         ensure!(stage.etcds(&leader).iter().any(|e| e.pid == etcd.pid), "the stalled etcd was ended");
         etcd.signal(Signal::CONT);
         stage.settled(&wished).await?;
-        ensure!(stage.term().await? > term, "nobody else has led");
+        ensure!(stage.term().await? > term, "no other member has led");
         stage.end(&wished, 0).await
     })
 }
 
-/// A group of processes with a share of a processor.
+/// A control group with a limited share of a processor.
 struct Throttle {
     group: PathBuf,
     parent: PathBuf,
@@ -77,7 +77,7 @@ impl Throttle {
         }
         let throttle = Self { group, parent };
         if throttle.parent == root {
-            // Nothing to do where it is on already.
+            // An error is ignored: the controller may be enabled already.
             let _ = std::fs::write(root.join("cgroup.subtree_control"), "+cpu");
             throttle.write("cpu.max", "1000 1000000")?;
         } else {
@@ -138,8 +138,8 @@ fn s45(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S52: the wall clocks of agents and supervisors are hours apart and jump in the middle of every operation. Nothing is
-/// decided by them.
+/// S52: the wall clocks of agents and supervisors are hours apart and jump in the middle of every operation. No
+/// decision depends on them.
 fn s52(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let clocks = Skew::new(field.folder().to_owned(), &field.sites)?;
@@ -158,14 +158,14 @@ fn s52(minor: Minor) -> Result<Outcome> {
         field.until_settled(&field.in_spec(&field.spec(&THREE, &[])), 3).await?;
         let writer = field.writer().await?;
         let stage = Stage { field: std::sync::Arc::clone(&field), writer, witness };
-        // Apart from each other, and then the other way round as soon as something has begun.
+        // Sets the clocks apart; called again in the middle of each operation.
         let jump = |first: &str, second: &str| -> Result<()> {
             for (site, offset) in [("east", first), ("west", second), ("north", first), ("south", second)] {
                 clocks.set(site, offset)?;
             }
             Ok(())
         };
-        // New certificates begin an hour before their agent's clock: who makes some is never more than that ahead of the others.
+        // New certificates are valid from an hour before their agent's clock: no issuer is further ahead of the others.
         jump("+1h", "+0")?;
         let old = stage.member("west")?;
         stage.wipe("west")?;
@@ -180,7 +180,7 @@ fn s52(minor: Minor) -> Result<Outcome> {
         ensure!(skewed.elapsed() < PATIENCE + Duration::from_mins(1), "it took {:?}", skewed.elapsed());
         ensure!(
             !stage.field.watch.said().iter().any(|line| line.contains("dead")),
-            "somebody was taken for dead"
+            "a member was reported as dead"
         );
         stage.end(&["east", "north", "south"], 0).await
     })

@@ -24,7 +24,7 @@ use quorate_e2e::suite::{self, Case, Pending};
 const UPGRADE: &str = "needs an upgrade of etcd from one version to another";
 const DEFRAGMENTATION: &str = "needs defragmentation by quorate";
 
-/// Rows that wait for something that is not there yet.
+/// Rows that need a missing feature.
 const PENDING: &[Pending] = &[
     Pending { name: "s33_promotion_not_in_raft", reason: UPGRADE },
     Pending { name: "s34_zombie_members", reason: UPGRADE },

@@ -36,10 +36,10 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s37_more_than_one_learner", minors: ALL, short: None, run: s37 },
 ];
 
-/// Three of four sites, after the third one was exchanged.
+/// Three of four sites, after south has replaced west.
 const SWAPPED: [&str; 3] = ["east", "north", "south"];
 
-/// S09: an etcd that is started before the others know it ends. quorate starts none before every voter lists it.
+/// S09: an etcd that is started before the others list it exits. quorate starts none before every voter lists it.
 fn s09(minor: Minor) -> Result<Outcome> {
     const WORDS: &str = "member count is unequal";
     on_raw(minor, |raw| async move {
@@ -66,8 +66,8 @@ fn s09(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S10: the joiner does not find another member by name. That is said with the name, nothing is started that would end
-/// again, and the join goes on once the name is known.
+/// S10: the new member cannot resolve the name of another one. The status contains that name, no etcd is started that
+/// would exit again, and the join continues once the name resolves.
 fn s10(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -90,7 +90,7 @@ fn s10(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S15: a voter added to a cluster of one takes its quorum away at once, and cannot be taken back. quorate adds learners.
+/// S15: a voter added to a cluster of one costs it the quorum at once, and cannot be removed. quorate adds learners.
 fn s15(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(1).await?;
@@ -112,12 +112,12 @@ fn s15(minor: Minor) -> Result<Outcome> {
         stage.witness.passed(&[(1, 0), (1, 1), (2, 0), (2, 1), (3, 0)]).await?;
         let calls = stage.witness.calls().await;
         ensure!(calls.answered("MemberAdd", "OK") == 2, "{calls:?}");
-        // `end` reads in etcd's own logs that both were learners.
+        // `end` checks in etcd's own logs that both were learners.
         stage.end(&THREE, 0).await
     })
 }
 
-/// S16: an unstarted voter counts in the quorum: with it one failure stops writes. A learner that does not run costs none.
+/// S16: an unstarted voter counts in the quorum: with it one failure stops writes. A learner that is down costs none.
 fn s16(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -133,7 +133,7 @@ fn s16(minor: Minor) -> Result<Outcome> {
         let [leader, down, _] = stage.cast().await?;
         let old = stage.member(&down)?;
         stage.witness.forget();
-        // South is to take a voter's place, and its learner is there but never runs.
+        // South is to replace a voter; its learner is listed but never runs.
         stage.field.net()?.isolate("south", Traffic::Peer)?;
         let kept: Vec<&str> = THREE.into_iter().filter(|site| *site == leader || *site == down).collect();
         let wished = [kept.as_slice(), &["south"]].concat();
@@ -150,7 +150,7 @@ fn s16(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S17: etcd promotes a learner that is dead, and stops with it. quorate does not.
+/// S17: etcd promotes a dead learner, and loses its quorum by that. quorate does not.
 fn s17(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(1).await?;
@@ -170,7 +170,7 @@ fn s17(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let one = field.spec(&["east"], &["members: 1", "allowSingleVoter: true"]);
         let stage = Stage::with(field, &one, 1).await?;
-        // North is not ready, so west's learner has to wait, in step with the leader (I12).
+        // North is not ready, so west's learner has to wait although it is in sync with the leader (I12).
         stage.kill_all("north", Kind::Agent).await?;
         stage.wish(&THREE)?;
         stage.said(&["EvenStateUnprepared", "north"]).await?;
@@ -194,7 +194,7 @@ fn s17(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S19: a learner that makes no progress blocks everybody's join, and goes after five minutes.
+/// S19: a learner that makes no progress blocks every other join, and is removed after five minutes.
 fn s19(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(1).await?;
@@ -226,7 +226,7 @@ fn s19(minor: Minor) -> Result<Outcome> {
             );
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
-        ensure!(clock.elapsed() > Duration::from_mins(5), "the learner went too soon: {:?}", clock.elapsed());
+        ensure!(clock.elapsed() > Duration::from_mins(5), "removed too early: {:?}", clock.elapsed());
         stage
             .for_a("the archive of the dropped learner", || {
                 Ok(stage.archive("south")?.iter().any(|name| name.contains(&stuck)).then_some(()))
@@ -239,7 +239,7 @@ fn s19(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S22: etcd removes a healthy voter while another one is down. quorate refuses, and says who is missing.
+/// S22: etcd removes a healthy voter while another one is down. quorate refuses, and reports the missing one.
 fn s22(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(5).await?;
@@ -270,7 +270,7 @@ fn s22(minor: Minor) -> Result<Outcome> {
             .await?;
         let before = stage.witness.calls().await;
         stage.field.watch.from_now();
-        // To three, and the missing one is to stay.
+        // Scales down to three; the missing member is to stay.
         let mut kept = vec![leader.as_str(), down.as_str()];
         kept.extend(all.into_iter().find(|site| *site != leader && *site != down));
         stage.wish(&kept)?;
@@ -299,7 +299,7 @@ fn s23(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
         let [leader, lost, other] = stage.cast().await?;
-        // One is dead and was removed; its successor cannot come.
+        // One member is dead and was removed; its successor cannot join.
         let old = stage.member(&lost)?;
         stage.field.net()?.isolate(&lost, Traffic::Peer)?;
         stage.wipe(&lost)?;
@@ -312,7 +312,7 @@ fn s23(minor: Minor) -> Result<Outcome> {
         stage.kill(&other).await?;
         stage.field.watch.from_now();
         stage.said(&[&format!("{leader}: Quorate=False QuorumLost"), "/2 alive, quorum 2"]).await?;
-        // The wish to be rid of the dead one changes nothing.
+        // A spec without the dead member changes nothing.
         let before = stage.witness.calls().await;
         let more = format!("{leader}, lostMembers: [\"{id}\"]");
         let spec = stage.field.spec(&[&more, &lost], &["members: 1", "allowSingleVoter: true"]);
@@ -328,7 +328,7 @@ fn s23(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S25: the leader is removed. Leadership moves first, so nobody waits for an election.
+/// S25: the leader is removed. Leadership moves first, so writes do not wait for an election.
 fn s25(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -342,7 +342,7 @@ fn s25(minor: Minor) -> Result<Outcome> {
         let gap = stage.writer.longest_gap(begun, stage.field.clock.elapsed());
         let calls = stage.witness.calls().await.since(&before);
         ensure!(calls.answered("MoveLeader", "OK") >= 1, "leadership was not moved: {calls:?}");
-        // Whoever removed it led then.
+        // The leader's agent removes members, so another site's agent must have removed this one.
         ensure!(
             !reports(&stage, &leader, "VoterRemoved", &old).await?,
             "{leader} removed its own member while it led"
@@ -376,7 +376,7 @@ async fn reported(stage: &Stage, kind: &str, word: &str) -> Result<bool> {
     Ok(false)
 }
 
-/// S26: what etcd says to a wrong transfer of leadership; and quorate asks only the leader itself, for a voter.
+/// S26: how etcd answers an invalid transfer of leadership; quorate sends it only to the leader, for a voter.
 fn s26(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -388,7 +388,7 @@ fn s26(minor: Minor) -> Result<Outcome> {
         refused(client.move_leader(4711).await, Refused::BadTransferee)?;
         refused(client.move_leader(learner).await, Refused::BadTransferee)?;
         refused(raw.client(follower).await?.move_leader(leader_id).await, Refused::NotLeader)?;
-        // One that dies in between: nobody knows, until it is looked at.
+        // The target dies in between: the outcome is unknown until the status is read.
         raw.kill(dead).await?;
         unknown(client.move_leader(dead_id).await, &[Unknown::ServerTimeout, Unknown::Deadline])?;
         ensure!(raw.id(leader).await? == leader_id && client.status().await?.leader == leader_id, "it moved");
@@ -398,7 +398,7 @@ fn s26(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
         let before = stage.witness.calls().await;
-        // Twice, so that whoever leads then leads in the way.
+        // Twice, so that each time the leader is the one to be removed.
         let mut wished: Vec<String> = stage.field.in_spec(&stage.field.spec(&THREE, &[]));
         for _ in 0..2 {
             let leader = stage.field.leader().await?;
@@ -413,13 +413,13 @@ fn s26(minor: Minor) -> Result<Outcome> {
         ensure!(calls.answered("MoveLeader", "OK") >= 2, "leadership was not moved: {calls:?}");
         ensure!(
             calls.answered("MoveLeader", "FailedPrecondition") == 0,
-            "a wrong transfer was asked for: {calls:?}"
+            "an invalid transfer was requested: {calls:?}"
         );
         stage.end(&wished.iter().map(String::as_str).collect::<Vec<_>>(), 0).await
     })
 }
 
-/// S27: directly after a start etcd refuses additions for five seconds. That is a definite no, and no failure.
+/// S27: directly after a start etcd refuses additions for five seconds. That is a definite refusal, not a failure.
 fn s27(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         raw.cluster(3).await?;
@@ -438,7 +438,7 @@ fn s27(minor: Minor) -> Result<Outcome> {
             }
             refused(answer, Refused::UnhealthyCluster)?;
             refusals += 1;
-            ensure!(clock.elapsed() < Duration::from_mins(1), "refused for ever");
+            ensure!(clock.elapsed() < Duration::from_mins(1), "still refused after a minute");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         ensure!(refusals > 0, "an addition directly after a start was not refused");
@@ -448,7 +448,7 @@ fn s27(minor: Minor) -> Result<Outcome> {
         let stage = Stage::raise(field, &THREE).await?;
         let [leader, ..] = stage.cast().await?;
         let before = stage.witness.calls().await;
-        // A new leader and a member that was just started, and at once something is wished.
+        // A new leader, a member that has just been restarted, and immediately a change of the spec.
         let wished: Vec<&str> = THREE.into_iter().filter(|site| *site != leader).chain(["south"]).collect();
         stage.kill_all(&leader, Kind::Etcd).await?;
         stage.wish(&wished)?;
@@ -475,7 +475,7 @@ fn s28(minor: Minor) -> Result<Outcome> {
         client.member_remove(learner).await?;
         raw.kill(*second).await?;
         refused(client.member_add_learner(&Raw::url(6)).await, Refused::UnhealthyCluster)?;
-        // Down to three, of which one is down then.
+        // Scales down to three, of which one is down then.
         client.member_remove(first_id).await?;
         client.member_remove(second_id).await?;
         let third = others.get(2).context("five members")?;
@@ -491,10 +491,10 @@ fn s28(minor: Minor) -> Result<Outcome> {
         stage.witness.forget();
         let before = stage.witness.calls().await;
         stage.wish(&[&one, &other, "south"])?;
-        stage.said(&["I3 LostMemberUnconfirmed", &id, &format!("site {dead} is silent")]).await?;
+        stage.said(&["I3 LostMemberUnconfirmed", &id, &format!("site {dead} is unreachable")]).await?;
         stage.writes().await?;
         stage.witness.untouched_since(&before).await?;
-        // A person says that it is lost for ever.
+        // The operator declares it permanently lost.
         let lost = format!("{one}, lostMembers: [\"{id}\"]");
         stage.field.apply(&stage.field.spec(&[&lost, &other, "south"], &["members: 3"]))?;
         let wished = [one.as_str(), other.as_str(), "south"];
@@ -524,8 +524,8 @@ fn s29(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S30: the new voter is lost while there are four. The even state is left backwards: the new one goes, and comes again
-/// when its site is back.
+/// S30: the new voter is lost while there are four. The even state is rolled back: the new voter is removed, and added
+/// again when its site is back.
 fn s30(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -533,7 +533,7 @@ fn s30(minor: Minor) -> Result<Outcome> {
         stage.wish(&SWAPPED)?;
         stage.executing("four voters", |status| status.arithmetic.voters == 4).await?;
         let clock = Clock::start();
-        // The agent that would go on stands still while the new voter's site dies.
+        // The agent that would continue is stopped while the new voter's site dies.
         let leader = stage.field.leader().await?;
         let agents = stage.field.mesh.run.of(&leader, Kind::Agent);
         for agent in &agents {
@@ -552,8 +552,8 @@ fn s30(minor: Minor) -> Result<Outcome> {
             .await?;
         ensure!(clock.elapsed() > Duration::from_secs(55), "rolled back after {:?} only", clock.elapsed());
         let west = member_ids(&stage.field.watch.statuses(), "west");
-        ensure!(west.len() == 1, "the old voter went although the new one was lost");
-        // It is told when everybody knows the outcome, a moment after the list shows it.
+        ensure!(west.len() == 1, "the old voter was removed although the new one was lost");
+        // The event is published once all agents know the outcome, a moment after the list shows it.
         let (rolled_back, since) = (format!("RollBack/{new}"), Clock::start());
         while !reported(&stage, "VoterRemoved", &rolled_back).await? {
             ensure!(since.elapsed() < PATIENCE, "the new voter was not removed to leave the even state");
@@ -571,8 +571,8 @@ fn s30(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S32: etcd keeps the old URL of a member that moved, and cannot reach it. quorate serves both, and lets nobody list a URL
-/// that one voter does not reach.
+/// S32: etcd keeps the old URL of a member that moved, and cannot reach it. quorate serves both, and does not list a
+/// URL that one voter cannot reach.
 fn s32(minor: Minor) -> Result<Outcome> {
     const DOMAIN: &str = "new.quorate.test";
     const PORT: u16 = 2680;
@@ -630,8 +630,7 @@ fn s32(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S37: from 3.6 etcd can be told to allow more learners, and then takes as many. quorate says nothing of it and counts on
-/// one.
+/// S37: from 3.6 on etcd can be configured to accept more learners. quorate leaves the default and relies on one.
 fn s37(minor: Minor) -> Result<Outcome> {
     on_raw(minor, |raw| async move {
         if minor == Minor::V3_5 {
@@ -652,7 +651,7 @@ fn s37(minor: Minor) -> Result<Outcome> {
         stage.wish(&all)?;
         stage.settled(&all).await?;
         stage.witness.passed(&[(3, 0), (3, 1), (4, 0), (4, 1), (5, 0)]).await?;
-        // `end` looks at every command line for the flag, and at every number of learners that was seen.
+        // `end` checks every command line for the flag, and the number of learners at any time.
         stage.end(&all, 0).await
     })
 }

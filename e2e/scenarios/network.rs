@@ -23,7 +23,7 @@ pub(crate) const CASES: &[Case] = &[
 /// etcd 3.5 keeps 100 000 entries before it makes a snapshot: a joiner of such a small cluster never needs one.
 const SNAPSHOTS: &[Minor] = &[Minor::V3_6, Minor::V3_7];
 
-/// S38: two sites. The loss of the larger one stops writes; the status says so before, and nothing is chosen after.
+/// S38: two sites. The loss of the larger one stops writes; the status warns of it, and nothing is changed afterwards.
 fn s38(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &["east", "west"], &[], |field| async move {
         let spec = field.spec(&["east", "west"], &["members: 3"]);
@@ -52,8 +52,8 @@ fn s38(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Voters by domain, and the room that is left after the heaviest of them (safety.md 2.3): one more member may be lost
-/// where that is above zero.
+/// Voters by domain, and the margin that is left after the loss of the largest one (docs/design/rules.md): one more
+/// member may be lost where it is above zero.
 const LAYOUTS: [(&[usize], i64); 9] = [
     (&[1, 1, 1], 0),
     (&[2, 2, 1], 0),
@@ -81,16 +81,16 @@ fn s39(minor: Minor) -> Result<Outcome> {
         stage.settled(&layout).await?;
         let (members, before) = (stage.field.members(), stage.witness.calls().await);
         stage
-            .executing("room for two members or any one site", |status| {
+            .executing("a fault tolerance of two members or any one site", |status| {
                 let now = &status.arithmetic;
                 (now.can_lose_members, now.can_lose_clusters.len()) == (2, 3)
             })
             .await?;
         stage.kill("west").await?;
         stage
-            .executing("no room at all", |status| {
+            .executing("no fault tolerance", |status| {
                 let now = &status.arithmetic;
-                // The site that is lost already could be lost again at no cost.
+                // The site that is already lost may be listed: its loss costs nothing more.
                 let spare = now.can_lose_clusters.iter().all(|site| site == "west");
                 (now.alive, now.margin, now.can_lose_members) == (3, 0, 0) && spare
             })
@@ -105,7 +105,7 @@ fn s39(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S40: the leader can send and hears nothing. etcd copes, and nobody takes it for dead.
+/// S40: the leader can send and receives nothing. etcd elects another leader, and no agent reports the old one as dead.
 fn s40(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -115,7 +115,7 @@ fn s40(minor: Minor) -> Result<Outcome> {
         stage.field.watch.from_now();
         stage.field.net()?.deafen(&leader)?;
         stage
-            .executing("another leader, to whom the deaf one is unknown", |status| {
+            .executing("another leader that reports the old one as unknown", |status| {
                 status.observed_from != leader
                     && status.members.iter().any(|m| m.id == deaf && m.state == "unknown")
             })
@@ -131,8 +131,8 @@ fn s40(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S41: leader and one follower do not reach each other, the third sees all. Nobody is removed and nothing is added,
-/// although etcd would do it; the status says what is wrong, and it heals.
+/// S41: the leader and one follower do not reach each other, the third member reaches both. No member is removed or
+/// added, although etcd would allow it; the status reports the cause, and the change completes once the link is back.
 fn s41(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -147,7 +147,7 @@ fn s41(minor: Minor) -> Result<Outcome> {
                 status.members.iter().any(|m| m.id == id && m.state == "unknown")
             })
             .await?;
-        // What is wished now has to wait for the link.
+        // A change of the spec has to wait for the link.
         stage.wish(&[&leader, &third, "south"])?;
         stage.said(&["I3 LostMemberUnconfirmed", &id, &follower]).await?;
         stage.writes().await?;
@@ -160,11 +160,11 @@ fn s41(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Round-trip time, heartbeat and election timeout, ms (networking.md 7).
+/// Round-trip time, heartbeat and election timeout, ms (docs/concepts/distance.md).
 const TIMERS: [(u32, u32, u32); 5] =
     [(10, 100, 1_000), (50, 100, 1_000), (100, 150, 2_000), (250, 300, 5_000), (400, 500, 8_000)];
 
-/// S42: long links. Every member is started with timers for the distance that was measured, and a site that is too far
+/// S42: long links. Every member is started with timers for the measured round-trip time, and a site that is too far
 /// away for elections gets no voter.
 fn s42(minor: Minor) -> Result<Outcome> {
     const LONG: Duration = Duration::from_millis(110);
@@ -186,7 +186,7 @@ fn s42(minor: Minor) -> Result<Outcome> {
         let told =
             statuses.values().find_map(|status| status.timing.clone()).context("no timing in a status")?;
         let measured = told.rtt_ms.context("no distance in a status")?;
-        // What is in the way of a busy machine comes on top.
+        // Load on this machine adds to it.
         ensure!((110..=300).contains(&measured), "{LONG:?} were measured as {measured} ms");
         let due = Timing::from_rtt_us(measured * 1_000);
         ensure!(
@@ -209,20 +209,20 @@ fn s42(minor: Minor) -> Result<Outcome> {
         stage.said(&["TooFar", "south"]).await?;
         stage.writes().await?;
         let promoted = stage.witness.calls().await.since(&before).answered("MemberPromote", "OK");
-        ensure!(promoted == 0, "a voter was made where no election can end");
+        ensure!(promoted == 0, "a voter was added where no election can complete");
         for site in THREE {
             wan.set_rtt(site, "south", LONG);
         }
         stage.settled(&wished).await?;
         let moved = stage.witness.calls().await.since(&before).answered("MoveLeader", "OK");
         let now = stage.term().await?;
-        ensure!(now <= term + moved, "elections went on: term {term} became {now} by {moved} moves");
+        ensure!(now <= term + moved, "there were elections: term {term} became {now} by {moved} moves");
         stage.end(&wished, 0).await
     })
 }
 
-/// S46: a joiner that needs the whole database over a slow link. It is promoted when it has it, and nobody's leadership
-/// suffers meanwhile.
+/// S46: a new member that needs the whole database over a slow link. It is promoted once it has the data, and the
+/// leader is not disturbed meanwhile.
 fn s46(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let wan = field.stretch()?;
@@ -268,7 +268,7 @@ fn s46(minor: Minor) -> Result<Outcome> {
         let moved = calls.answered("MoveLeader", "OK");
         ensure!(
             stage.term().await? <= term + moved,
-            "an election went on: term {term} became {}",
+            "there was an election: term {term} became {}",
             stage.term().await?
         );
         stage.end(&wished, 0).await

@@ -1,4 +1,4 @@
-//! Plain etcds with nothing of ours around them: what quorate has to reckon with, asked through its own adapter.
+//! Plain etcds without quorate: the behavior that quorate has to handle, seen through its own adapter.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -21,7 +21,7 @@ use tokio::process::Command;
 
 const PATIENCE: Duration = Duration::from_mins(2);
 const MOST: u8 = 6;
-/// etcd wants every link to be this old before it lets the membership change.
+/// etcd requires every link to be up for this long before it accepts a membership change.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Up to six etcds, by number from one.
@@ -32,7 +32,7 @@ pub(crate) struct Raw {
     pki: SitePki,
 }
 
-/// Runs a case on plain etcds in a network of their own.
+/// Runs a case on plain etcds in a separate network.
 pub(crate) fn on_raw<T: Send, F>(minor: Minor, case: impl FnOnce(Arc<Raw>) -> F + Send) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -125,12 +125,12 @@ impl Raw {
         let mut command = self.run.command(&self.programs.join("etcd"), &name);
         command.args(flags.map(|(flag, value)| format!("--{flag}={value}"))).args(more);
         command.stdout(log.try_clone()?).stderr(log);
-        // Whoever began the run collects its dead.
+        // `kill` and `ended` reap the process.
         drop(command.spawn().context("cannot start etcd")?);
         Ok(())
     }
 
-    /// A new cluster of the members 1 to `voters`, connected for long enough that their number may change.
+    /// A new cluster of the members 1 to `voters`, connected for long enough to accept membership changes.
     pub(crate) async fn cluster(&self, voters: u8) -> Result<()> {
         let all: Vec<u8> = (1..=voters).collect();
         for number in &all {
@@ -147,7 +147,7 @@ impl Raw {
         Ok(EtcdClient::connect(&format!("https://{}:2379", address(number)), &tls).await?)
     }
 
-    /// Waits until these members know one leader; its number.
+    /// Waits until these members agree on a leader; returns its number.
     pub(crate) async fn healthy(&self, numbers: &[u8]) -> Result<u8> {
         let clock = Clock::start();
         loop {
@@ -186,7 +186,7 @@ impl Raw {
         self.run.gone(&name, &[Kind::Etcd], PATIENCE).await
     }
 
-    /// Waits until a member has ended by itself; true if it ended well.
+    /// Waits until a member has exited by itself.
     pub(crate) async fn ended(&self, number: u8) -> Result<()> {
         let name = format!("m{number}");
         let clock = Clock::start();
@@ -199,7 +199,7 @@ impl Raw {
             if self.run.of(&name, Kind::Etcd).is_empty() {
                 return Ok(());
             }
-            ensure!(clock.elapsed() < PATIENCE, "m{number} goes on");
+            ensure!(clock.elapsed() < PATIENCE, "m{number} does not exit");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -214,17 +214,17 @@ impl Raw {
         std::fs::read_to_string(self.folder.path().join(format!("m{number}.log"))).unwrap_or_default()
     }
 
-    /// Waits until a running member says something in its log: of a peer that it misses every half minute.
+    /// Waits until the log of a running member contains these words. etcd logs an unreachable peer every half minute.
     pub(crate) async fn says(&self, number: u8, words: &str) -> Result<()> {
         let clock = Clock::start();
         while !self.log(number).contains(words) {
-            ensure!(clock.elapsed() < PATIENCE, "m{number} never says {words:?}:\n{}", self.log(number));
+            ensure!(clock.elapsed() < PATIENCE, "m{number} never logs {words:?}:\n{}", self.log(number));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())
     }
 
-    /// Runs etcdctl: for what quorate's own client cannot do, and must not.
+    /// Runs etcdctl, for calls that quorate's own client deliberately lacks.
     pub(crate) async fn ctl(&self, number: u8, arguments: &[&str]) -> Result<String> {
         let Pair { cert, key } = Pair::at(self.folder.path(), "user");
         let mut ctl = Command::new(self.programs.join("etcdctl"));
@@ -260,7 +260,7 @@ fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, number)
 }
 
-/// etcd said no by this rule, and quorate takes it for a definite no.
+/// Checks that etcd refused by this rule, and that quorate takes it for a definite refusal.
 pub(crate) fn refused<T: Debug>(result: std::result::Result<T, Error>, expected: Refused) -> Result<()> {
     match result {
         Err(error) if error.refused() == Some(expected) => {
@@ -271,7 +271,7 @@ pub(crate) fn refused<T: Debug>(result: std::result::Result<T, Error>, expected:
     }
 }
 
-/// Nobody knows what came of it, and quorate knows that.
+/// Checks that quorate reports the outcome as unknown.
 pub(crate) fn unknown<T: Debug>(result: std::result::Result<T, Error>, causes: &[Unknown]) -> Result<()> {
     match result {
         Err(Error::Unknown { cause, .. }) if causes.contains(&cause) => Ok(()),

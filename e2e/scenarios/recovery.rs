@@ -1,4 +1,4 @@
-//! E. The way back from a lost quorum.
+//! E. Recovery from a lost quorum.
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_cli::demo::verify::verify;
@@ -15,7 +15,7 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "s59_restore_goes_back_in_revision", minors: ALL, short: None, run: s59 },
 ];
 
-/// S60: a lease comes back with its keys, and with all of its time.
+/// S60: a restored lease has its keys and its full time to live.
 fn s60(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -35,18 +35,18 @@ fn s60(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Two sites are dead, a person gives them up, and the third one goes on from its copies.
+/// Two sites are dead, the operator declares them lost, and the third one is restored from its backup.
 struct Recovered {
     stage: Stage,
-    /// Before that.
+    /// The status of north before the restore.
     old: Status,
-    /// So many keys were saved, and must be there.
+    /// The number of keys that the backup is known to contain.
     promised: usize,
 }
 
 async fn recovered(stage: Stage) -> Result<Recovered> {
     stage.writes().await?;
-    // From now on each key of the writer is a revision.
+    // From now on each put of the writer is one revision.
     let (written, revision) =
         (stage.writer.acknowledged(), stage.client("north").await?.status().await?.header.revision);
     let saved = |now: &Statuses| {
@@ -73,7 +73,7 @@ async fn recovered(stage: Stage) -> Result<Recovered> {
     Ok(Recovered { stage, old, promised: written })
 }
 
-/// S58: what was given up comes back with its data, and would be a majority of the old etcd. It gives way.
+/// S58: the lost sites return with a majority of the old etcd. They archive its data and join the new one.
 fn s58(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let Recovered { stage, old, promised } = recovered(Stage::raise(field, &THREE).await?).await?;
@@ -95,7 +95,7 @@ fn s58(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S59: whoever watched the old etcd learns that its revision is gone, and lists everything again.
+/// S59: a watch on the old etcd ends with a compacted revision, so that the client lists everything again.
 fn s59(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let Recovered { stage, promised, .. } = recovered(Stage::raise(field, &THREE).await?).await?;
@@ -103,7 +103,7 @@ fn s59(minor: Minor) -> Result<Outcome> {
         let revision = client.status().await?.header.revision;
         ensure!(revision > 1_000_000_000, "revisions went back to {revision}");
         let heard = client.changes(i64::try_from(promised)?).await?.next().await?;
-        ensure!(matches!(heard, Heard::Compacted(_)), "an old watch went on with {heard:?}");
+        ensure!(matches!(heard, Heard::Compacted(_)), "an old watch continued with {heard:?}");
         Ok(Outcome { acknowledged: promised, cluster_ids: 2, voters: 1, ..Outcome::default() })
     })
 }

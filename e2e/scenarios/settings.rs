@@ -1,4 +1,4 @@
-//! What people set for their etcd.
+//! User settings for etcd.
 
 use anyhow::{Result, ensure};
 use quorate_cli::demo::process::Kind;
@@ -9,7 +9,7 @@ use crate::stage::{Stage, THREE};
 pub(crate) const CASES: &[Case] =
     &[Case { name: "settings_reach_every_member", minors: ALL, short: None, run: settings }];
 
-/// Each member is restarted with the settings, one after the other; etcd takes them all, and does as they say.
+/// The members are restarted with the settings one after the other; etcd accepts and applies all of them.
 fn settings(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, &[], |field| async move {
         let stage = Stage::raise(field, &THREE).await?;
@@ -31,7 +31,7 @@ fn settings(minor: Minor) -> Result<Outcome> {
             .await?;
         stage.settled(&THREE).await?;
         for site in THREE {
-            // Twice what etcd takes without a word.
+            // Twice etcd's default limit of a request.
             stage.client(site).await?.put("large", vec![b'x'; 3_000_000]).await?;
         }
         let voters = stage.field.voters().await?;

@@ -1,4 +1,4 @@
-//! What a case works with: a field with settled voters, a writer at work, and a witness of everything.
+//! The setup of a case: a field with settled voters, an active writer, and a witness of all etcds.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,14 +24,14 @@ use crate::witness::{Witness, metrics};
 
 /// Three sites, the least that survives the loss of one.
 pub(crate) const THREE: [&str; 3] = ["east", "west", "north"];
-/// The same, and one that can take over.
+/// The same, and a spare one.
 pub(crate) const FOUR: [&str; 4] = ["east", "west", "north", "south"];
-/// How long something may take on a machine that does other things too. The limit of a whole case is ten minutes.
+/// The longest wait for one condition, on a machine with other load. The limit of a whole case is ten minutes.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
-/// How long nothing may happen where nothing must: a planner that is allowed to acts within a second or two, and the last
-/// change holds it up for five at most.
+/// How long a case checks that nothing happens: a planner that is not blocked acts within a second or two, and the last
+/// change delays it by five at most.
 pub(crate) const QUIET: Duration = Duration::from_secs(12);
-/// Between two looks at something that changes within milliseconds.
+/// Poll interval for state that changes within milliseconds.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// See the module.
@@ -48,9 +48,9 @@ impl Stage {
         Self::with(field, &spec, clusters.len()).await
     }
 
-    /// What a spec asks for, settled.
+    /// The same for a given spec.
     pub(crate) async fn with(field: Arc<Field>, spec: &str, voters: usize) -> Result<Self> {
-        // Before anything runs: it sees the seed's first command line too.
+        // Started before anything else, so that it sees the seed's first command line too.
         let witness = Witness::start(&field);
         field.raise(spec, voters).await?;
         witness.forget();
@@ -68,18 +68,18 @@ impl Stage {
         self.until(&format!("settled voters in {clusters:?}"), |now| are_settled(now, clusters)).await
     }
 
-    /// Waits for something that the statuses show.
+    /// Waits for a condition on the statuses.
     pub(crate) async fn until(&self, what: &str, good: impl Fn(&Statuses) -> bool) -> Result<Statuses> {
         self.field.watch.until(what, PATIENCE, good).await
     }
 
-    /// Waits until the site that executes says something that is good.
+    /// Waits for a condition on the status of the executor.
     pub(crate) async fn executing(&self, what: &str, good: impl Fn(&Status) -> bool) -> Result<()> {
         let leads = |s: &&Status| s.executor.as_deref() == Some(s.observed_from.as_str());
         self.until(what, |now| now.values().filter(leads).any(&good)).await.map(drop)
     }
 
-    /// Waits for something that is not in the statuses.
+    /// Waits for a condition that the statuses do not show.
     pub(crate) async fn for_a<T>(
         &self,
         what: &str,
@@ -92,7 +92,7 @@ impl Stage {
             }
             if clock.elapsed() > PATIENCE {
                 bail!(
-                    "waited {PATIENCE:?} for {what}; this is how it stands:\n{}",
+                    "waited {PATIENCE:?} for {what}; this is the current state:\n{}",
                     self.field.watch.describe()
                 );
             }
@@ -100,7 +100,7 @@ impl Stage {
         }
     }
 
-    /// Waits until a status has said all of these words in one sentence.
+    /// Waits until one line of a status contains all of these words.
     pub(crate) async fn said(&self, words: &[&str]) -> Result<String> {
         let clock = Clock::start();
         loop {
@@ -109,13 +109,13 @@ impl Stage {
                 return Ok(line.clone());
             }
             if clock.elapsed() > PATIENCE {
-                bail!("no status ever said {words:?}; what was said:\n{}", said.join("\n"));
+                bail!("no status ever contained {words:?}; reported so far:\n{}", said.join("\n"));
             }
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// The site that leads, and the two others of three.
+    /// The site of the leader, and the two others of three.
     pub(crate) async fn cast(&self) -> Result<[String; 3]> {
         let leader = self.field.leader().await?;
         let other = self.field.other_than(&[&leader])?;
@@ -123,7 +123,7 @@ impl Stage {
         Ok([leader, other, third])
     }
 
-    /// The id of the one member of a site, as the statuses have it.
+    /// The id of the only member of a site, from the statuses.
     pub(crate) fn member(&self, site: &str) -> Result<String> {
         let ids = member_ids(&self.field.watch.statuses(), site);
         ensure!(ids.len() == 1, "{site} has not one member but {ids:?}");
@@ -149,7 +149,7 @@ impl Stage {
         Ok(self.field.site(site)?.member(FEDERATION, &format!("main-{site}-0")))
     }
 
-    /// What lies in the archive of a site's member.
+    /// The entries in the archive of a site's member.
     pub(crate) fn archive(&self, site: &str) -> Result<Vec<String>> {
         let entries = std::fs::read_dir(self.volume(site)?.join("archive")).into_iter().flatten().flatten();
         Ok(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
@@ -169,7 +169,7 @@ impl Stage {
         if kind == Kind::Agent {
             return self.field.gone(site, &[kind], PATIENCE).await;
         }
-        // Others may have been started again by now.
+        // Others may have been restarted by now.
         self.for_a("the end of what was killed", || {
             let left = self.field.mesh.run.of(site, kind).iter().any(|process| killed.contains(&process.pid));
             Ok((!left).then_some(()))
@@ -213,12 +213,12 @@ impl Stage {
         }
     }
 
-    /// A client of the member of a site, as a user has it.
+    /// A client of the member of a site, with the certificate of a user.
     pub(crate) async fn client(&self, site: &str) -> Result<EtcdClient> {
         self.field.site(site)?.client().await
     }
 
-    /// Waits for a backup with everything that is written now.
+    /// Waits for a backup that contains everything written so far.
     pub(crate) async fn saved(&self) -> Result<()> {
         let leader = self.field.leader().await?;
         let revision = self.client(&leader).await?.status().await?.header.revision;
@@ -254,7 +254,7 @@ impl Stage {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Leadership goes from one site to another, by hand.
+    /// Moves leadership from one site to another, as an operator does.
     pub(crate) async fn lead(&self, from: &str, to: &str) -> Result<()> {
         let to = u64::from_str_radix(&self.member(to)?, 16)?;
         self.client(from).await?.move_leader(to).await.context("moving leadership by hand")
@@ -268,24 +268,24 @@ impl Stage {
         Ok(())
     }
 
-    /// The raft term, as the leader has it.
+    /// The raft term, as the leader reports it.
     pub(crate) async fn term(&self) -> Result<u64> {
         let leader = self.field.leader().await?;
         Ok(self.client(&leader).await?.status().await?.header.raft_term)
     }
 
-    /// Ends a case with one voter in each of these clusters: what etcd itself lists, what was written, and the rules that
-    /// hold in every case. The margin never was below `least` since [`Witness::forget`].
+    /// Ends a case with one voter in each of these clusters: checks the member list of etcd itself, the acknowledged
+    /// writes, and the rules that hold in every case. The margin was never below `least` since [`Witness::forget`].
     pub(crate) async fn end(&self, clusters: &[&str], least: i64) -> Result<Outcome> {
         let outcome = self.end_among(clusters, least).await?;
         ensure!(outcome.cluster_ids == 1, "cluster ids: {:?}", self.field.watch.cluster_ids());
         Ok(outcome)
     }
 
-    /// The same where a foreign etcd was about on purpose.
+    /// The same for a case that runs an external etcd.
     pub(crate) async fn end_among(&self, clusters: &[&str], least: i64) -> Result<Outcome> {
         let statuses = self.settled(clusters).await?;
-        // Nobody is just being restarted with other timers.
+        // No member may be restarting with other timers.
         self.executing("members with the effective settings", |status| {
             let mut updated = status.conditions.iter().filter(|c| c.kind == ConditionType::AllMembersUpdated);
             updated.any(|c| c.status == ConditionStatus::True)
@@ -297,7 +297,7 @@ impl Stage {
         let voters = self.field.voters().await?;
         for voter in &voters {
             let status = voter.status().await?;
-            ensure!(!status.is_learner && status.errors.is_empty(), "{} says {status:?}", voter.endpoint());
+            ensure!(!status.is_learner && status.errors.is_empty(), "{} sent {status:?}", voter.endpoint());
             for linearizable in [true, false] {
                 let list = voter.member_list(linearizable).await?.members;
                 let ids: BTreeSet<String> = list.iter().map(|member| format!("{:x}", member.id)).collect();
@@ -316,14 +316,14 @@ impl Stage {
             planned_gap_ms: None,
         };
         ensure!(outcome.lost == 0, "{} of {acknowledged} acknowledged keys are lost", outcome.lost);
-        // By what really ran: an agent that has only just found out who leads takes the others for missing.
+        // By the running processes: an agent that has only just learned of the leader counts the others as missing.
         let margin = self.witness.least_margin();
         ensure!(margin >= Some(least), "the margin fell to {margin:?}, not only to {least}");
         Ok(outcome)
     }
 }
 
-/// Whether the clusters have one settled voter each, as often as they are named, and nobody else has one.
+/// Whether each cluster has as many settled voters as it is named times, and no other cluster has one.
 pub(crate) fn are_settled(now: &Statuses, clusters: &[&str]) -> bool {
     let sites: Vec<String> = clusters.iter().map(|site| (*site).to_owned()).collect();
     let wished = |site: &String| sites.iter().filter(|other| *other == site).count();

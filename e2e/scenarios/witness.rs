@@ -1,5 +1,5 @@
-//! What a field looks like from outside of quorate: its processes with their command lines, the calls that etcd counts
-//! itself, and what etcd writes into its own logs.
+//! Observes a field from outside of quorate: its processes with their command lines, the calls that etcd itself counts,
+//! and the logs of etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,15 +16,15 @@ use quorate_link::drain::Drain;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// How often it looks: each state between two membership changes lasts for seconds.
+/// Poll interval: each state between two membership changes lasts for seconds.
 const EVERY: Duration = Duration::from_millis(250);
 /// Metrics come from this host and take milliseconds; a stopped process never answers.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// What changes the membership.
+/// The calls that change the membership.
 const MEMBERSHIP: [&str; 4] = ["MemberAdd", "MemberPromote", "MemberRemove", "MemberUpdate"];
-/// The token of an etcd that is not quorate's.
+/// The token of an external etcd.
 pub(crate) const FOREIGN: &str = "foreign";
-/// What else only quorate has a business with.
+/// Other calls that only quorate and operators make.
 const OTHERS: [&str; 2] = ["MoveLeader", "Defragment"];
 
 /// Calls that the etcds of a field received, by method; counted by etcd's own gRPC server.
@@ -42,7 +42,7 @@ impl Calls {
         self.0.get(&(method.to_owned(), code.to_owned())).copied().unwrap_or(0)
     }
 
-    /// Those since then.
+    /// The calls since `before`.
     pub(crate) fn since(&self, before: &Self) -> Self {
         let less = |(key, count): (&(String, String), &u64)| {
             (key.clone(), count.saturating_sub(before.0.get(key).copied().unwrap_or(0)))
@@ -51,7 +51,7 @@ impl Calls {
     }
 }
 
-/// A member as etcd's log says it was added.
+/// An added member, as etcd logged it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Logged {
     pub(crate) id: String,
@@ -76,16 +76,16 @@ struct Seen {
     sizes: Vec<(usize, usize)>,
     most_learners: usize,
     least_margin: Option<i64>,
-    /// Slots of the voters without a running process at the last look: what is missing twice is not just late.
+    /// Slots of voters without a running process at the last poll: only a slot that is missing twice counts.
     missing: BTreeSet<String>,
-    /// Names of the etcds that ran at the last look.
+    /// Names of the etcds that ran at the last poll.
     running: BTreeSet<String>,
     /// By process: its address and when it was started.
     calls: BTreeMap<(String, String), Calls>,
 }
 
 impl Seen {
-    /// A status is older than a look at the processes, so it is held against the look before.
+    /// A status is older than the current list of processes, so it is compared with the previous one.
     fn note_margin(&mut self, status: &Status) {
         let voters = || status.members.iter().filter(|member| member.role == "voter");
         let runs = |slot: &str| self.running.iter().any(|name| name.starts_with(&format!("{slot}-")));
@@ -134,7 +134,7 @@ impl Witness {
         sum
     }
 
-    /// Nobody has asked any etcd to change the membership since then.
+    /// Checks that no etcd has received a membership call since `before`.
     pub(crate) async fn untouched_since(&self, before: &Calls) -> Result<()> {
         let calls = self.calls().await.since(before);
         let sent: Vec<_> = MEMBERSHIP.iter().filter(|method| calls.received(method) > 0).collect();
@@ -142,7 +142,7 @@ impl Witness {
         Ok(())
     }
 
-    /// The same for a while to come.
+    /// The same for some time to come.
     pub(crate) async fn stays_untouched(&self, before: &Calls, duration: Duration) -> Result<()> {
         let clock = Clock::start();
         while clock.elapsed() < duration {
@@ -152,7 +152,7 @@ impl Witness {
         self.untouched_since(before).await
     }
 
-    /// These numbers of (voters, learners) were passed through in this order, perhaps with others in between.
+    /// Checks that these numbers of (voters, learners) occurred in this order, perhaps with others in between.
     pub(crate) async fn passed(&self, expected: &[(usize, usize)]) -> Result<()> {
         look(&self.field, &self.seen).await;
         let seen = self.seen();
@@ -162,14 +162,14 @@ impl Witness {
         Ok(())
     }
 
-    /// The number of voters never was this.
+    /// Checks that the number of voters was never this.
     pub(crate) fn never(&self, voters: usize) -> Result<()> {
         let seen = self.seen();
         ensure!(seen.sizes.iter().all(|(n, _)| *n != voters), "there were {voters} voters: {:?}", seen.sizes);
         Ok(())
     }
 
-    /// Every start of an etcd, by what it wrote into its log itself: also of those that lived for a moment only.
+    /// Every start of an etcd, from its own log: this includes processes that exited at once.
     pub(crate) fn starts(&self) -> Result<Vec<Started>> {
         let line = |line: &serde_json::Value| {
             let args = line.get("args")?.as_array()?.iter();
@@ -184,7 +184,7 @@ impl Witness {
         Ok(starts)
     }
 
-    /// The smallest margin by what really ran, not by what anybody said.
+    /// The smallest margin by the running processes, not by the reported state.
     pub(crate) fn least_margin(&self) -> Option<i64> {
         self.seen().least_margin
     }
@@ -196,11 +196,11 @@ impl Witness {
         seen.least_margin = None;
     }
 
-    /// What must hold in every case, whatever it is about.
+    /// Checks the rules that hold in every case.
     pub(crate) fn rules(&self) -> Result<()> {
         let starts = self.starts()?;
         let etcds: Vec<&Process> = starts.iter().map(|start| &start.process).collect();
-        ensure!(!etcds.is_empty(), "no etcd wrote how it was started");
+        ensure!(!etcds.is_empty(), "no etcd logged its command line");
         let most = self.seen().most_learners;
         ensure!(most <= 1, "there were {most} learners at once (I1)");
         for etcd in &etcds {
@@ -214,7 +214,7 @@ impl Witness {
         }
         let seeds: BTreeSet<_> = etcds.iter().filter(|e| is_new(e)).map(|e| e.flag("name")).collect();
         ensure!(seeds.len() <= 1, "more than one etcd was started with state new (I7): {seeds:?}");
-        // A member's URL may change; where its data are does not.
+        // A member's URL may change; its data directory does not.
         let mut folders: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for etcd in &etcds {
             let (name, folder) = (etcd.flag("name"), etcd.flag("data-dir"));
@@ -225,7 +225,7 @@ impl Witness {
         self.only_learners_were_added()
     }
 
-    /// etcd's own logs know of one member that was added as a voter: the seed.
+    /// Checks in etcd's own logs that only one member was added as a voter: the seed.
     fn only_learners_were_added(&self) -> Result<()> {
         let added = self.added()?;
         let voters: BTreeSet<&str> =
@@ -269,7 +269,7 @@ impl Witness {
         Ok(found)
     }
 
-    /// Whether some etcd ever wrote this.
+    /// Whether the log of any etcd contains these words.
     pub(crate) fn etcd_said(&self, words: &str) -> bool {
         etcd_logs(&self.field)
             .iter()
@@ -283,7 +283,7 @@ impl Drop for Witness {
     }
 }
 
-/// Whether an etcd was told to begin a cluster.
+/// Whether an etcd was started to bootstrap a cluster.
 pub(crate) fn is_new(etcd: &Process) -> bool {
     etcd.flag("initial-cluster-state") == Some("new")
 }

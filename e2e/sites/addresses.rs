@@ -39,7 +39,7 @@ async fn two_federations_have_members_on_the_same_machines() -> Result<()> {
     let statuses = field.settled("the first federation as before").await?;
     assert_eq!(peer_urls(&statuses), expected(FEDERATION, 2380));
 
-    // Agents come back, here without the first manifest: nobody moves.
+    // An agent restarts without the first manifest: no member changes its address.
     let north = field.site("north")?;
     field.mesh.run.kill("north", Kind::Agent);
     field.gone("north", &[Kind::Agent], UP).await?;
@@ -57,7 +57,7 @@ async fn two_federations_have_members_on_the_same_machines() -> Result<()> {
     Ok(())
 }
 
-/// The etcds that ran before still do.
+/// Checks that the etcds from before still run.
 fn site_still_runs(field: &Field, before: &[(String, i32)]) -> Result<()> {
     let now = field.etcds();
     let gone = before.iter().find(|etcd| !now.contains(etcd));

@@ -1,4 +1,4 @@
-//! Agents are never in the way of etcd.
+//! Running etcds do not depend on agents.
 
 use std::time::Duration;
 

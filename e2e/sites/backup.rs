@@ -1,4 +1,4 @@
-//! Backups that nobody has configured.
+//! Backups, which need no configuration.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +14,12 @@ use quorate_e2e::suite::{Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 use serde_json::Value;
 
-/// Until a store has what was written a moment ago: changes are saved every minute.
+/// How long a new write may take to reach a store: incremental backups are taken every minute.
 const STORED: Duration = Duration::from_mins(3);
 
 const SITES: [&str; 3] = ["east", "north", "west"];
 
-/// What `quorate snapshot` says of the backups that lie at a site.
+/// The output of `quorate snapshot` for the backups at a site.
 async fn snapshot(field: &Field, site: &str, command: &str) -> Result<Value> {
     let folder = field.site(site)?.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"));
     let program = binary().await?;
@@ -33,7 +33,7 @@ fn ask(program: &Path, command: &str, folder: &Path) -> Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// These sites say that all of them hold the newest backup, up to a later revision than this.
+/// Whether these sites report that all of them have the newest backup, which ends at a later revision than `after`.
 fn saved(now: &Statuses, sites: &[&str], after: u64) -> bool {
     sites.iter().all(|site| {
         now.get(*site).is_some_and(|status| {
@@ -57,7 +57,7 @@ fn every_site_holds_a_proven_backup_and_another_one_goes_on_with_it() -> Result<
             let found = snapshot(&field, site, "verify").await?;
             ensure!(
                 found["provenAt"].is_u64(),
-                "at {site} nothing shows that it has the data of etcd: {found}"
+                "the backup at {site} was not compared with the data of etcd: {found}"
             );
         }
 
@@ -65,12 +65,12 @@ fn every_site_holds_a_proven_backup_and_another_one_goes_on_with_it() -> Result<
         let before = now[&leader].backup.revision.context("no revision")?;
         field.mesh.run.kill_site(&leader)?;
         let left: Vec<&str> = SITES.into_iter().filter(|site| *site != leader).collect();
-        field.until("the others to go on", |now| saved(now, &left, before)).await?;
+        field.until("the others to continue the backup", |now| saved(now, &left, before)).await?;
         for site in left {
             let files = snapshot(&field, site, "list").await?;
             let fulls =
                 files.as_array().context("no list")?.iter().filter(|file| file["kind"] == "full").count();
-            ensure!(fulls == 1, "{site} has begun anew instead of going on: {files}");
+            ensure!(fulls == 1, "{site} made a new full backup instead: {files}");
             snapshot(&field, site, "verify").await?;
         }
         field.mesh.start(field.site(&leader)?)?;
@@ -81,7 +81,7 @@ fn every_site_holds_a_proven_backup_and_another_one_goes_on_with_it() -> Result<
     .map(drop)
 }
 
-/// Waits until the backup in a folder goes further than a revision, as somebody sees it who has nothing but that folder.
+/// Waits until the backup in a folder ends at a later revision than `after`, by the content of that folder alone.
 async fn stored(folder: &Path, after: u64) -> Result<u64> {
     let (program, clock) = (binary().await?, Clock::start());
     loop {
@@ -89,7 +89,7 @@ async fn stored(folder: &Path, after: u64) -> Result<u64> {
         if let Ok(found) = &found
             && let Some(revision) = found["revision"].as_u64().filter(|revision| *revision > after)
         {
-            ensure!(found["provenAt"].is_u64(), "nothing shows that it has the data of etcd: {found}");
+            ensure!(found["provenAt"].is_u64(), "it was not compared with the data of etcd: {found}");
             return Ok(revision);
         }
         ensure!(clock.elapsed() < STORED, "the store does not get beyond {after}: {found:?}");
@@ -116,7 +116,7 @@ fn a_store_gets_everything_whoever_saves() -> Result<()> {
     .map(drop)
 }
 
-/// Everything of the federation is gone from the disk of a site; its certificates came with the installation.
+/// Deletes all data of the federation from the disk of a site; the certificates belong to the installation.
 fn wipe_disk(field: &Field, site: &str) -> Result<()> {
     field.mesh.run.kill_site(site)?;
     for folder in ["federations", "backups"] {
@@ -131,13 +131,13 @@ fn two_of_three_disks_are_lost_and_the_third_site_brings_it_all_back() -> Result
         field.raise(&field.spec(&SITES, &[]), 3).await?;
         let writer = field.writer().await?;
         field.until("a backup in all sites", |now| saved(now, &SITES, 0)).await?;
-        // A writer in a hurry puts a key twice, so that revisions do not count keys.
+        // The writer may repeat a put, so that revisions do not count keys.
         let promised = writer.acknowledged();
         let mut reached = 0;
         for voter in field.voters().await? {
             reached = reached.max(voter.status().await?.header.revision.cast_unsigned());
         }
-        let now = field.until("changes in all sites", |now| saved(now, &SITES, reached)).await?;
+        let now = field.until("later backups in all sites", |now| saved(now, &SITES, reached)).await?;
         let old = now["west"].clone();
 
         wipe_disk(&field, "east")?;
@@ -170,7 +170,7 @@ fn a_member_that_is_left_brings_back_what_no_backup_has() -> Result<()> {
     on_sites(Minor::V3_6, &SITES, &[], |field| async move {
         field.raise(&field.spec(&SITES, &[]), 3).await?;
         let writer = field.writer().await?;
-        field.until("changes in all sites", |now| saved(now, &SITES, 100)).await?;
+        field.until("backups in all sites", |now| saved(now, &SITES, 100)).await?;
         field.writes(&writer).await?;
         let acknowledged = writer.stop().await;
         let voters = field.voters().await?;

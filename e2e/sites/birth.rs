@@ -1,4 +1,4 @@
-//! One cluster is born, and only when all sites agree.
+//! One cluster is bootstrapped, and only when all sites agree.
 
 use std::net::SocketAddr;
 
@@ -8,13 +8,13 @@ use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_e2e::field::{FEDERATION, Field};
 use quorate_e2e::relay::Relay;
 
-/// What has to be the same wherever it is asked.
+/// The part of a status that is the same at every site.
 fn picture(status: &Status) -> serde_json::Value {
     let mut value = serde_json::to_value(status).unwrap();
     let object = value.as_object_mut().unwrap();
     object.remove("observedFrom");
     for member in object.get_mut("members").unwrap().as_array_mut().unwrap() {
-        // It moves while it is looked at.
+        // The size changes between two requests.
         member.as_object_mut().unwrap().remove("dbSize");
     }
     value

@@ -1,4 +1,4 @@
-//! A `FederatedEtcd` that is gone in one site, in all of them, or only not to be found; and one that is declared again.
+//! A `FederatedEtcd` that is deleted at one site or at all, or whose file is not found; and one that is created again.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ fn file(site: &Site) -> PathBuf {
     site.manifests().join(format!("{FEDERATION}.yaml"))
 }
 
-/// A condition or the decision of this site's status, now.
+/// Whether a condition or the decision in the current status of this site contains these words.
 fn says(now: &Statuses, site: &str, words: &[&str]) -> bool {
     now.get(site).is_some_and(|status| {
         let has = |text: &str| words.iter().all(|word| text.contains(word));
@@ -30,7 +30,7 @@ fn says(now: &Statuses, site: &str, words: &[&str]) -> bool {
     })
 }
 
-/// Waits until the agent's log says so.
+/// Waits until a line in the agent's log contains these words.
 async fn logged(site: &Site, words: &[&str]) -> Result<()> {
     let clock = Clock::start();
     loop {
@@ -58,13 +58,13 @@ fn record(site: &Site) -> PathBuf {
     record_file(site, FEDERATION)
 }
 
-/// Gone in one site after the other: drift, until it is gone in all of them. Then declared again.
+/// Deleted at one site after the other: this is drift until it is deleted at all of them. Then it is created again.
 #[test]
 fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data() -> Result<()> {
     on_sites(Minor::V3_6, &SITES, &[], |field| async move {
         let spec = field.spec(&SITES, &[]);
         for site in &field.mesh.sites {
-            // Else the only file of the folder is the one that is deleted.
+            // Otherwise the deletion would leave an empty folder.
             std::fs::write(site.manifests().join("README"), "the federations of this site\n")?;
         }
         field.raise(&spec, 3).await?;
@@ -74,7 +74,7 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data() -> Result<()> {
 
         std::fs::remove_file(file(field.site("east")?))?;
         field
-            .until("both others to name east, and east to name whom the deletion waits for", |now| {
+            .until("both others to name east, and east to report what it waits for", |now| {
                 let named = |site| says(now, site, &["SpecAgreed=False", "SpecDeleted", "site east"]);
                 named("west") && named("north") && says(now, "east", &["SpecAgreed=False", "DeletionWaits"])
             })
@@ -90,11 +90,11 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data() -> Result<()> {
         ensure!(field.etcds() == etcds, "an etcd was stopped although north still has it");
 
         let acknowledged = writer.stop().await;
-        // North says it by the name of the file.
+        // North declares the deletion by the name of the file.
         let north = field.site("north")?;
         std::fs::rename(file(north), north.manifests().join(format!("{FEDERATION}.yaml.deleted")))?;
         let deleted = |now: &Statuses| SITES.iter().all(|site| says(now, site, &["Ready=False", "Deleted"]));
-        field.until("every site to say that it is deleted", deleted).await?;
+        field.until("every site to report the deletion", deleted).await?;
         for site in SITES {
             field.gone(site, &[Kind::Member, Kind::Etcd], GONE).await?;
             ensure!(data(field.site(site)?).exists(), "the data of {site} are gone");
@@ -102,7 +102,7 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data() -> Result<()> {
         for site in SITES {
             restart_agent(&field, site).await?;
         }
-        field.until("every site to say so after a restart", deleted).await?;
+        field.until("every site to report it after a restart", deleted).await?;
         ensure!(field.etcds().is_empty(), "a restart of the agents started {:?}", field.etcds());
 
         std::fs::remove_file(north.manifests().join(format!("{FEDERATION}.yaml.deleted")))?;
@@ -132,7 +132,7 @@ fn unmount(folder: &Path, with: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Folders that are empty, missing or others than before, at all sites at once: nothing stops, and each says why.
+/// Folders that are empty, missing or replaced, at all sites at once: nothing stops, and each agent logs the reason.
 #[test]
 fn a_folder_that_is_not_what_it_was_deletes_nothing() -> Result<()> {
     on_sites(Minor::V3_6, &SITES, &[], |field| async move {
@@ -148,11 +148,11 @@ fn a_folder_that_is_not_what_it_was_deletes_nothing() -> Result<()> {
         logged(north, &["federations", "No such file"]).await?;
         field.writes(&writer).await?;
         ensure!(field.etcds() == etcds, "an etcd was stopped");
-        // An agent that starts now has no spec, and says so; its member runs on.
+        // An agent that starts now has no spec, and reports that; its member keeps running.
         for site in SITES {
             restart_agent(&field, site).await?;
         }
-        field.until("a site to say that there is no spec", |now| says(now, "east", &["SpecAbsent"])).await?;
+        field.until("a site to report the missing spec", |now| says(now, "east", &["SpecAbsent"])).await?;
         field.writes(&writer).await?;
         ensure!(field.etcds() == etcds, "an etcd was stopped after the agents were started again");
 
@@ -171,7 +171,7 @@ fn a_folder_that_is_not_what_it_was_deletes_nothing() -> Result<()> {
     .map(drop)
 }
 
-/// The records are gone, the volumes are not: nothing new is begun over them.
+/// The records are lost, the volumes are not: no new cluster is bootstrapped over them.
 #[test]
 fn volumes_without_a_record_are_refused_with_what_can_be_done() -> Result<()> {
     on_sites(Minor::V3_6, &SITES, &[], |field| async move {
@@ -183,7 +183,7 @@ fn volumes_without_a_record_are_refused_with_what_can_be_done() -> Result<()> {
             std::fs::rename(file(site), site.manifests().join(format!("{FEDERATION}.yaml.deleted")))?;
         }
         field
-            .until("every site to rest", |now| {
+            .until("every site to report the deletion", |now| {
                 SITES.iter().all(|site| says(now, site, &["Ready=False", "Deleted"]))
             })
             .await?;
@@ -202,7 +202,7 @@ fn volumes_without_a_record_are_refused_with_what_can_be_done() -> Result<()> {
                 SITES.iter().all(|site| says(now, site, &["VolumesWithoutRecord", site]))
             })
             .await?;
-        // What the remedy says: the records come back, and it is resumed.
+        // The remedy from the status: the records are restored, and the cluster resumes.
         for name in SITES {
             let site = field.site(name)?;
             field.mesh.run.kill(name, Kind::Agent);

@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 const UP: Duration = Duration::from_mins(2);
 const END: Duration = Duration::from_secs(20);
 
-/// The demo, up and with its members running; its folder for temporary files; ids of all its processes.
+/// Starts the demo and waits until its members run; returns it with the ids of all its processes.
 async fn demo(folder: &Path) -> Result<(Child, Vec<i32>)> {
     let mut demo = Command::new(binary().await?)
         .args(["demo", "--network", "78"])
@@ -38,7 +38,7 @@ async fn demo(folder: &Path) -> Result<(Child, Vec<i32>)> {
         bail!("the demo ended:\n{said}")
     };
     tokio::time::timeout(UP, up).await.context("the demo is not up")??;
-    // Whoever reads must go on doing so.
+    // The output has to be read to the end, or the demo could not write any more.
     let rest = async move { while let Ok(Some(_)) = lines.next_line().await {} };
     let drain = quorate_link::drain::Drain::new();
     drain.spawn(rest);
@@ -80,7 +80,7 @@ async fn ends_after(signal: Signal) -> Result<()> {
     let (mut demo, _) = demo(folder.path()).await?;
     let pid = demo.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).context("no process")?;
     kill_process(pid, signal)?;
-    let end = tokio::time::timeout(END, demo.wait()).await.context("the demo goes on")??;
+    let end = tokio::time::timeout(END, demo.wait()).await.context("the demo still runs")??;
     assert_eq!(end.success(), signal == Signal::INT, "{end}");
     nothing_left(folder.path()).await?;
     assert_eq!(std::fs::read("/etc/hosts")?, hosts);

@@ -14,7 +14,7 @@ async fn a_spec_that_differs_in_one_site_is_named_and_an_equal_one_is_activated(
     let generation = before.get("east").unwrap().generation;
     let etcds = field.etcds();
 
-    // The same layout, said explicitly: another digest.
+    // The same layout, stated explicitly: another digest.
     let other = format!("{}  members: 3\n", manifest(FEDERATION, &field.sites));
     field.site("north")?.apply(FEDERATION, &other)?;
     let drifted = field

@@ -1,4 +1,4 @@
-//! Bad input against running agents: it is refused with a reason, and everything else goes on.
+//! Bad input against running agents: it is rejected with a reason, and everything else continues.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ async fn a_manifest_with_an_unknown_field_stops_only_itself() -> Result<()> {
 
     east.apply("other", &manifest("other", &["east".to_owned()]).replace("clusters:", "clutsers:"))?;
     log_says(east, &["clutsers", "clusters"]).await?;
-    // And the manifest of the federation that runs: what is effective stays so.
+    // The same for the manifest of the running federation: the effective spec stays.
     let broken = manifest(FEDERATION, &["east".to_owned()]).replace("spec:\n", "spec:\n  membres: 1\n");
     east.apply(FEDERATION, &broken)?;
     log_says(east, &["membres", "members"]).await?;
@@ -74,7 +74,7 @@ async fn strangers_garbage_and_old_tls_are_refused() -> Result<()> {
     let (tls12, tls13) = (&rustls::version::TLS12, &rustls::version::TLS13);
     let agent_roots = |site: &Site| anyhow::Ok(site.pki()?.root_path(quorate_link::pki::Root::Agent));
 
-    // The other site of the mesh is let in: this is what the others are compared with.
+    // The other site of the mesh is accepted: the refusals below are compared with this.
     let known = west.pki()?.agent_pair();
     handshake(&mesh, tls13, &agent_roots(east)?, &known).await.context("a site of the mesh")?;
 
@@ -100,7 +100,7 @@ async fn strangers_garbage_and_old_tls_are_refused() -> Result<()> {
     let end = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
     assert!(end.is_ok(), "the connection with garbage stays open");
 
-    // After all that the agent is as it was.
+    // After all that the agent still works.
     handshake(&mesh, tls13, &agent_roots(east)?, &known).await.context("a site of the mesh, afterwards")?;
     field
         .until("one settled voter", |now| quorate_cli::demo::watch::settled(now, &["east".to_owned()], 1))

@@ -1,4 +1,4 @@
-//! Sites that are taken out of the spec, and come back.
+//! Sites that are removed from the spec, and return.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const FOUR: [&str; 4] = ["east", "west", "north", "south"];
 const BEFORE: [&str; 3] = ["east", "west", "north"];
 const AFTER: [&str; 3] = ["east", "north", "south"];
 
-/// The site says that it was taken out, and shows nothing of the federation.
+/// Whether the site reports its removal, and no member of the federation.
 fn says_retired(now: &Statuses, site: &str) -> bool {
     now.get(site).is_some_and(|status| {
         let ready = |c: &quorate_core::condition::Condition| {
@@ -26,7 +26,7 @@ fn says_retired(now: &Statuses, site: &str) -> bool {
     })
 }
 
-/// Nobody of these sites waits for, or names, any other one.
+/// Whether each of these sites knows exactly these sites, and reaches all of them.
 fn complete(now: &Statuses, sites: &[&str]) -> bool {
     let alone = |status: &Status| {
         let mut known: Vec<&str> = status.sites.iter().map(|s| s.name.as_str()).collect();
@@ -45,14 +45,14 @@ fn volume(site: &Site) -> PathBuf {
     site.member(FEDERATION, &format!("main-{}-0", site.name))
 }
 
-/// What the volume of a site keeps in its archive.
+/// The entries in the archive of a site's volume.
 fn archive(site: &Site) -> Result<Vec<String>> {
     let folder = volume(site).join("archive");
     let entries = std::fs::read_dir(&folder).with_context(|| format!("no {}", folder.display()))?;
     Ok(entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
 }
 
-/// Nothing of the federation runs at the site any more, and its data are in the archive under their member's id.
+/// Checks that nothing of the federation runs at the site, and that its data are archived under their member's id.
 async fn has_left(field: &Field, site: &str, id: &str) -> Result<()> {
     field.gone(site, &[Kind::Etcd, Kind::Member], GONE).await?;
     let kept = archive(field.site(site)?)?;
@@ -74,7 +74,7 @@ fn a_site_is_swapped_and_brought_back_as_a_new_life() -> Result<()> {
 
         field.change(&field.spec(&AFTER, &[]), 3).await?;
         field
-            .until("west to say that it was taken out, and nobody to miss it", |now| {
+            .until("west to report that it was removed, and the others to be complete", |now| {
                 says_retired(now, "west") && complete(now, &AFTER)
             })
             .await?;
@@ -83,7 +83,7 @@ fn a_site_is_swapped_and_brought_back_as_a_new_life() -> Result<()> {
 
         field.change(&field.spec(&BEFORE, &[]), 3).await?;
         let now = field
-            .until("south to say that it was taken out", |now| {
+            .until("south to report that it was removed", |now| {
                 says_retired(now, "south") && complete(now, &BEFORE)
             })
             .await?;
@@ -95,7 +95,7 @@ fn a_site_is_swapped_and_brought_back_as_a_new_life() -> Result<()> {
     .map(drop)
 }
 
-/// The leader's site is the one that leaves, and its own manifest still says otherwise: the others' majority decides.
+/// The leader's site is removed although its local manifest still names it: the majority of the others decides.
 #[test]
 fn the_leaders_site_is_taken_out_although_its_own_manifest_names_it() -> Result<()> {
     on_sites(Minor::V3_6, &FOUR, &[], |field| async move {
@@ -111,7 +111,7 @@ fn the_leaders_site_is_taken_out_although_its_own_manifest_names_it() -> Result<
         let names: Vec<String> = stay.iter().map(|site| (*site).to_owned()).collect();
         field.until_settled(&names, 3).await?;
         field
-            .until("the leaver to say so, and nobody to miss it", |now| {
+            .until("the old site to report that, and the others to be complete", |now| {
                 says_retired(now, &leaver) && complete(now, &stay)
             })
             .await?;
@@ -121,7 +121,7 @@ fn the_leaders_site_is_taken_out_although_its_own_manifest_names_it() -> Result<
     .map(drop)
 }
 
-/// S05: it was away while it was taken out and its member removed, and comes back with its old directory.
+/// S05: a site is down while it and its member are removed, and returns with its old directory.
 #[test]
 fn a_site_that_was_away_is_told_and_archives_what_it_has() -> Result<()> {
     on_sites(Minor::V3_6, &FOUR, &[], |field| async move {
@@ -130,7 +130,7 @@ fn a_site_that_was_away_is_told_and_archives_what_it_has() -> Result<()> {
         let old = only_id(&field.watch.statuses(), "west")?;
         field.mesh.run.kill_site("west")?;
         field.gone("west", &[Kind::Agent, Kind::Member, Kind::Etcd], GONE).await?;
-        // etcd refuses to add a fourth voter while one of three is down, and silence proves no death: a person says so.
+        // etcd refuses a fourth voter while one of three is down, so the operator declares the unreachable member lost.
         let lost = format!("east, lostMembers: [\"{old}\"]");
         let spec = field.spec(&[&lost, "north", "south"], &[]);
         for site in AFTER {
@@ -143,12 +143,12 @@ fn a_site_that_was_away_is_told_and_archives_what_it_has() -> Result<()> {
         field.mesh.start(west)?;
         field.mesh.up(west, GONE).await?;
         field
-            .until("west to say that it was taken out", |now| {
+            .until("west to report that it was removed", |now| {
                 says_retired(now, "west") && complete(now, &AFTER)
             })
             .await?;
         has_left(&field, "west", &old).await?;
-        // An agent that starts again knows it by itself.
+        // A restarted agent remembers its removal.
         field.mesh.run.kill("west", Kind::Agent);
         field.gone("west", &[Kind::Agent], GONE).await?;
         field.mesh.start(west)?;
@@ -161,7 +161,7 @@ fn a_site_that_was_away_is_told_and_archives_what_it_has() -> Result<()> {
     .map(drop)
 }
 
-/// Everything moves from two sites to two others, which have the manifest first: no second cluster is born meanwhile.
+/// Everything moves from two sites to two others, which have the manifest first: no second cluster is bootstrapped.
 #[test]
 fn everything_moves_to_two_other_sites() -> Result<()> {
     on_sites(Minor::V3_6, &FOUR, &[], |field| async move {
@@ -177,14 +177,14 @@ fn everything_moves_to_two_other_sites() -> Result<()> {
             field.site(site)?.apply(FEDERATION, &after)?;
         }
         field.said(&["north", "NameTaken"]).await?;
-        ensure!(field.watch.cluster_ids().len() == 1, "a second cluster was born");
+        ensure!(field.watch.cluster_ids().len() == 1, "a second cluster exists");
         field.apply(&after)?;
         // Nine steps, with five seconds between two of them.
         let at = |now: &Statuses, site: &str| !member_ids(now, site).is_empty();
         field.until("members at both new sites", |now| at(now, "north") && at(now, "south")).await?;
         field.until_settled(&["north".to_owned(), "south".to_owned()], 3).await?;
         field
-            .until("both old sites to say that they were taken out", |now| {
+            .until("both old sites to report their removal", |now| {
                 says_retired(now, "east") && says_retired(now, "west") && complete(now, &["north", "south"])
             })
             .await?;

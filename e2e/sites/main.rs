@@ -11,5 +11,6 @@ mod drift;
 mod intruder;
 mod leave;
 mod operator;
+mod released;
 mod replace;
 mod yardstick;

@@ -1,4 +1,4 @@
-//! An operator's day on the command line: foresee, apply, examine, lose, and collect.
+//! An operator's day on the command line: dry runs, `apply`, `doctor`, the loss of a site, and a support bundle.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -8,13 +8,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use quorate_cli::demo::mesh::manifest;
 use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::member_ids;
+use quorate_cli::demo::watch::{Statuses, member_ids};
 use quorate_core::federation::view::HEARD_MS;
 use quorate_e2e::field::{FEDERATION, Field, etcd};
 use quorate_e2e::net::{self, Net};
 use quorate_e2e::suite::Minor;
 use quorate_link::clock::Clock;
 use serde_json::Value;
+
+use crate::released;
 
 /// By then three probes in a row have failed.
 const MISSED: Duration = Duration::from_mins(1);
@@ -25,7 +27,7 @@ struct Desk<'a> {
     site: &'static str,
 }
 
-/// What a command said.
+/// The result of a command.
 struct Said {
     code: i32,
     out: String,
@@ -40,10 +42,16 @@ impl Said {
 
 impl Desk<'_> {
     async fn run(&self, args: &[&str]) -> Result<Said> {
+        let config = self.field.site(self.site)?.config().display().to_string();
+        self.bare(&[args, &["--config", &config]].concat()).await
+    }
+
+    /// For commands that take no configuration.
+    async fn bare(&self, args: &[&str]) -> Result<Said> {
         let site = self.field.site(self.site)?;
         let mut command = self.field.mesh.command(site);
         // As in the pod of an agent.
-        command.env("QUORATE_STATE_DIR", site.state()).args(args).arg("--config").arg(site.config());
+        command.env("QUORATE_STATE_DIR", site.state()).args(args);
         let Output { status, stdout, stderr } =
             tokio::process::Command::from(command).stdin(std::process::Stdio::null()).output().await?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
@@ -92,10 +100,11 @@ fn a_day_on_the_command_line() -> Result<()> {
     net::within(&net, |net| async move {
         let field = Arc::new(Field::on(&net, Minor::V3_6, &[]).await?);
         let day = async {
-            birth(&field).await?;
+            bootstrap(&field).await?;
             connect(&field).await?;
             foresee(&field).await?;
             examine(&field).await?;
+            same_keys(&field).await?;
             swap(&field).await?;
             lose(&field).await?;
             bundle(&field).await?;
@@ -109,8 +118,8 @@ fn desk<'a>(field: &'a Arc<Field>, site: &'static str) -> Desk<'a> {
     Desk { field, site }
 }
 
-/// The first file: foreseen, refused without a yes, written at three sites, waited for.
-async fn birth(field: &Arc<Field>) -> Result<()> {
+/// The first manifest: a dry run, a refusal without `--yes`, and `apply` at three sites until it is effective.
+async fn bootstrap(field: &Arc<Field>) -> Result<()> {
     field.start().await?;
     let three = field.spec(&["east", "west", "north"], &[]);
     let main = file(field.folder(), "main.yaml", &three)?;
@@ -135,7 +144,7 @@ async fn birth(field: &Arc<Field>) -> Result<()> {
         ],
     )?;
     let refused = east.expect(2, &["apply", "-f", &main]).await?;
-    contains(&refused.err, &["nothing was written", "--yes"])?;
+    contains(&refused.err, &["not applied", "--yes"])?;
     let broken = file(field.folder(), "broken.yaml", &three.replace("clusters", "clustres"))?;
     let refused = east.expect(2, &["apply", "-f", &broken, "--yes"]).await?;
     contains(&refused.err, &["broken.yaml:5: spec.clustres: unknown field", "did you mean"])?;
@@ -143,16 +152,16 @@ async fn birth(field: &Arc<Field>) -> Result<()> {
         bail!("something was written");
     }
 
-    // One site alone waits, and says for whom.
+    // One site alone waits for the others, and reports that.
     let late = east.expect(5, &["apply", "-f", &main, "--yes", "--timeout", "3"]).await?;
-    contains(&late.err, &["not as wished after 3 s", "WaitingForClusters"])?;
+    contains(&late.err, &["timed out after 3 s", "WaitingForClusters"])?;
     desk(field, "west").expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;
-    let born = desk(field, "north").expect(0, &["apply", "-f", &main, "--yes", "--timeout", "120"]).await?;
+    let done = desk(field, "north").expect(0, &["apply", "-f", &main, "--yes", "--timeout", "120"]).await?;
     contains(
-        &born.out,
-        &["written: ", "demo.main.yaml", "demo/main: generation 1 is in force, 3 of 3 voters alive"],
+        &done.out,
+        &["written: ", "demo.main.yaml", "demo/main: generation 1 is effective, 3 of 3 voters alive"],
     )?;
-    contains(&born.err, &["demo/main: "])?;
+    contains(&done.err, &["demo/main: "])?;
     field.until_settled(&field.in_spec(&three), 3).await?;
     let again = east.expect(0, &["apply", "-f", &main, "--yes", "-o", "json"]).await?.json()?;
     assert_eq!(
@@ -162,7 +171,7 @@ async fn birth(field: &Arc<Field>) -> Result<()> {
     Ok(())
 }
 
-/// Clients take a list, and the operator a shell in which etcdctl works with every member.
+/// Lists the endpoints for clients, and prints the variables with which etcdctl reaches every member.
 async fn connect(field: &Arc<Field>) -> Result<()> {
     let east = desk(field, "east");
     let list = east.expect(0, &["endpoints"]).await?.out;
@@ -197,7 +206,7 @@ async fn without_agent(field: &Arc<Field>) -> Result<()> {
     Ok(())
 }
 
-/// The plan of a change, and what a loss would do: nothing happens.
+/// The plan of a change, and the simulation of a loss: neither changes anything.
 async fn foresee(field: &Arc<Field>) -> Result<()> {
     let east = desk(field, "east");
     let before = field.watch.statuses();
@@ -222,7 +231,7 @@ async fn foresee(field: &Arc<Field>) -> Result<()> {
         "{plan}"
     );
     let live = east.expect(0, &["plan", "demo/main"]).await?;
-    contains(&live.out, &["nothing to do, the members are as wished"])?;
+    contains(&live.out, &["up to date: the members match the spec"])?;
 
     let leader = field.leader().await?;
     let lost = format!("site={leader}");
@@ -238,7 +247,7 @@ async fn foresee(field: &Arc<Field>) -> Result<()> {
     contains(&unknown.err, &["no member is in zone nowhere", "hint: its members are in"])?;
 
     let after = field.watch.statuses();
-    let ids = |statuses: &quorate_cli::demo::watch::Statuses| {
+    let ids = |statuses: &Statuses| {
         statuses.get("east").map(|status| {
             (status.generation, status.members.iter().map(|m| m.id.clone()).collect::<Vec<_>>())
         })
@@ -247,7 +256,7 @@ async fn foresee(field: &Arc<Field>) -> Result<()> {
     Ok(())
 }
 
-/// A healthy mesh has no errors, and each site knows how far every other one is.
+/// A healthy mesh has no errors, and each site has measured the round-trip time to every other one.
 async fn examine(field: &Arc<Field>) -> Result<()> {
     for site in ["east", "west", "south"] {
         let said = desk(field, site).run(&["doctor", "-o", "json"]).await?;
@@ -277,11 +286,31 @@ async fn examine(field: &Arc<Field>) -> Result<()> {
         }
     }
     let text = desk(field, "east").run(&["doctor"]).await?;
-    contains(&text.out, &["AGENT HEARS", "REACHES PEER PORT", "HOLDS SPEC", "state folder", "3.6."])?;
+    contains(&text.out, &["AGENT REACHES", "REACHES PEER PORT", "HOLDS SPEC", "state folder", "3.6."])?;
     Ok(())
 }
 
-/// West goes, south comes, while a writer runs.
+/// Runs every command of [`released::COMMANDS`] and compares the keys of its output.
+async fn same_keys(field: &Arc<Field>) -> Result<()> {
+    let saved = |now: &Statuses| now.get("west").is_some_and(|status| status.backup.revision.is_some());
+    field.until("a backup at west", saved).await?;
+    let west = desk(field, "west");
+    let site = field.site("west")?;
+    let (backup, manifest) =
+        (site.state().join("backups/demo.main"), site.manifests().join("demo.main.yaml"));
+    let folder = field.folder().join("restored");
+    for (name, command) in released::COMMANDS {
+        let text = command.replace("BACKUP", &backup.display().to_string());
+        let text = text.replace("FILE", &manifest.display().to_string());
+        let text = text.replace("FOLDER", &folder.display().to_string());
+        let mut words: Vec<&str> = text.split(' ').collect();
+        words.extend(["-o", "json"]);
+        released::compare(name, &west.bare(&words).await?.json()?)?;
+    }
+    Ok(())
+}
+
+/// South replaces west while a writer runs.
 async fn swap(field: &Arc<Field>) -> Result<()> {
     let writer = field.writer().await?;
     let spec = field.spec(&["east", "north", "south"], &[]);
@@ -294,13 +323,13 @@ async fn swap(field: &Arc<Field>) -> Result<()> {
         .await?;
     assert_eq!(done.json()?[0]["done"], true);
     field.until_settled(&field.in_spec(&spec), 3).await?;
-    // The site that has left says so by itself, a moment later than those that stay.
-    field.until("nobody to list a member at west", |now| member_ids(now, "west").is_empty()).await?;
+    // The removed site reports it a moment later than those that stay.
+    field.until("no site to list a member at west", |now| member_ids(now, "west").is_empty()).await?;
     field.outcome(&writer).await?;
     Ok(())
 }
 
-/// A site that is gone is named by the doctor, by the plan, and with the lines to paste.
+/// A lost site is named by the doctor and by the plan, which also prints the lines to paste.
 async fn lose(field: &Arc<Field>) -> Result<()> {
     for kind in [Kind::Agent, Kind::Member, Kind::Etcd] {
         field.mesh.run.kill("south", kind);
@@ -313,7 +342,7 @@ async fn lose(field: &Arc<Field>) -> Result<()> {
     let east = desk(field, "east");
     // A link is down once three probes in a row have failed.
     let words = [
-        "mesh south to east: south was last heard",
+        "mesh south to east: last message from south",
         "links demo/main: north to south/default-0",
         "peer ports",
     ];
@@ -330,9 +359,9 @@ async fn lose(field: &Arc<Field>) -> Result<()> {
     let dry = east.expect(0, &["apply", "-f", &back, "--dry-run"]).await?;
     contains(
         &dry.out,
-        &["I3 LostMemberUnconfirmed", "lostMembers: [", "Only if that member's disk is gone for good"],
+        &["I3 LostMemberUnconfirmed", "lostMembers: [", "Only if that member's disk is permanently lost"],
     )?;
-    // With the lines pasted the same file is foreseen to its end.
+    // With these lines in the manifest the plan is complete.
     let id =
         member_ids(&field.watch.statuses(), "south").into_iter().next().context("south has no member")?;
     let clusters = ["east", "north", "west"].map(|site| format!("{{name: {site}}}")).join(", ");
@@ -346,8 +375,8 @@ async fn lose(field: &Arc<Field>) -> Result<()> {
     Ok(())
 }
 
-/// Every line of a key file that holds a part of its secret: the first two. The third is the end of the public key, and a
-/// certificate can have the same line.
+/// Every line of a key file that contains a part of its secret: the first two. The third is the end of the public key,
+/// and a certificate can have the same line.
 fn secrets(state: &Path) -> Result<Vec<String>> {
     let mut folders = vec![state.to_owned()];
     let mut lines = Vec::new();
@@ -373,7 +402,7 @@ fn read_all(folder: &Path, into: &mut Vec<(PathBuf, Vec<u8>)>) -> Result<()> {
     Ok(())
 }
 
-/// All of a real site, and not one byte of its keys or of what the writer wrote.
+/// The support bundle contains all of a real site, but no line of its private keys and no key of the writer.
 async fn bundle(field: &Arc<Field>) -> Result<()> {
     let to = field.folder().join("bundle");
     desk(field, "east").expect(0, &["support-bundle", "-o", &to.display().to_string()]).await?;

@@ -9,7 +9,7 @@ use quorate_e2e::field::Field;
 async fn a_wiped_follower_is_replaced_and_no_write_is_lost() -> Result<()> {
     let field = Field::of_three().await?;
     let writer = field.writer().await?;
-    let leader = field.mesh.leader().await.context("nobody leads")?;
+    let leader = field.mesh.leader().await.context("no leader")?;
     let follower = field.mesh.sites.iter().find(|site| site.name != leader.name).context("no follower")?;
     let name = follower.name.clone();
     let old = member_ids(&field.watch.statuses(), &name);

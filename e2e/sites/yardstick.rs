@@ -1,4 +1,4 @@
-//! The instruments themselves: the writer sees a failover of bare etcd, and the proof sees a key that is wrong.
+//! Tests of the test tools: the writer notices a failover of bare etcd, and `verify` finds a wrong key.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ async fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found() -> Result<()
     assert!(acknowledged > 10);
     let proof = verify(&clients, acknowledged).await?;
     assert_eq!(proof.lost, 0);
-    // One key more than was written is one that is missing; one that holds something else is as bad.
+    // A key that was never written counts as lost, and so does one with another value.
     assert_eq!(verify(&clients, acknowledged + 2).await?.lost, 2);
     clients[0].put(&key(5), "something else").await?;
     assert_eq!(verify(&clients, acknowledged).await?.lost, 1);

@@ -1,4 +1,4 @@
-//! Something before a server of buckets, so that it behaves as others do: what those refuse never arrives.
+//! A proxy in front of an S3 server that imitates other providers: requests that they reject do not reach the server.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -17,13 +17,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::stores::Place;
 
-/// The answer to a request that is not passed on.
+/// The answer to a request that is not forwarded.
 pub(crate) struct Answer(pub(crate) u16, pub(crate) String);
 
-/// What is answered here; everything else the server behind it answers.
+/// Returns the answer to a request, or `None` to forward it to the server.
 pub(crate) type Rule = fn(&Parts) -> Option<Answer>;
 
-/// Ends with the test.
+/// The proxy. It ends with the test.
 pub(crate) struct Front {
     seen: Arc<Mutex<Vec<Parts>>>,
     drain: Drain,
@@ -31,7 +31,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    /// Takes the place of a server, with a certificate if it gets one.
+    /// Replaces the server of a place, with TLS if there is an acceptor.
     pub(crate) fn before(place: &mut Place, rule: Rule, tls: Option<TlsAcceptor>) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -51,7 +51,7 @@ impl Front {
                 let (all, tls) = (Arc::clone(&all), tls.clone());
                 ends.spawn_until(async move {
                     match tls {
-                        // Whoever does not believe the certificate goes away.
+                        // A client that does not trust the certificate closes the connection.
                         Some(tls) => {
                             if let Ok(client) = tls.accept(client).await {
                                 serve(client, server, rule, &all).await;
@@ -65,7 +65,7 @@ impl Front {
         Self { seen, drain, _runtime: runtime }
     }
 
-    /// The requests that came, in their order.
+    /// The received requests, in order.
     pub(crate) fn seen<T>(&self, what: impl FnMut(&Parts) -> Option<T>) -> Vec<T> {
         self.seen.lock().unwrap().iter().filter_map(what).collect()
     }
@@ -94,14 +94,14 @@ where
             None => passed(server, Request::from_parts(parts, Full::new(body))).await,
         }
     });
-    // A client that hangs up is none of our business.
+    // A client may close its connection at any time.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(client), service).await;
 }
 
 async fn passed(server: SocketAddr, request: Request<Full<Bytes>>) -> hyper::Result<Response<Full<Bytes>>> {
     let stream = TcpStream::connect(server).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It holds the sender: the connection ends with it.
+    // The connection ends when its sender is dropped.
     let sent = async move {
         let (parts, body) = sender.send_request(request).await?.into_parts();
         Ok(Response::from_parts(parts, Full::new(body.collect().await?.to_bytes())))

@@ -1,4 +1,4 @@
-//! What others say of our files: bbolt's own checker, etcdutl, and an etcd that goes on with them.
+//! Checks quorate's files with other programs: bbolt's own checker, etcdutl, and an etcd that continues with them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -33,7 +33,7 @@ fn check(database: &Path) {
     assert!(String::from_utf8_lossy(&checked.stdout).contains("OK"), "{checked:?}");
 }
 
-/// Whatever we make of a snapshot, etcd's tools take it, and so does etcd.
+/// etcd's tools and etcd itself accept every file that quorate makes from a snapshot.
 pub(crate) fn tools(minor: &str) {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -61,7 +61,7 @@ pub(crate) fn tools(minor: &str) {
         check(&data.join("member/snap/db"));
         go_on(minor, &data, &peer);
     }
-    // The same by ourselves.
+    // The same with quorate's own restore.
     let (peer, data) = (peer_url(), path("ours"));
     let cluster = format!("one={peer}");
     let restore =
@@ -69,13 +69,13 @@ pub(crate) fn tools(minor: &str) {
     done(&mut quorate(&restore));
     check(&data.join("member/snap/db"));
     go_on(minor, &data, &peer);
-    // The next minor takes over what this one has written.
+    // The next minor version of etcd starts with these data.
     if let Some(next) = MINORS.iter().skip_while(|known| **known != minor).nth(1) {
         go_on(next, &data, &peer);
     }
 }
 
-/// An etcd writes and deletes in it for a while; then it is still whole.
+/// An etcd writes and deletes for a while. Afterwards its database is still valid.
 fn go_on(minor: &str, data: &Path, peer: &str) {
     let mut etcd = Etcd::member(minor, data, &Who { name: "one", peer, cluster: "" });
     for number in 0..2_000 {
@@ -90,7 +90,7 @@ fn go_on(minor: &str, data: &Path, peer: &str) {
     assert!(live.revision > 2_000);
 }
 
-/// Pages are as large as those of the host that made them: 16 or 64 KiB on some.
+/// A database has the page size of the host that created it: 16 or 64 KiB on some.
 pub(crate) fn page_sizes() {
     let folder = tempfile::tempdir().unwrap();
     let source = sample("3.6", folder.path());
@@ -110,7 +110,7 @@ pub(crate) fn page_sizes() {
     }
 }
 
-/// Writes a snapshot anew as a host with other pages would have it.
+/// Rewrites a snapshot as a host with another page size would create it.
 fn repage(from: &Path, to: &Path, size: u32) {
     let (source, target) = (File::open(from).unwrap(), File::create_new(to).unwrap());
     let db = Db::open(&source, fs::metadata(from).unwrap().len() - seal::SEAL).unwrap();

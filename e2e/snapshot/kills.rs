@@ -1,4 +1,5 @@
-//! Killed before every single step, or with a disk that is full there: what is there afterwards is whole, or it is not there.
+//! Kills the program before every single step, or fills its disk there. Afterwards a result is complete or does not
+//! exist.
 //!
 //! strace counts the calls of the program that change files, and ends it at each one of them in turn.
 
@@ -15,7 +16,7 @@ use crate::etcd::Etcd;
 use crate::judges::sample;
 use crate::program::{done, json, quorate, text};
 
-/// The calls that change files; some have another name on other processors.
+/// The calls that change files. Some have another name on other processors.
 const CALLS: [&str; 8] = [
     "write",
     "pwrite64",
@@ -27,7 +28,7 @@ const CALLS: [&str; 8] = [
     "/^unlink(at)?$",
 ];
 
-/// The same command, with a fault at some call of one of its threads.
+/// Wraps a command so that a call of one of its threads fails.
 fn with(fault: &str, command: &Command) -> Command {
     let (calls, _) = fault.split_once(':').unwrap();
     let mut traced = Command::new("strace");
@@ -37,13 +38,13 @@ fn with(fault: &str, command: &Command) -> Command {
     traced
 }
 
-/// Lets `run` meet every fault. It says whether the program came to its end in spite of it.
+/// Calls `run` with every fault, until it reports that the program finished in spite of it.
 fn each(mut run: impl FnMut(&str) -> bool) {
     let mut steps = 0;
     for calls in CALLS {
         let mut number = 1;
         while !run(&format!("{calls}:signal=KILL:when={number}")) {
-            // Programs also write to wake their own threads, and no disk makes that fail.
+            // Programs also write to wake their own threads, and a full disk does not affect that.
             if calls != "write" {
                 run(&format!("{calls}:error=ENOSPC:when={number}"));
             }
@@ -75,7 +76,7 @@ pub(crate) fn restore() {
         }
         over
     });
-    // What they left is no obstacle.
+    // The remains of killed restores do not matter.
     done(&mut command());
     whole(&data);
 }
@@ -102,7 +103,7 @@ pub(crate) fn compact() {
     }
 }
 
-/// What a store can give back is never less than before.
+/// The revision that a store can restore never decreases.
 struct Kept<'a> {
     store: &'a Path,
     revision: u64,
@@ -145,14 +146,14 @@ pub(crate) fn follow() {
         let mut following = with(fault, &command).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
         let lines = BufReader::new(following.stdout.take().unwrap()).lines();
         let (mut entries, mut written) = (0, 0);
-        // A full snapshot and two files of changes.
+        // A full snapshot and two incremental backups.
         for line in lines.take(3) {
             let entry: Value = serde_json::from_str(&line.unwrap()).unwrap();
             written = entry["segment"]["last_rev"].as_str().unwrap().parse().unwrap();
             entries += 1;
             etcd.put("QUJD");
         }
-        // Whoever is still there is ended with the one that watches it; one that has ended does not mind.
+        // Kills strace and the program, if they still run.
         let _ = Command::new("kill").args(["-KILL", "--", &format!("-{}", following.id())]).output();
         following.wait().unwrap();
         kept.check(written);

@@ -1,4 +1,5 @@
-//! What is larger than usual: one revision of 100 MiB, one with more deletions than etcd takes as operations, a database of 4 GiB.
+//! Large data: a revision of 100 MiB, one with more deletions than a transaction may have operations, a database of 4
+//! GiB.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -12,10 +13,10 @@ use quorate_snapshot::seal;
 use crate::etcd::{Etcd, soon};
 use crate::program::{done, json, quorate, text};
 
-/// More deletions than a transaction of etcd may have operations by default, by far.
+/// Far more deletions than etcd's default limit of operations in a transaction.
 const KEYS: usize = 10_241;
 const MIB: usize = 1 << 20;
-/// What the engine may take, whatever it works on. Row lists, indexes and buffers of the store are in it.
+/// The memory limit for all commands. It includes lists of rows, indexes and buffers of the store.
 const MEMORY_MIB: usize = 64;
 
 pub(crate) fn transactions(minor: &str) {
@@ -26,7 +27,7 @@ pub(crate) fn transactions(minor: &str) {
     let follow = ["follow", text(&store), "--endpoint", &endpoint, "--every", "1", "--hash-each", "1"];
     let mut following = quorate(&follow).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
-    // The full snapshot comes first: the rest has to come as changes.
+    // The full snapshot comes first: the rest must arrive as incremental backups.
     lines.next().unwrap().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -51,7 +52,7 @@ pub(crate) fn transactions(minor: &str) {
     assert_eq!((&verified["hashKV"], &verified["provenAt"]), (&live.hash.into(), &live.revision.into()));
 }
 
-/// The most memory that a process had at once, in MiB, seen until it ends.
+/// Waits until a process ends. Returns the most memory that it used, in MiB.
 fn peak(mut child: Child) -> usize {
     let mut most = 0;
     let path = format!("/proc/{}/status", child.id());
@@ -66,7 +67,7 @@ fn peak(mut child: Child) -> usize {
     most
 }
 
-/// Half a minute is not enough here.
+/// Waits longer than [`soon`], which is not enough here.
 fn soon_or_later(mut is: impl FnMut() -> bool) -> bool {
     (0..20).any(|_| soon(&mut is))
 }

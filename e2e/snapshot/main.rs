@@ -1,6 +1,6 @@
-//! `quorate snapshot` as a person uses it: with real stores, with etcd's own tools as judges, and killed at every step.
+//! `quorate snapshot` as users run it: with real stores, checked by etcd's own tools, and killed at every step.
 //!
-//! `QUORATE_SUITE=full` (`make test-snapshot`) adds what takes long: every minor with every store, large databases.
+//! `QUORATE_SUITE=full` (`make test-snapshot`) adds the slow cases: every minor with every store, large databases.
 
 #![expect(clippy::unwrap_used, reason = "a test: the first surprise ends it")]
 
@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Trial};
 
-/// The versions of etcd that are supported.
+/// The supported versions of etcd.
 const MINORS: [&str; 3] = ["3.5", "3.6", "3.7"];
 
 fn main() -> ExitCode {
@@ -64,13 +64,13 @@ fn main() -> ExitCode {
                 .push(trial(&format!("rivals::one_of_two_goes_on_{store}"), move || rivals::at_once(store)));
         }
         trials.push(trial("large::four_gibibytes_in_little_memory", large::memory));
-        // `object_store` tries for a minute before it believes that.
+        // `object_store` retries for a minute before it gives up.
         trials.push(trial("others::a_store_without_conditional_writes", others::no_conditions));
     }
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }
 
-/// A case fails by a panic, as any test.
+/// A case fails by a panic, like any test.
 fn trial(name: &str, case: impl FnOnce() + Send + 'static) -> Trial {
     Trial::test(name.replace('.', "_"), move || {
         case();

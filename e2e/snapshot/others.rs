@@ -1,4 +1,4 @@
-//! Buckets as other providers and careful owners have them.
+//! Buckets with the settings of other providers, and with stricter ones.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,11 +21,11 @@ fn error(status: u16, code: &str) -> Answer {
     Answer(status, format!("<Error><Code>{code}</Code></Error>"))
 }
 
-/// An etcd with as much as takes several parts of an upload, and an empty bucket.
+/// An etcd with enough data for an upload in several parts, and an empty bucket.
 fn begin(folder: &Path) -> (Etcd, Place) {
     let etcd = Etcd::start("3.6", &folder.join("data"));
-    for number in 0..12_u32 {
-        // Nothing that could be compressed.
+    for number in 0..24_u32 {
+        // Random data, which cannot be compressed.
         let text = |part: u32| Digest::of(&[number.to_le_bytes(), part.to_le_bytes()].concat()).to_string();
         let random: String = (0..16_000).map(text).collect();
         etcd.put(&random[..1_000_000]);
@@ -42,7 +42,7 @@ fn whole(place: &Place, etcd: &Etcd) {
     assert_eq!(verified["hashKV"], etcd.hash().hash, "{verified}");
 }
 
-/// A certificate for `localhost`, and the file with the authority that nobody else knows.
+/// A certificate for `localhost`, and the file with its private certificate authority.
 fn authority(folder: &Path) -> (TlsAcceptor, String) {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -59,7 +59,7 @@ fn authority(folder: &Path) -> (TlsAcceptor, String) {
     (TlsAcceptor::from(Arc::new(config)), text(&file).to_owned())
 }
 
-/// Some answer 501 to "only if it is not there", as Backblaze B2.
+/// Some providers, such as Backblaze B2, answer 501 to `If-None-Match`.
 pub(crate) fn no_conditions() {
     let folder = tempfile::tempdir().unwrap();
     let (etcd, mut place) = begin(folder.path());
@@ -68,14 +68,14 @@ pub(crate) fn no_conditions() {
     for _ in 0..2 {
         let said = done(&mut save(&place, &etcd)).stderr;
         let said = String::from_utf8(said).unwrap();
-        assert!(said.contains("does not keep two writers apart"), "{said}");
+        assert!(said.contains("does not support conditional writes"), "{said}");
         etcd.put("QUJD");
     }
     done(&mut save(&place, &etcd));
     whole(&place, &etcd);
 }
 
-/// A bucket that keeps its objects for a time takes none without a checksum.
+/// A bucket with object lock rejects uploads without a checksum.
 pub(crate) fn object_lock() {
     fn rule(request: &Parts) -> Option<Answer> {
         let checked = |name: &&http::HeaderName| {
@@ -89,11 +89,11 @@ pub(crate) fn object_lock() {
     let _front = Front::before(&mut place, rule, None);
     done(&mut save(&place, &etcd));
     whole(&place, &etcd);
-    // Without the checksum it is as strict as it should be.
+    // Without the checksum the upload must fail.
     assert!(!save(&place, &etcd).env("AWS_CHECKSUM_ALGORITHM", "").output().unwrap().status.success());
 }
 
-/// Parts of what was not finished are in no list, and cost money.
+/// Parts of an unfinished upload appear in no list, but cost money.
 pub(crate) fn aborted() {
     fn rule(request: &Parts) -> Option<Answer> {
         let third = request.uri.query().is_some_and(|query| query.contains("partNumber=3"));
@@ -108,9 +108,9 @@ pub(crate) fn aborted() {
     assert!(soon(|| !front.seen(aborted).is_empty()), "the parts are still there");
 }
 
-/// Who stands behind a token of the cluster gets other keys every hour.
+/// With a web identity token the access keys change every hour.
 pub(crate) fn rotated() {
-    /// A service that gives keys for a token, each for a moment only.
+    /// Answers like STS: returns access keys for a token, which have already expired.
     fn rule(request: &Parts) -> Option<Answer> {
         let token =
             request.uri.query()?.split('&').find_map(|part| part.strip_prefix("WebIdentityToken="))?;
@@ -152,7 +152,7 @@ pub(crate) fn rotated() {
     assert!(signed("key-two"), "the new token is not read");
 }
 
-/// Inside companies certificates are signed by an authority that nobody else knows.
+/// Private certificate authorities are common inside companies.
 pub(crate) fn private_authority() {
     let folder = tempfile::tempdir().unwrap();
     let (etcd, mut place) = begin(folder.path());

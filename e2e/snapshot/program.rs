@@ -1,4 +1,4 @@
-//! The binary under test, and the programs that judge it.
+//! Runs the binary under test, and the programs that check its results.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-/// `quorate snapshot` with some arguments.
+/// `quorate snapshot` with these arguments.
 pub(crate) fn quorate(args: &[&str]) -> Command {
     let program = std::env::var_os("QUORATE_BIN").map_or_else(built, PathBuf::from);
     let mut command = Command::new(program);
@@ -19,14 +19,14 @@ fn built() -> PathBuf {
     runtime.block_on(quorate_e2e::field::binary()).unwrap()
 }
 
-/// Runs a program, which has to succeed.
+/// Runs a program, which must succeed.
 pub(crate) fn done(command: &mut Command) -> Output {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     output
 }
 
-/// What a command says as JSON.
+/// The JSON output of a command.
 pub(crate) fn json(command: &mut Command) -> Value {
     serde_json::from_slice(&done(command.args(["-o", "json"])).stdout).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Several writers at one place, and stores that do less than one hopes for.
+//! Several writers of one backup, and stores with weaker guarantees.
 
 use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use crate::etcd::Etcd;
 use crate::program::{done, json};
 use crate::stores::{Place, Running};
 
-/// A program that saves every second what has changed.
+/// A program that backs up all changes every second.
 struct Follower {
     process: Running,
     lines: Lines<BufReader<ChildStdout>>,
@@ -26,7 +26,7 @@ impl Follower {
         Self { process, lines }
     }
 
-    /// The kind of the next file that is safe; none once it has ended.
+    /// The kind of the next file that was written; `None` once the program has ended.
     fn saved(&mut self) -> Option<String> {
         let entry: Value = serde_json::from_str(&self.lines.next()?.unwrap()).unwrap();
         Some(entry["kind"].as_str().unwrap().to_owned())
@@ -36,7 +36,7 @@ impl Follower {
         done(Command::new("kill").args([name, &self.process.0.id().to_string()]));
     }
 
-    /// It has ended by itself; what it said.
+    /// Waits until the program has failed. Returns its error output.
     fn refused(mut self) -> String {
         let mut said = String::new();
         self.process.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
@@ -45,13 +45,13 @@ impl Follower {
     }
 }
 
-/// Everything of the living etcd can be restored from there.
+/// The backup contains all data of the live etcd.
 fn whole(place: &Place, url: &str, etcd: &Etcd) {
     let verified = json(&mut place.quorate(&["verify", url]));
     assert_eq!(verified["hashKV"], etcd.hash().hash, "{verified}");
 }
 
-/// One that was replaced while it slept must not write again, and takes nothing from what came after it.
+/// A writer that was replaced while it was suspended must not write again, or delete newer files.
 pub(crate) fn deposed(kind: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
@@ -66,20 +66,20 @@ pub(crate) fn deposed(kind: &str) {
     old.signal("-CONT");
     assert_eq!(old.saved(), None);
     let said = old.refused();
-    assert!(said.contains("only one may write to a backup"), "{said}");
+    assert!(said.contains("a backup can have only one writer"), "{said}");
     etcd.put("QUJD");
     assert_eq!(new.saved().unwrap(), "delta");
     new.process.end();
     whole(&place, &place.url, &etcd);
 }
 
-/// Two that begin at the same moment: one of them goes on, and has everything.
+/// Two writers start at the same time: one of them continues and backs up everything.
 pub(crate) fn at_once(kind: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
     let place = Place::start(kind, &folder.path().join("store"));
     let mut both = [(); 2].map(|()| Follower::start(&place, &place.url, &etcd));
-    // Each turn is one file of each of them, until one finds the place of its file taken.
+    // In each round both write a file, until one of them finds the name of its file taken.
     let refused = (0..100).find_map(|_| {
         etcd.put("QUJD");
         both.iter_mut().position(|follower| follower.saved().is_none())
@@ -87,14 +87,14 @@ pub(crate) fn at_once(kind: &str) {
     let [one, other] = both;
     let (lost, mut left) = if refused.unwrap() == 0 { (one, other) } else { (other, one) };
     let said = lost.refused();
-    assert!(said.contains("only one may write to a backup"), "{said}");
+    assert!(said.contains("a backup can have only one writer"), "{said}");
     etcd.put("QUJD");
     assert!(left.saved().is_some());
     left.process.end();
     whole(&place, &place.url, &etcd);
 }
 
-/// Passes a connection on, and spoils one word of what is asked: the last letter of it becomes another one.
+/// Forwards a connection and replaces the last letter of one word wherever it occurs.
 fn spoil(from: &TcpStream, to: &TcpStream, word: &'static [u8]) {
     let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
     std::thread::spawn(move || {
@@ -115,7 +115,7 @@ fn spoil(from: &TcpStream, to: &TcpStream, word: &'static [u8]) {
     });
 }
 
-/// The same store, as if its server did not know a word.
+/// The environment for the same store through a proxy, so that the server does not recognise a word.
 fn without(place: &Place, word: &'static [u8]) -> Vec<(&'static str, String)> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -133,7 +133,8 @@ fn without(place: &Place, word: &'static [u8]) -> Vec<(&'static str, String)> {
     environment
 }
 
-/// Some stores write over an object that must not be there. Whoever uses one is told, and each writer needs a folder of its own there.
+/// Some stores overwrite an object although the request forbids it. The program reports that, and each writer then
+/// needs a folder of its own.
 pub(crate) fn careless() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
@@ -152,12 +153,12 @@ pub(crate) fn careless() {
         follower.process.end();
         let mut text = String::new();
         said.read_to_string(&mut text).unwrap();
-        assert!(text.contains("does not keep two writers apart"), "{text}");
+        assert!(text.contains("does not support conditional writes"), "{text}");
         whole(&place, url, &etcd);
     }
 }
 
-/// A store that keeps everything for a time: what should go stays, is named, and nothing is broken by it.
+/// A store that retains all objects for a time: expired files stay, are reported, and break nothing.
 pub(crate) fn locked() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
@@ -175,7 +176,7 @@ pub(crate) fn locked() {
         assert_eq!((locked, pruned["removed"].as_array().unwrap().len()), (2, 0), "{pruned}");
         whole(&place, &place.url, &etcd);
     }
-    // The time is over.
+    // The retention time is over.
     place.environment = free;
     let pruned = json(&mut place.quorate(&prune));
     assert_eq!(pruned["removed"].as_array().unwrap().len(), 2, "{pruned}");

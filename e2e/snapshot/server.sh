@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# server.sh KIND PORT: becomes a server for backups on a port of the loopback: gofakes3 or moto (S3), azurite (Azure). Its data
-# are gone when it ends. server.sh --bucket KIND PORT: makes the bucket `backups` there, as soon as it answers.
-# server.sh --install KIND...: only gets them, moto and azurite from the registries of Python and Node, into the cache.
+# server.sh KIND PORT: runs a server for backups on a port of the loopback interface: gofakes3 or moto (S3), azurite
+# (Azure). Its data are deleted when it ends.
+# server.sh --bucket KIND PORT: creates the bucket `backups` there as soon as it answers.
+# server.sh --install KIND...: only installs them into the cache; moto comes from PyPI, azurite from npm.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/../stack/lib.sh"
 
@@ -59,7 +60,7 @@ case $1 in
     exec "$(folder_of gofakes3)/gofakes3" -quiet -backend memory -initialbucket backups -host "127.0.0.1:$2"
     ;;
   moto)
-    # A virtual environment does not survive its move into the cache; the module does.
+    # A virtual environment does not work after its move into the cache; the module does.
     folder=$(folder_of moto)
     exec env PYTHONPATH="$(echo "$folder"/lib/python3*/site-packages)" python3 -m moto.server -H 127.0.0.1 -p "$2"
     ;;

@@ -1,4 +1,4 @@
-//! A backup that goes on, in each kind of store.
+//! Continuous backups in each kind of store.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -9,17 +9,17 @@ use serde_json::Value;
 use crate::etcd::{Etcd, Who, free_port, peer_url, programs, soon};
 use crate::program::{done, json, quorate, text};
 
-/// Where backups lie.
+/// The kinds of stores.
 pub(crate) const KINDS: [&str; 4] = ["folder", "gofakes3", "moto", "azurite"];
 
-/// A server, or a folder.
+/// A server or a folder for backups.
 pub(crate) struct Place {
     pub(crate) url: String,
     pub(crate) environment: Vec<(&'static str, String)>,
     _server: Option<Running>,
 }
 
-/// A program that ends with the test, also where that fails.
+/// A program that ends with the test, even if the test fails.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
@@ -30,7 +30,7 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// Asks it to end, and waits until it has done what it had to.
+    /// Interrupts the program and waits until it has finished its work.
     pub(crate) fn end(mut self) {
         done(Command::new("kill").args(["-INT", &self.0.id().to_string()]));
         assert!(self.0.wait().unwrap().success());
@@ -38,7 +38,7 @@ impl Running {
 }
 
 impl Place {
-    /// In an empty folder, which it makes.
+    /// Starts a store in a new folder.
     pub(crate) fn start(kind: &str, folder: &Path) -> Self {
         std::fs::create_dir(folder).unwrap();
         if kind == "folder" {
@@ -100,7 +100,7 @@ pub(crate) fn follow(kind: &str, minor: &str) {
         }
     }
     assert_eq!(kinds, ["full", "delta", "delta", "delta"]);
-    // Asked to end, it writes what it has.
+    // When interrupted, it writes what is pending.
     following.end();
 
     let live = etcd.hash();
@@ -110,7 +110,7 @@ pub(crate) fn follow(kind: &str, minor: &str) {
     let listed = json(&mut place.quorate(&["list", &place.url]));
     assert!(listed.as_array().unwrap().len() >= 5, "{listed}");
 
-    // Every revision on the way can be restored.
+    // Every revision in between can be restored.
     let early = live.revision - 100;
     let verified = json(&mut place.quorate(&["verify", &place.url, "--revision", &early.to_string()]));
     assert_eq!(verified["revision"], early);
@@ -123,12 +123,12 @@ pub(crate) fn follow(kind: &str, minor: &str) {
     let restored = Etcd::member(minor, &data, &Who { name: "one", peer: &peer, cluster: "" });
     assert_eq!(restored.hash(), live);
 
-    // A real etcd on it has the same data.
+    // A real etcd with the restored data has the same hash.
     let program = programs(minor).join("etcd");
     let drill = json(&mut place.quorate(&["drill", &place.url, "--etcd", text(&program)]));
     assert_eq!((&drill["hashKV"], &drill["provenAt"]), (&live.hash.into(), &live.revision.into()), "{drill}");
 
-    // Damage is no success for who asks whether all is well; whoever needs the data gets what is whole.
+    // `verify` fails if a file is damaged; other commands use the intact files.
     if kind == "folder" {
         let last = path("store").join(listed.as_array().unwrap().last().unwrap()["file"].as_str().unwrap());
         let mut bytes = std::fs::read(&last).unwrap();
@@ -164,14 +164,14 @@ pub(crate) fn prune() {
     assert_eq!(pruned["removed"], planned["removed"]);
     assert_eq!(std::fs::read_dir(store.join("q1")).unwrap().count(), 1);
 
-    // Whoever follows the etcd meanwhile goes on.
+    // A running `follow` continues.
     etcd.put("QUJD");
     assert_eq!(entry()["kind"], "delta");
     following.end();
     let verified = json(&mut command("verify", &[]));
     assert_eq!(verified["hashKV"], etcd.hash().hash, "{verified}");
 
-    // Nothing goes while the newest one is damaged.
+    // Nothing is deleted while the most recent snapshot is damaged.
     done(&mut command("save", &["--endpoint", &endpoint]));
     let listed = json(&mut command("list", &[]));
     let newest = listed.as_array().unwrap().iter().rfind(|file| file["kind"] == "full").unwrap();

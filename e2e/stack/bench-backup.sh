@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# bench-backup.sh ARGS...: restore, compaction and full snapshots, beside those of etcd-backup-restore; QUORATE_EBR may name another
-# etcdbrctl than the one that is built here. Everything but what quorate spools is in memory, about 12 GiB of it. The last line on
-# stdout is one JSON object.
+# bench-backup.sh ARGS...: compares restore, compaction and full snapshots with those of etcd-backup-restore;
+# QUORATE_EBR may name another etcdbrctl than the one that is built here. Everything except quorate's spool files is in
+# memory, about 12 GiB. The last line on stdout is one JSON object.
 # ARGS: -mib 1024 -revisions 200000 -runs 5.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"

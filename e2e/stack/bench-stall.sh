@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# bench-stall.sh ARGS...: see `quorate-bench-stall --help`. The last line is JSON; the exit code is 0 only if the bounds hold.
+# bench-stall.sh ARGS...: see `quorate-bench-stall --help`. The last line is JSON; exit code 0 means the bounds hold.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# build.sh [--print-dir] NAME...: builds what the names stand for into the cache, once, from the pinned Go modules beside
-# this script, and prints the folder of each. With --print-dir it prints and builds nothing. Names are 3.5, 3.6 and 3.7
-# (etcd, etcdctl and etcdutl of that minor), kubernetes, coredns, helm, promtool, gofakes3 (an S3 server), bbolt, etcdbrctl and linear.
-# The cache folder's name carries a hash of what went in, so a new pin or another Go gets a folder of its own.
+# build.sh [--print-dir] NAME...: builds the named programs into the cache, once, from the pinned Go modules beside this
+# script, and prints the folder of each. With --print-dir it prints and builds nothing. Names are 3.5, 3.6 and 3.7
+# (etcd, etcdctl and etcdutl of that minor), kubernetes, coredns, helm, promtool, gofakes3 (an S3 server), bbolt,
+# etcdbrctl, bench-backup and linear. A folder's name contains a hash of the input: a new pin or Go gets its own.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -33,7 +33,7 @@ build() { # MODULE FOLDER
     kubernetes)
       local version info=k8s.io/component-base/version
       version=$(version_of "$module" k8s.io/kubernetes)
-      # Without these the API server says v0.0.0, which clients and charts take for an old one.
+      # Without these the API server reports v0.0.0, which clients and charts treat as an old version.
       flags+=" -X $info.gitVersion=$version -X $info.gitTreeState=clean -X $info.gitCommit=module"
       flags+=" -X $info.gitMajor=1 -X $info.gitMinor=$(cut -d. -f2 <<<"$version") -X $info.buildDate=2026-01-01T00:00:00Z"
       for program in kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kubectl; do

@@ -7,10 +7,10 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build network >/dev/null
 cd "$root"
 say "chaos: building"
-# The whole workspace, as `make test` does: a part of it would be built anew, with other features of what it depends on.
+# The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
 cargo build --workspace --all-features --bins >&2
 target=$(target_dir)
 linear=$("$stack/build.sh" linear)
-# In a mount namespace of its own: the disks of the sites vanish with it.
+# In a separate mount namespace, so that the disks of the sites vanish with it.
 QUORATE_BIN=$target/debug/quorate QUORATE_LINEAR=$linear/linear \
   exec unshare --mount "$target/debug/quorate-chaos" --folder "$target/chaos" "$@"

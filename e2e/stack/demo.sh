@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# demo.sh ARGS...: builds quorate and runs `quorate demo ARGS...` with a real etcd, of the minor that --etcd names. QUORATE_BIN
-# names a quorate that is built already.
-# Everything but the demo's own output goes to stderr, so that `make demo ARGS="--once -o json"` can be read by a program.
+# demo.sh ARGS...: builds quorate and runs `quorate demo ARGS...` with a real etcd, of the minor that --etcd names.
+# QUORATE_BIN names an existing quorate.
+# Only the demo's own output is on stdout, so that a program can read `make demo ARGS="--once -o json"`.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -18,10 +18,10 @@ etcd=$("$stack/etcd.sh" "$minor")
 cd "$root"
 if [[ -z ${QUORATE_BIN:-} ]]; then
   say "demo: building quorate"
-  # The whole workspace, as the tests build it: a part of it would be built again for them, with other features.
+  # The whole workspace, as the tests build it: a part alone would be built again, with other features.
   cargo build --workspace --all-features --bins >&2
   QUORATE_BIN=$(target_dir)/debug/quorate
 fi
-# What the build wrote goes to the disk first: in the demo it would show as fsyncs of a second and more.
+# Flushes the output of the build to the disk first: it would cause fsyncs of a second and more in the demo.
 sync
 QUORATE_ETCD_DIR=$etcd exec "$QUORATE_BIN" demo "$@"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# dist.sh [FOLDER]: writes all that people install from into one folder (default: target/dist): static programs, a Debian package, image
-# archives, both charts, checksums, and CONTENTS.md, which says what each file is. x86-64 on such a machine; arm64 too where its Rust target
-# and compiler are installed. The last line on stdout is one JSON object.
+# dist.sh [FOLDER]: writes everything for an installation into one folder (default: target/dist): static programs, a
+# Debian package, image archives, both charts, checksums, and CONTENTS.md, which describes each file. It builds for this
+# machine, and for the other one of x86-64 and arm64 if target and compiler exist. The last line is one JSON object.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -13,7 +13,7 @@ cd "$root"
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 commit=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 git diff --quiet HEAD 2>/dev/null || commit+=", with changes"
-# Times in packages are that of the source.
+# Times in packages are that of the last commit.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0)
 export SOURCE_DATE_EPOCH
 work=$(mktemp -d)

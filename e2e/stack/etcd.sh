@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# etcd.sh [--tools] MINOR: prints a folder that holds `etcd` of this minor; with --tools, `etcdctl` and `etcdutl` too.
-# Everything in this project looks in this order: QUORATE_ETCD_DIR (a folder with `etcd-MINOR/etcd`, or with `etcd`), the
-# cache, `etcd` on PATH if its version is one that we support, and then it is built into the cache (build.sh).
+# etcd.sh [--tools] MINOR: prints a folder that contains `etcd` of this minor; with --tools, `etcdctl` and `etcdutl`
+# too. The search order of the whole project is: QUORATE_ETCD_DIR (a folder with `etcd-MINOR/etcd`, or with `etcd`), the
+# cache, `etcd` on PATH if its version is a supported one, and finally a build into the cache (build.sh).
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -25,7 +25,7 @@ version_in() { # FOLDER -> 3.6.16
   "$1/etcd" --version 2>/dev/null | sed -n 's/^etcd Version: *//p'
 }
 
-serves() { # FOLDER: does it hold what was asked for?
+serves() { # FOLDER: does it contain the programs in a supported version?
   local program version
   for program in "${programs[@]}"; do
     [[ -x $1/$program ]] || return 1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# fuzz.sh SECONDS: libFuzzer against every parser of what comes from outside, a third of the time each: files of backups, what agents,
-# members and people say, and what is read before anybody is trusted. It begins with the files in the tree; what it finds stays in the
-# cache.
+# fuzz.sh SECONDS: libFuzzer against every parser of external input, a third of the time each: backup files; messages of
+# agents, members and users; and input that is read before authentication. It starts with the files in the tree; what it
+# finds stays in the cache.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -9,7 +9,7 @@ seconds=${1:-600}
 "$stack/setup.sh" build >/dev/null
 work=$(cache_dir)/fuzz
 
-# seed TARGET FILE WHICH...: the first byte says which parser; a file is for some of them.
+# seed TARGET FILE WHICH...: the first byte selects the parser; a file is for some of them.
 seed() {
   local target=$1 file=$2 which
   mkdir -p "$work/$target"
@@ -31,8 +31,8 @@ seed strangers "$strangers/token.txt" 3
 seed strangers "$strangers/card.json" 4
 seed strangers "$strangers/identity.txt" 5
 
-# What `cargo fuzz` would pass, as far as a stable compiler takes it: then nobody has to install either. A target of its own keeps
-# the flags away from build scripts.
+# The flags of `cargo fuzz` that a stable compiler accepts, so that neither cargo-fuzz nor a nightly compiler is needed.
+# An explicit target keeps the flags away from build scripts.
 flags='-Cpasses=sancov-module -Ccodegen-units=1'
 for option in level=4 inline-8bit-counters pc-table trace-compares; do flags+=" -Cllvm-args=-sanitizer-coverage-$option"; done
 host=$(rustc -vV | sed -n 's/^host: //p')

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# gen.sh [--check]: writes every generated file (CRDs, values schema, reference pages) into the tree. With --check it writes
-# them into a temporary folder instead and fails with the difference if the tree holds anything else.
+# gen.sh [--check]: writes every generated file (CRDs, values schema, reference pages) into the tree. With --check it
+# writes them into a temporary folder instead and fails with the difference if the files in the tree differ.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
 "$stack/setup.sh" build >&2
 cd "$root"
-# The whole workspace, as the tests build it: a part of it would be built anew, with other features.
+# The whole workspace, as the tests build it: a part alone would be built again, with other features.
 cargo build --quiet --workspace --all-features --bins
 generate() { "$(target_dir)/debug/quorate" generate --out "$1"; }
 

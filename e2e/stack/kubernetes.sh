@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# kubernetes.sh ARGS...: the cases in three real Kubernetes clusters, which it starts and takes down again; the last line on
-# stdout is one JSON object. ARGS go to the runner, to run a part: kubernetes.sh birth. QUORATE_KEEP=1 leaves the clusters,
+# kubernetes.sh ARGS...: the cases in three real Kubernetes clusters, which it starts and stops; the last line on stdout
+# is one JSON object. ARGS go to the runner, to run a part: kubernetes.sh birth. QUORATE_KEEP=1 leaves the clusters,
 # QUORATE_SHORT=1 runs the few cases that CI has time for.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -9,7 +9,7 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build cluster >/dev/null
 cd "$root"
 say "kubernetes: building"
-# The whole workspace, as `make test` does: a part of it would be built anew, with other features of what it depends on.
+# The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
 cargo build --workspace --all-features --bins --test kubernetes >&2
 program=$(cargo build -q --workspace --all-features --test kubernetes --message-format=json |
   sed -n 's/.*"executable":"\([^"]*\/kubernetes-[0-9a-f]*\)".*/\1/p' | tail -n 1)

@@ -2,7 +2,7 @@
 # What the scripts of this folder share. Sourced, never run. It changes nothing outside the cache.
 
 set -euo pipefail
-shopt -s inherit_errexit 2>/dev/null || true # without it, set -e stops at the door of $(...); absent in bash 3.2
+shopt -s inherit_errexit 2>/dev/null || true # without it, set -e has no effect inside $(...); absent in bash 3.2
 
 stack=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck disable=SC2034 # used by the scripts that source this
@@ -19,7 +19,7 @@ have() { command -v "$1" >/dev/null 2>&1; }
 # at_least A B: is version A the same as B, or newer?
 at_least() { [[ $(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1) == "$2" ]]; }
 
-# The cache lies outside the tree: `git clean`, a second checkout and a switch of branch keep what took minutes to build.
+# The cache is outside the tree: `git clean`, a second checkout and another branch keep what took minutes to build.
 cache_dir() { printf '%s' "${QUORATE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}"; }
 
 # The first 16 hex digits of the SHA-256 of stdin.
@@ -29,8 +29,8 @@ key() {
 
 minutes() { printf '%d min %02d s' $(($1 / 60)) $(($1 % 60)); }
 
-# keep NAME COMMAND...: makes the folder NAME of the cache, once. COMMAND fills a new folder beside it, given as its last
-# argument, which is then renamed: nobody ever sees half of it. A second caller waits for the first one.
+# keep NAME COMMAND...: creates the folder NAME of the cache, once. COMMAND fills a new folder, given as its last
+# argument, which is then renamed, so the cache never shows an incomplete one. A second caller waits for the first one.
 keep() {
   local name=$1 cache
   shift
@@ -45,7 +45,7 @@ keep() {
         flock 9
       fi
       [[ ! -d $cache/$name ]] || exit 0
-      rm -rf "$cache/.$name.part".* # left by a run that was killed: we hold the lock, so nobody is using it
+      rm -rf "$cache/.$name.part".* # left by a run that was killed: we hold the lock, so it is unused
     fi
     part=$(mktemp -d "$cache/.$name.part.XXXXXX")
     trap 'rm -rf "$part"' EXIT
@@ -55,10 +55,10 @@ keep() {
   )
 }
 
-# How many cases with a real etcd run beside each other. They wait for timers: two at a time leave four fifths of two cores idle.
+# The number of parallel cases with a real etcd. They wait for timers: two at a time leave 80% of two cores idle.
 cases_at_once() { printf %d $((3 * $(getconf _NPROCESSORS_ONLN))); }
 
-# The folder that cargo builds into, whoever decided it (a variable, a config file, or nobody).
+# The folder that cargo builds into, by default or by a variable or a config file.
 target_dir() {
   (cd "$root" && cargo metadata --no-deps --format-version 1) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'
 }

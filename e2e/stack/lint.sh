@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# lint.sh [CHECK...]: every check that needs no test run (default: all), one ok or FAIL line each on stdout; what a failed
-# check said is on stderr. The last line is one JSON object.
+# lint.sh [CHECK...]: every check that needs no test run (default: all), one ok or FAIL line each on stdout; the output
+# of a failed check is on stderr. The last line is one JSON object.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 cd "$root"
@@ -13,10 +13,10 @@ check_lock_file() { cargo metadata --quiet --locked --format-version 1 >/dev/nul
 
 check_clippy() { cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings; }
 
-# Advisories are left out: they need a database from the network, and an old commit must not turn red by itself.
+# Advisories are left out: they need a database from the network, and an old commit must not start to fail by itself.
 check_deny() { cargo deny --log-level warn --all-features check bans licenses sources; }
 
-# ring may stand in the lock file for other targets, but must not be compiled: rustls panics when it finds two providers.
+# ring may be in the lock file for other targets, but must not be compiled: rustls panics when it finds two providers.
 check_one_crypto() {
   local tree
   grep -q '^name = "ring"$' Cargo.lock || return 0
@@ -24,7 +24,7 @@ check_one_crypto() {
   [[ -z $tree ]] || { echo "$tree"; return 1; }
 }
 
-# The compiler forbids it as well, in each crate that inherits the lints: so look that each one does.
+# The compiler forbids it as well, in each crate that inherits the lints: this checks that each one does.
 check_no_unsafe() {
   local file found=0
   for file in src/*/Cargo.toml e2e/Cargo.toml; do
@@ -42,8 +42,8 @@ check_pure_core() {
   ! grep -xE "$impure" <<<"$names"
 }
 
-# Programs are built with what tests ask of a crate: otherwise everything that depends on it is built twice. The crate with the
-# end-to-end tests names the features that are missing.
+# Programs and tests use the same features of each crate: otherwise everything that depends on it is built twice. The
+# crate with the end-to-end tests enables the features that are missing.
 features() { # EDGES -> each crate with its features
   cargo tree --quiet --workspace --all-features --target all --prefix none --format '{p} [{f}]' --edges "$1" | sed 's/ (\*)$//' | sort -u
 }
@@ -71,8 +71,8 @@ check_scripts() {
   ! have shellcheck || shellcheck --external-sources --source-path="$root" "${scripts[@]}"
 }
 
-# Users build the image with the Dockerfile, the tests pack theirs without an engine: the same files, or a test proves nothing. What the
-# Dockerfile does once the program is built happens here with another file in its place.
+# Users build the image with the Dockerfile, the tests pack theirs without an engine: both must contain the same files.
+# The packing step of the Dockerfile runs here, with another file in the place of the program.
 check_image_files() {
   local work program packing blob code=0
   work=$(mktemp -d)
@@ -89,7 +89,55 @@ check_image_files() {
   return "$code"
 }
 
-all=(fmt lock_file file_size no_unsafe scripts image_files pure_core one_crypto one_build deny clippy generated)
+# Pages, comments and charts: each .md file that they name exists, from the root or beside the file. Links also name a heading that exists.
+check_links() {
+  local file target path anchor found=0
+  while IFS=: read -r file target; do
+    target=${target/RUNBOOKS/docs/runbooks}
+    [[ -e $target || -e $(dirname "$file")/$target || -e docs/how-to/$target ]] || { echo "$file: there is no $target"; found=1; }
+  done < <(git grep -IoE '(https?://[^ )"]*|[A-Za-z0-9_.][A-Za-z0-9_./-]*\.md\b)' -- . ':!*.snap' ':!e2e/charts/golden' ':!e2e/stack/*dist.sh' | grep -v ':https\?://' | sort -u)
+  while IFS=$'\t' read -r file target; do
+    path=${target%%#*} anchor=${target#"$path"}
+    path=${path:+$(dirname "$file")/$path}
+    path=${path:-$file}
+    if [[ ! -e $path ]]; then
+      echo "$file: the link $target leads nowhere"
+      found=1
+    elif [[ -n $anchor ]] && ! headings "$path" | grep -qxF -e "${anchor#\#}"; then
+      echo "$file: $target: there is no such heading"
+      found=1
+    fi
+  done < <(links)
+  return "$found"
+}
+
+# FILE<tab>TARGET of each link between pages, outside of code blocks.
+links() {
+  git ls-files '*.md' | while read -r file; do
+    awk '/^```/ { code = !code } !code' "$file" | grep -oE '\]\([^) ]+\)' | sed -E 's/^\]\(//; s/\)$//' | grep -vE '^(https?|mailto):' |
+      sed "s|^|$file\t|" || true
+  done
+}
+
+# The anchors of a page, as GitHub makes them.
+headings() {
+  awk '/^```/ { code = !code } !code && /^#+ /' "$1" | sed -E 's/^#+ +//; s/`//g' | tr '[:upper:]' '[:lower:]' |
+    sed -E 's/[^[:alnum:] _-]//g; s/ /-/g'
+}
+
+# What users read has the terms of docs/concepts/glossary.md. e2e/stack/words.txt lists the words that they replace.
+check_words() {
+  local words except found=0
+  words=$(sed -nE 's/^([^#\t]+)\t.*/\1/p' e2e/stack/words.txt | paste -sd'|')
+  except=$(sed -nE 's/^#= //p' e2e/stack/words.txt | paste -sd'|')
+  { git grep -nwE "$words" -- '*.md' charts/quorate/values.yaml 'charts/**/NOTES.txt' charts/quorate/files 'src/cli/**/*.snap'
+    git grep -nE "\"[^\"]*\\b($words)\\b[^\"]*\"|/// [^\"]*\\b($words)\\b" -- src/cli src/core/reason.rs src/core/reason src/core/condition.rs
+  } | grep -vE "$except" | sed -E 's/^([^:]+:[0-9]+):[[:space:]]*/\1: /' | cut -c 1-160 && found=1
+  [[ $found == 0 ]] || echo "use the terms of docs/concepts/glossary.md instead; e2e/stack/words.txt names them"
+  return "$found"
+}
+
+all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core one_crypto one_build deny clippy generated)
 [[ $# -gt 0 ]] || set -- "${all[@]}"
 for check in "$@"; do
   declare -F "check_$check" >/dev/null || die "no check $check; there are: ${all[*]}"

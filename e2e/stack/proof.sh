@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# proof.sh mutants|exhaustive ARGS...: what the tests of the decisions are worth, and every small world. What it sees goes to stderr, the
-# last line to stdout is JSON. Mutants: each precondition of each rule is taken away; then small mistakes everywhere, in what
-# changed since src/core/mutants.txt was written and in a part of the rest, or with --all in everything.
+# proof.sh mutants|exhaustive ARGS...: mutation tests of the decisions, or a check of every small world. Progress goes
+# to stderr, the last line on stdout is JSON. Mutants: each precondition of each rule is removed; then small mistakes
+# are made in code newer than src/core/mutants.txt and in a part of the rest, or with --all in everything.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 

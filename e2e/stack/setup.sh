@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# setup.sh [build] [network] [nextest] [deny] [cluster] [mutants]: makes sure that this machine has what building, testing or linting
-# needs (default: all of it but cluster, which is for real Kubernetes, and mutants), and prints the folder of each cargo tool, for PATH.
-# What is there already is left alone and costs a moment.
-# System packages come from apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
+# setup.sh [build] [network] [nextest] [deny] [cluster] [mutants]: ensures that this machine has what building, testing
+# or linting needs (default: all of it but cluster, which is for real Kubernetes, and mutants), and prints the folder of
+# each cargo tool, for PATH. Existing programs are left alone; to check them takes a moment. System packages come from
+# apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
 # The same list as in docs/contributing: a compiler for aws-lc and zstd, protoc for our protocols and etcd's.
 # libprotobuf-dev holds google/protobuf/*.proto, which etcd's protocols import.
 packages=(gcc libc6-dev protobuf-compiler libprotobuf-dev)
-# Tests make networks of their own, with faults in them, clocks that jump, and programs that are killed at each step.
+# Tests create networks with faults, clocks that jump, and programs that are killed at each step.
 network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd)
 # The nodes of e2e/kubernetes: a container runtime, and what kubelet and kube-proxy call.
 cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables conntrack socat ethtool kmod util-linux openssl)
@@ -79,8 +79,8 @@ build_needs() {
 
 service_runs() { have systemctl && systemctl --quiet is-active "$1" 2>/dev/null; }
 
-# Only the programs are wanted: each node runs a containerd of its own. Debian starts the service of a package that it
-# installs, so one that was not running before is put to rest again; one that was running is somebody's and stays.
+# Only the programs are needed: each node runs its own containerd. Debian starts the service of a package that it
+# installs, so a service that was not running before is stopped again; one that was running stays.
 cluster_needs() {
   local ran=false
   ! service_runs containerd || ran=true

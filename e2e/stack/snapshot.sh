@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# snapshot.sh [--federations] ARGS...: everything about backups, on every minor and with every kind of store; with --federations also
-# those that sites make by themselves, and the way back from them. The last line on stdout is one JSON object. ARGS go to nextest, to
-# run a part: snapshot.sh -E 'test(azurite)'.
+# snapshot.sh [--federations] ARGS...: all tests of backups, on every minor and with every kind of store; with
+# --federations also those of the automatic backups of sites, and of the restore from them. The last line on stdout is
+# one JSON object. ARGS go to nextest, to run a part: snapshot.sh -E 'test(azurite)'.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -28,7 +28,7 @@ log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 code=0
 cargo nextest run --workspace --all-features --no-fail-fast -E "$what" "$@" 2>&1 | tee "$log" >&2 || code=1
-# What is marked as ignored is skipped; what another suite runs is not.
+# Tests that are marked as ignored count as skipped; those of other suites do not.
 skipped=$(cargo nextest list --workspace --all-features --run-ignored ignored-only -E "$what" --message-format oneline 2>/dev/null | wc -l)
 summary=$(sed $'s/\x1b\\[[0-9;]*m//g' "$log" | grep '^ *Summary ' || true)
 number() { grep -o "[0-9]* $1" <<<"$summary" | head -n 1 | cut -d ' ' -f 1 || true; } # nothing where there was none

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# static.sh [ARCHITECTURE]: builds a static release of quorate for x86_64 or aarch64 (default: this machine's) and prints the path of
-# the program. For another architecture than this machine's it takes the target of rustup and a cross compiler.
+# static.sh [ARCHITECTURE]: builds a static release of quorate for x86_64 or aarch64 (default: this machine's) and
+# prints the path of the program. Another architecture needs its rustup target and a cross compiler.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
 architecture=${1:-$(uname -m)}
-target=$(target_dir)/static # the flags below would throw away what other builds made
+target=$(target_dir)/static # the flags below would invalidate other builds
 triple=$architecture-unknown-linux-gnu
 if [[ $architecture != "$(uname -m)" ]]; then
   name=$(tr a-z- A-Z_ <<<"$triple")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# suite.sh SUITE ARGS...: all cases of operations, scenarios or bad-input, on etcd 3.5, 3.6 and 3.7. The last line on stdout is
-# one JSON object. ARGS go to nextest, to run a part: suite.sh scenarios -E 'test(s41)'. QUORATE_MINORS names fewer minors,
-# QUORATE_JOBS how many cases run beside each other.
+# suite.sh SUITE ARGS...: all cases of operations, scenarios or bad-input, on etcd 3.5, 3.6 and 3.7. The last line on
+# stdout is one JSON object. ARGS go to nextest, to run a part: suite.sh scenarios -E 'test(s41)'. QUORATE_MINORS names
+# fewer minors, QUORATE_JOBS sets the number of parallel cases.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -12,7 +12,7 @@ tools=$("$stack/setup.sh" build nextest network)
 export PATH="$tools:$PATH"
 cd "$root"
 say "$suite: building"
-# The whole workspace, as `make test` does: a part of it would be built anew, with other features of what it depends on.
+# The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
 cargo build --workspace --all-features --bins >&2
 target=$(target_dir)
 minors=${QUORATE_MINORS:-3.5,3.6,3.7}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# test-dist.sh [FOLDER]: installs what `make dist` wrote, outside the checkout, and lets it do its work: the program of the Debian package
-# runs the demo in an empty environment, with an etcd in a folder; the packed charts and the image archive serve an etcd in three real
-# clusters. The last line on stdout is one JSON object.
+# test-dist.sh [FOLDER]: installs the files of `make dist` outside the checkout, and tests them: the program of the
+# Debian package runs the demo in an empty environment, with an etcd in a folder; the packed charts and the image
+# archive serve an etcd in three real clusters. The last line on stdout is one JSON object.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -25,7 +25,7 @@ try() { # NAME COMMAND...
 
 unit() {
   [[ $(readlink "$work/root/usr/bin/kubectl-quorate") == quorate ]] || return 1
-  # The page for machines shows the same unit; only the program lies elsewhere there.
+  # The how-to page for machines shows the same unit; only the path of the program differs.
   diff <(grep -v '^Documentation\|^Condition' "$work/root/lib/systemd/system/quorate-agent.service") \
     <(sed -n '/quorate-agent.service <</,/> END/s/^> \{0,1\}//p' "$root/docs/how-to/vm-bare-metal.md" | sed '/^END$/d; s|/usr/local/bin/|/usr/bin/|')
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# test.sh ARGS...: every test of the workspace: the doc tests, then nextest with a real etcd. The last line on stdout is one
-# JSON object with the totals. ARGS go to nextest, to run a part of the tests; without them a skipped test is a failure,
-# since a suite that quietly leaves something out proves less than it says.
+# test.sh ARGS...: every test of the workspace: the doc tests, then nextest with a real etcd. The last line on stdout is
+# one JSON object with the totals. ARGS go to nextest, to run a part of the tests; without them a skipped test is a
+# failure, since a suite that silently leaves something out proves less than it claims.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -10,11 +10,11 @@ source "$(dirname "$0")/lib.sh"
 
 tools=$("$stack/setup.sh" build network nextest)
 export PATH="$tools:$PATH"
-# Some cases are on another minor, in a network where nothing can be fetched any more.
+# Some cases need another minor, in a network without downloads.
 for minor in 3.5 3.7; do
   "$stack/etcd.sh" --tools "$minor" >/dev/null
 done
-# A store and a judge for backups.
+# An S3 server, and a checker for databases in backups.
 "$stack/build.sh" gofakes3 bbolt >/dev/null
 QUORATE_ETCD_DIR=$("$stack/etcd.sh" --tools 3.6)
 export QUORATE_ETCD_DIR

@@ -1,5 +1,5 @@
-//! `quorate-suite SUITE FOLDER [FILTER]`: the one line of figures of a run, from what its cases left in the folder. With the filter that
-//! nextest was given only those cases count that were begun, and the pending rows that it names.
+//! `quorate-suite SUITE FOLDER [FILTER]`: prints the summary line of a run from the results of its cases in the folder.
+//! With nextest's filter it counts only the cases that were started, and the pending rows that the filter names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ fn main() -> Result<ExitCode> {
     }
     let outcomes = read(&folder, &expected);
 
-    // A case is good if it is good on every minor.
+    // A case passes if it passes on every minor.
     let mut cases: BTreeMap<&str, bool> = BTreeMap::new();
     for ((name, minor), outcome) in expected.cases.iter().zip(&outcomes) {
         *cases.entry(name).or_insert(true) &= outcome.is_some();
@@ -62,14 +62,14 @@ fn main() -> Result<ExitCode> {
     Ok(if failed == 0 && passed > 0 && lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether one of the `test(…)` of a filter is about a row. One without any may mean every row.
+/// Whether a `test(…)` of the filter matches a row. A filter without one matches every row.
 fn named(filter: &str, row: &str) -> bool {
     let words: Vec<&str> =
         filter.split("test(").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0.trim())).collect();
     words.is_empty() || words.iter().any(|word| row.contains(word))
 }
 
-/// The outcome of each case; none if it failed or never ran.
+/// The outcome of each case; `None` if it failed or never ran.
 fn read(folder: &Path, expected: &Expected) -> Vec<Option<Outcome>> {
     let one = |(name, minor): &(String, String)| {
         serde_json::from_slice(&std::fs::read(folder.join(file_of(name, minor))).ok()?).ok()

@@ -1,8 +1,8 @@
-//! A suite: cases that run on real etcd of one minor each, as single tests of one test program.
+//! A suite: cases that run on a real etcd of one minor each, as single tests of one test program.
 //!
-//! Without a word only the short form is there, which is part of `make test`. With `QUORATE_SUITE=full` every case is,
-//! on each of the minors that it is meant for (`QUORATE_MINORS` names fewer). What a case found out is written to the
-//! folder `QUORATE_RESULTS`, from which `quorate-suite` makes the one line of figures.
+//! By default only the short form runs, as part of `make test`. `QUORATE_SUITE=full` runs every case on each of its
+//! minors (`QUORATE_MINORS` restricts them). Each case writes its outcome to the folder `QUORATE_RESULTS`, from which
+//! `quorate-suite` prints the summary line.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -19,20 +19,20 @@ use crate::net::{self, Net};
 /// All minors that are supported.
 pub const ALL: &[Minor] = &[Minor::V3_5, Minor::V3_6, Minor::V3_7];
 
-/// What a case found out.
+/// The outcome of a case.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// Acknowledged writes.
     pub acknowledged: usize,
-    /// Those that are missing at some voter.
+    /// Acknowledged writes that are missing at some voter.
     pub lost: usize,
-    /// Cluster ids that were ever seen.
+    /// The number of cluster ids that were ever seen.
     pub cluster_ids: usize,
-    /// The smallest margin that an executing site told.
+    /// The smallest margin that was observed.
     pub smallest_margin: Option<i64>,
     /// Voters at the end.
     pub voters: usize,
-    /// The longest gap between acknowledged writes while something planned went on.
+    /// The longest gap between acknowledged writes during planned changes.
     pub planned_gap_ms: Option<u64>,
 }
 
@@ -41,7 +41,7 @@ pub struct Outcome {
 pub struct Case {
     /// Its name, as a path in the suite.
     pub name: &'static str,
-    /// The minors that it is meant for.
+    /// The minors that it runs on.
     pub minors: &'static [Minor],
     /// The minor on which it is part of the short form.
     pub short: Option<Minor>,
@@ -49,7 +49,7 @@ pub struct Case {
     pub run: fn(Minor) -> Result<Outcome>,
 }
 
-/// Runs a case on sites of a network of its own. `zones` are those of every site.
+/// Runs a case on sites in a separate network. `zones` are the zones of every site.
 pub fn on_sites<F>(
     minor: Minor,
     sites: &[&str],
@@ -76,7 +76,7 @@ pub struct Pending {
     pub reason: &'static str,
 }
 
-/// What a full run is expected to hold, for the summary.
+/// The cases that a run is expected to contain, for the summary.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Expected {
     /// Each case with each of its minors.
@@ -118,7 +118,7 @@ pub fn main(suite: &'static str, cases: &'static [Case], pending: &'static [Pend
     Ok(libtest_mimic::run(&arguments, trials).exit_code())
 }
 
-/// The file in the folder of results that says what a run is to hold.
+/// The file in the results folder that lists the expected cases.
 pub const EXPECTED: &str = "expected.json";
 
 fn results() -> Option<PathBuf> {
@@ -130,7 +130,7 @@ pub fn file_of(case: &str, minor: &str) -> String {
     format!("{}.{minor}.json", case.replace("::", "."))
 }
 
-/// The name of the file that is there as soon as a case was begun.
+/// The name of the file that is created when a case starts.
 pub fn begun(case: &str, minor: &str) -> String {
     format!("{}.begun", file_of(case, minor))
 }
@@ -150,7 +150,7 @@ fn run(suite: &str, case: &Case, minor: Minor) -> std::result::Result<(), String
     tell().map_err(|error| told(&error))
 }
 
-/// An error with its causes, and without the places in the code that it passed.
+/// An error with its causes, without the backtrace.
 fn told(error: &anyhow::Error) -> String {
     let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
     causes.join("\n  because: ")

@@ -1,24 +1,24 @@
-//! How many etcds are born at a time, so that a hundred that are applied at once come up one after the other, and not all of
-//! them slowly.
+//! Limits how many etcd clusters bootstrap at a time, so that a hundred applied at once start one after the other
+//! instead of all slowly.
 //!
-//! Only the site that proposes a ballot asks here: sites that waited for each other's turns would wait for ever.
+//! Only the site that proposes a ballot applies the limit: sites that waited for each other's turn would deadlock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::id::FederationKey;
 
-/// So many. Each one starts etcds at several sites, and their first elections want quiet disks.
+/// Bootstraps at a time. Each one starts etcds at several sites, and their first elections need idle disks.
 pub const AT_ONCE: usize = 4;
-/// A birth that is not over by then lets the next one begin: it waits for something that the others may not need, ms.
+/// After this time, in ms, a bootstrap no longer counts: it waits for something that others may not need.
 pub const ROOM_MS: u64 = 120_000;
 
-/// The births that this site has begun, with the own clock at which each began.
+/// The bootstraps that this site has started, with the local clock at their start.
 #[derive(Debug, Clone, Default)]
 pub struct Births(Arc<Mutex<BTreeMap<FederationKey, u64>>>);
 
 impl Births {
-    /// Whether the etcd of this federation may be born now; once it may, it may until [`Births::leave`].
+    /// Whether the etcd of this federation may bootstrap now; once permitted, it may until [`Births::leave`].
     pub fn enter(&self, federation: &FederationKey, now_ms: u64) -> bool {
         let mut underway = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         underway.retain(|_, began| now_ms.saturating_sub(*began) < ROOM_MS);
@@ -29,7 +29,7 @@ impl Births {
         true
     }
 
-    /// It has all its members, or will not have them.
+    /// The etcd has all its members, or will not get them: frees its place.
     pub fn leave(&self, federation: &FederationKey) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(federation);
     }
@@ -54,7 +54,7 @@ mod tests {
         births.leave(&key(1));
         assert!(births.enter(&key(9), 3_000));
         assert!(!births.enter(&key(8), 3_000));
-        // All but the youngest have had their time.
+        // All but the newest have used up their time.
         assert!(births.enter(&key(8), 1_000 + ROOM_MS));
         assert!(births.clone().enter(&key(7), 1_000 + ROOM_MS));
     }

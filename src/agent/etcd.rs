@@ -1,4 +1,4 @@
-//! The etcds of one federation: the own members' client port, everybody's peer port.
+//! The etcds of one federation: local members through their client port, all members through their peer port.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,21 +21,21 @@ use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
 use crate::ports::{DataHash, Etcd, Target};
 
-/// A connection to an own member that nothing was asked on for so long is closed, if its supervisor tells how it is. Soon after a
-/// time of trouble there may be more of it, and on a busy host new connections to all members would make it worse.
+/// An idle connection to a local member is closed after this time if its supervisor reports the member's status. Not
+/// earlier: problems tend to repeat, and on a busy host new connections to all members would make them worse.
 const REST: Duration = Duration::from_mins(1);
-/// What an own voter lists is newer than what others do: it is asked about once a second.
+/// How long the list of a local voter takes precedence over those of others; it is read about once a second.
 const NEWER: Duration = Duration::from_secs(5);
-/// So many connections may rest at a time, of all federations together: each takes 45 KB, and there may be a thousand.
+/// Limit for idle connections that stay open, over all federations: each takes 45 KB, and there may be a thousand.
 pub const RESTING: usize = 100;
 
-/// Where an own slot listens, once it has its address.
+/// The addresses of a local slot; none until they are allocated.
 pub type Listens = Arc<dyn Fn(&Slot) -> Option<Listen> + Send + Sync>;
 
-/// The addresses of one own member.
+/// The addresses of one local member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listen {
-    /// Where everything binds.
+    /// The address that all its ports bind to.
     pub address: IpAddr,
     /// etcd's client port.
     pub client: u16,
@@ -43,10 +43,10 @@ pub struct Listen {
     pub metrics: u16,
 }
 
-/// What leads to the members of an etcd that quorate did not create.
+/// Access to the members of an external etcd.
 #[derive(Debug, Clone)]
 pub struct Abroad {
-    /// The trust in their peer ports.
+    /// Certificates and roots for their peer ports.
     pub peers: ForeignPeers,
     /// The folder with `ca.crt`, `client.crt` and `client.key` for their client ports.
     pub credentials: PathBuf,
@@ -56,32 +56,32 @@ pub struct Abroad {
 pub struct EtcdPorts {
     pki: SitePki,
     abroad: Abroad,
-    /// Where members of other sites may be; none is anywhere.
+    /// Where members of other sites may be; none = anywhere.
     permits: Option<Permits>,
-    /// Clients of foreign members, by URL; which member that is was asked.
+    /// Clients of external members by URL, before it is known which member answers there.
     strangers: Mutex<BTreeMap<String, EtcdClient>>,
-    /// Leaves of this federation's probes.
+    /// The folder with the probe certificates of this federation.
     folder: PathBuf,
     listens: Listens,
     own: Mutex<BTreeMap<Slot, Own>>,
     resting: Arc<Semaphore>,
-    /// Clients of foreign members that have answered.
+    /// Clients of external members that have answered.
     foreign: Mutex<BTreeMap<Slot, EtcdClient>>,
     peer_ports: Mutex<BTreeMap<(PeerUrl, bool), Arc<PeerPort>>>,
     endpoints: Mutex<ClientUrls>,
     compactions: Turn<Compactions>,
 }
 
-/// Where the members serve clients, as a member listed it.
+/// The client URLs of the members, as a member listed them.
 #[derive(Default)]
 struct ClientUrls {
     all: Vec<(MemberId, String)>,
-    /// Started when an own voter listed them last.
+    /// Started when a local voter listed them last.
     own: Option<Clock>,
 }
 
 impl ClientUrls {
-    /// A learner lists none. Another site's member is heard where no own voter is.
+    /// A learner lists none. The list of another site's member counts only without a recent one from a local voter.
     fn learn(&mut self, all: &[(MemberId, String)], own: bool) {
         if all.is_empty() || !own && self.own.is_some_and(|told| told.elapsed() < NEWER) {
             return;
@@ -93,17 +93,17 @@ impl ClientUrls {
     }
 }
 
-/// The client of an own member.
+/// The client of a local member.
 struct Own {
     sampler: Arc<Sampler>,
-    /// Started when something was asked of it last.
+    /// Started with the last request.
     asked: Clock,
-    /// It may rest.
+    /// The permit to stay open while idle, if it has one.
     rest: Option<OwnedSemaphorePermit>,
 }
 
 impl EtcdPorts {
-    /// Makes no connection yet. All federations of an agent share `resting`, which has [`RESTING`] permits.
+    /// Does not connect yet. All federations of an agent share `resting`, which has [`RESTING`] permits.
     pub fn new(
         pki: SitePki,
         folder: PathBuf,
@@ -138,7 +138,7 @@ impl EtcdPorts {
     async fn sampler(&self, slot: &Slot) -> Option<Arc<Sampler>> {
         let Listen { address, client, metrics } = (self.listens)(slot)?;
         let endpoint = format!("https://{}", SocketAddr::new(address, client));
-        // A Service that is made again has another address.
+        // A recreated Service has another address.
         if let Some(known) = lock(&self.own).get_mut(slot)
             && known.sampler.client().endpoint() == endpoint
         {
@@ -163,7 +163,7 @@ impl EtcdPorts {
                 Some(sampler)
             }
             Err(error) => {
-                tracing::warn!(%slot, error, "no client of the own etcd");
+                tracing::warn!(%slot, error, "cannot create a client for the local etcd");
                 None
             }
         }
@@ -195,7 +195,7 @@ impl EtcdPorts {
 
     fn open(&self, uid: Uid, site: &SiteName, url: &PeerUrl, foreign: bool) -> Result<PeerPort, String> {
         if foreign {
-            // Its CA has certified the probe, and vouches for our members as well meanwhile.
+            // While an etcd is adopted, its CA signs the probe certificate and is trusted for local members too.
             let Abroad { peers, .. } = &self.abroad;
             let roots = peers.site_roots(site.as_str()).map_err(|error| crate::chain(&error))?;
             let files = Foreign { roots: Some(roots), leaf: Some(peers.probe_pair()), unverified: false };
@@ -211,7 +211,7 @@ impl EtcdPorts {
         PeerPort::new(&url.0, tls).map_err(|error| crate::chain(&error))
     }
 
-    /// A client of the foreign member behind a URL.
+    /// A client of the external member behind a URL.
     async fn stranger(&self, endpoint: &str) -> Option<EtcdClient> {
         if let Some(client) = lock(&self.strangers).get(endpoint) {
             return Some(client.clone());
@@ -229,13 +229,13 @@ impl EtcdPorts {
                 Some(client)
             }
             Err(error) => {
-                tracing::debug!(endpoint, error, "no client of the foreign etcd");
+                tracing::debug!(endpoint, error, "cannot create a client for the external etcd");
                 None
             }
         }
     }
 
-    /// What a foreign member says of itself. Its health port is not ours to ask: whoever answers its list is ready.
+    /// The status of an external member. Its health port is not polled: a member that returns its list counts as ready.
     async fn look_abroad(client: &EtcdClient) -> Option<Status> {
         let client = client.with_deadline(LOOK);
         let status = client.status().await.ok()?;
@@ -288,7 +288,7 @@ impl Etcd for EtcdPorts {
             Ok(()) => CallResult::Done,
             Err(error) if error.is_definite() => CallResult::Refused(error.to_string()),
             Err(error) => {
-                tracing::warn!(%slot, ?call, %error, "nobody knows how the call ended");
+                tracing::warn!(%slot, ?call, %error, "outcome of the membership call is unknown");
                 CallResult::Unknown
             }
         }
@@ -302,7 +302,7 @@ impl Etcd for EtcdPorts {
 
     async fn remembered(&self, slot: &Slot) -> Option<(Revision, DataHash)> {
         let client = self.client(slot).await?;
-        // One look at a time: the next one would see the same compaction.
+        // One request at a time: a concurrent one would see the same compaction.
         let found = self.compactions.lock().await.hash(&client).await;
         let (revision, hash) = found
             .inspect_err(|error| tracing::debug!(%slot, %error, "no hash from memory"))
@@ -315,13 +315,13 @@ impl Etcd for EtcdPorts {
     async fn disarm(&self, slot: &Slot, alarm: Alarm) -> bool {
         let Some(client) = self.client(slot).await else { return false };
         let ended = client.disarm(alarm).await;
-        ended.inspect_err(|error| tracing::warn!(%slot, ?alarm, %error, "the alarm stays")).is_ok()
+        ended.inspect_err(|error| tracing::warn!(%slot, ?alarm, %error, "cannot disarm the alarm")).is_ok()
     }
 
     async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
         let Some(client) = self.client(slot).await else { return false };
         let done = client.compact(revision.0).await;
-        done.inspect_err(|error| tracing::debug!(%slot, %revision, %error, "not compacted")).is_ok()
+        done.inspect_err(|error| tracing::debug!(%slot, %revision, %error, "compaction failed")).is_ok()
     }
 
     async fn probe(&self, target: &Target) -> Option<u32> {
@@ -336,7 +336,11 @@ impl Etcd for EtcdPorts {
                 listed.then(|| u32::try_from(found.rtt.as_micros()).unwrap_or(u32::MAX).max(1))
             }
             Ok(found) => {
-                tracing::warn!(url = %target.peer_url, cluster = %ClusterId(found.cluster_id), "another cluster answers on the peer port");
+                tracing::warn!(
+                    url = %target.peer_url,
+                    cluster = %ClusterId(found.cluster_id),
+                    "another cluster answers on the peer port"
+                );
                 None
             }
             Err(error) => {

@@ -1,34 +1,34 @@
-//! Transitions, each told once: to the log, to a counter, and to a short ring that people can read.
+//! Events of a federation. Each goes to the log, to a counter and to a short ring buffer that users can read.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::Serialize;
 
-/// As many as a person reads.
+/// Events in the ring buffer.
 const KEPT: usize = 200;
 
-/// One transition.
+/// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// Counts from one in this run of the agent.
+    /// Sequence number, from one in each run of the agent.
     pub number: u64,
-    /// The wall clock in seconds; nothing is decided by it.
+    /// The wall clock in seconds, for display only.
     pub unix_seconds: u64,
-    /// One word.
+    /// The event reason.
     pub kind: &'static str,
-    /// The sentence.
+    /// The message.
     pub text: String,
 }
 
-/// The last transitions of one federation; cheap to clone.
+/// The last events of one federation; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Events {
     ring: Arc<Mutex<VecDeque<Event>>>,
 }
 
 impl Events {
-    /// Takes note of a transition.
+    /// Adds an event.
     pub fn push(&self, kind: &'static str, text: String, unix_seconds: u64) {
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         let number = ring.back().map_or(1, |last| last.number + 1);
@@ -38,7 +38,7 @@ impl Events {
         ring.push_back(Event { number, unix_seconds, kind, text });
     }
 
-    /// All that are kept, oldest first.
+    /// All events in the buffer, oldest first.
     pub fn list(&self) -> Vec<Event> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }

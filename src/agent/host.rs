@@ -1,4 +1,4 @@
-//! What opens federations at this site: one implementation per runtime. Everything above it is the same for all.
+//! Opens the federations of this site. Each runtime (processes, Kubernetes) has one implementation.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ use crate::ports::{self, Ports, Records, Runtime, World};
 use crate::process::{ProcessAdoption, credentials, foreign_peers};
 use crate::store;
 
-/// What the federations of a site share, whatever runs them.
+/// What all federations of a site share, whatever the runtime.
 #[derive(Debug, Clone)]
 pub struct Site {
     /// The site's configuration.
     pub config: Arc<SiteConfig>,
-    /// This program, which does some work in processes of its own.
+    /// This program; it also runs as a subprocess.
     pub executable: PathBuf,
     /// Its certificates.
     pub pki: SitePki,
@@ -41,33 +41,33 @@ pub struct Site {
     pub metrics: Arc<Metrics>,
     /// The clock.
     pub clock: Clock,
-    /// The etcds that are being born.
+    /// The etcd clusters that are bootstrapping.
     pub births: Births,
-    /// The connections to own etcds that may rest.
+    /// Permits for idle connections to local etcds.
     pub resting: Arc<Semaphore>,
-    /// Ends the loops, not the members.
+    /// Stops the loops, not the members.
     pub drain: Drain,
 }
 
 /// A federation that was opened.
 pub struct Opened {
-    /// Its task, which nobody runs yet.
+    /// Its task, not running yet.
     pub task: BoxFuture<'static, ()>,
-    /// Speaks with the task.
+    /// Sends messages to the task.
     pub handle: Handle,
-    /// Ends its supervisors and their etcds.
+    /// Stops its supervisors and their etcds, unless they are pods.
     pub stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
 /// See the module.
 pub trait Host: Send + Sync + 'static {
-    /// Sets something aside for a federation that was described here, before it is opened.
+    /// Reserves ports for a federation that is declared here, before it is opened.
     fn reserve<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, ()>;
-    /// Reads its record and makes its adapters.
+    /// Reads its record and creates its adapters.
     fn open<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, Opened>;
 }
 
-/// The real adapters, with the two that each runtime has of its own.
+/// The real adapters; those for members and records depend on the runtime.
 #[derive(Debug)]
 pub struct Real<T, R>(std::marker::PhantomData<fn() -> (T, R)>);
 
@@ -82,7 +82,7 @@ impl<T: Runtime, R: Records> World for Real<T, R> {
 }
 
 impl Site {
-    /// Opens a federation with the adapters of a runtime. Members of other sites are looked at only where that is permitted.
+    /// Opens a federation with the adapters of a runtime. `permits` limits which addresses of other sites are probed.
     pub async fn open<T: Runtime, R: Records>(
         &self,
         federation: &FederationKey,

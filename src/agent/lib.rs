@@ -1,6 +1,6 @@
 //! The agent of one site: ports, adapters and the loops.
 //!
-//! [`run`] wires everything together. What is decided stands in `quorate-core`; here is the IO around it.
+//! [`run`] wires everything together. All decisions are made in `quorate-core`; this crate does the IO.
 
 pub mod backup;
 pub mod births;

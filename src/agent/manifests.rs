@@ -1,7 +1,7 @@
-//! The folder of `FederatedEtcd` files: looked at every second, so that no file system has to tell us.
+//! The folder of `FederatedEtcd` files. It is read every second, so that no file system has to send notifications.
 //!
-//! One malformed file never stops the others, and a folder that is empty, missing or not mounted is never a deletion:
-//! [`quorate_core::deletion`] judges, also across a restart of the agent.
+//! One malformed file never affects the others, and an empty, missing or unmounted folder is never a deletion:
+//! [`quorate_core::deletion`] decides that, also across a restart of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -18,24 +18,24 @@ use quorate_core::id::{FederationKey, SiteName, ZoneName};
 use quorate_link::durable;
 use serde::{Deserialize, Serialize};
 
-/// Larger files are not ours.
+/// Larger files are rejected.
 const LIMIT: u64 = 1024 * 1024;
-/// A file is gone if so many looks in a row did not find it: whoever writes it anew may remove it first.
+/// A file counts as deleted after this many reads without it: an editor may remove a file before it writes it again.
 const LOOKS: u32 = 3;
-/// The ending that says of a file that it is there to delete what it describes.
+/// The file name extension that deletes the federations that the file describes.
 const DELETED: &str = "deleted";
 const FORMAT: &str = "quorate.manifests/1";
 
-/// What a look at the folder found new.
+/// Changes since the last read of the folder.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Federations that are new or changed.
+    /// New or changed federations.
     pub changed: Vec<Arc<Manifest>>,
-    /// Federations that were deleted here: drift, until they are deleted everywhere.
+    /// Federations that were deleted here. This counts as drift until they are deleted at every site.
     pub deleted: Vec<FederationKey>,
 }
 
-/// `manifests.json`: which federations were described where, and which are deleted.
+/// `manifests.json`: the file of each federation, and the deleted federations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Memory {
@@ -49,16 +49,16 @@ struct Memory {
 struct Place {
     file: PathBuf,
     folder: FolderId,
-    /// It vanished together with all others. What one of them turned out to be says nothing of the rest.
+    /// It vanished together with all others. The deletion of one of them proves nothing about the rest.
     #[serde(default)]
     together: bool,
 }
 
-/// What the files say.
+/// The content of all files.
 #[derive(Debug, Default)]
 struct Found {
     federations: BTreeMap<FederationKey, (PathBuf, Arc<Manifest>)>,
-    /// Described in a file that is there to delete it.
+    /// Described in a file with the extension that deletes.
     deleted: BTreeSet<FederationKey>,
     problems: BTreeMap<PathBuf, String>,
 }
@@ -73,35 +73,35 @@ impl Found {
     }
 }
 
-/// The documents of a file.
+/// The documents in a file.
 fn documents(bytes: &[u8]) -> Result<Vec<manifest::Document>, String> {
     if bytes.len() as u64 > LIMIT {
-        return Err(format!("it is larger than {} MiB", LIMIT >> 20));
+        return Err(format!("the file is too large: the limit is {} MiB", LIMIT >> 20));
     }
     let text = text::decode(bytes).map_err(|problem| problem.to_string())?;
     manifest::parse_each(&text).map_err(|error| error.to_string())
 }
 
-/// What the folder said last.
+/// The folder as it was read last.
 #[derive(Debug, Default)]
 pub struct Folder {
     path: PathBuf,
     known: BTreeMap<FederationKey, Arc<Manifest>>,
     places: BTreeMap<FederationKey, Place>,
     deleted: BTreeSet<FederationKey>,
-    /// Deletions that were told since the start.
+    /// Deletions reported since the start.
     told: BTreeSet<FederationKey>,
-    /// How many looks in a row did not find it.
+    /// How many reads in a row did not find a federation.
     absent: BTreeMap<FederationKey, u32>,
     texts: BTreeMap<PathBuf, Vec<u8>>,
     found: Found,
     problems: BTreeMap<PathBuf, String>,
     here: Option<(SiteName, Vec<ZoneName>)>,
-    /// Where it is remembered what was seen, and what is written there.
+    /// The state file, and its content.
     memory: Option<(PathBuf, Memory)>,
 }
 
-/// Which zone of the own site there is not, and what there is.
+/// The error if a manifest names a zone that the local site does not have.
 pub(crate) fn misfit((site, zones): &(SiteName, Vec<ZoneName>), manifest: &Manifest) -> Option<String> {
     let (number, cluster) =
         manifest.spec.clusters.iter().enumerate().find(|(_, cluster)| cluster.name == *site)?;
@@ -115,18 +115,18 @@ pub(crate) fn misfit((site, zones): &(SiteName, Vec<ZoneName>), manifest: &Manif
 }
 
 impl Folder {
-    /// The folder at `path`; it need not exist.
+    /// The folder at `path`; it does not have to exist.
     pub fn new(path: PathBuf) -> Self {
         Self { path, ..Self::default() }
     }
 
-    /// Remembers in a file what was seen, and begins with what is remembered there.
+    /// Keeps the state in a file, and starts with what that file contains.
     #[must_use]
     pub fn remembering(self, file: PathBuf) -> Self {
         let memory: Memory = match durable::read(&file, FORMAT) {
             Ok(memory) => memory.unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(error = crate::chain(&error), "what the manifests said is forgotten");
+                tracing::warn!(error = crate::chain(&error), "manifest state unreadable; starting empty");
                 Memory::default()
             }
         };
@@ -134,13 +134,13 @@ impl Folder {
         Self { places, deleted, memory: Some((file, memory)), ..self }
     }
 
-    /// The folder of a site with these zones: a file that asks for other zones here cannot be fulfilled.
+    /// Sets the local site and its zones: a file that names other zones for this site is rejected.
     #[must_use]
     pub fn at(self, site: SiteName, zones: Vec<ZoneName>) -> Self {
         Self { here: Some((site, zones)), ..self }
     }
 
-    /// What is wrong, by file.
+    /// The problems of each file.
     pub fn problems(&self) -> &BTreeMap<PathBuf, String> {
         &self.problems
     }
@@ -150,7 +150,7 @@ impl Folder {
         self.places.iter().map(|(key, place)| (key.clone(), place.file.clone())).collect()
     }
 
-    /// Looks at the folder.
+    /// Reads the folder.
     pub fn look(&mut self) -> Changes {
         let (folder, entries, files) = match read(&self.path) {
             Ok(read) => (Some(read.folder), read.entries, read.files),
@@ -181,7 +181,7 @@ impl Folder {
         changes
     }
 
-    /// What is there: new or changed federations, and where all of them are described.
+    /// The federations in the folder: returns the new and changed ones, and updates where each is described.
     fn changed(&mut self, folder: Option<FolderId>) -> Vec<Arc<Manifest>> {
         let mut changed = Vec::new();
         let Some(folder) = folder else { return changed };
@@ -197,7 +197,7 @@ impl Folder {
         changed
     }
 
-    /// What is not there any more: deleted, or in doubt and then as it was.
+    /// The federations that are missing from the folder: deleted or, in doubt, left unchanged.
     fn judge(&mut self, look: Look, problems: &mut BTreeMap<PathBuf, String>) {
         let there = |key: &FederationKey| look.folder.is_some() && self.found.federations.contains_key(key);
         let absent: Vec<(FederationKey, Place)> = self
@@ -218,11 +218,11 @@ impl Folder {
                     place.together |= doubt == Doubt::AllAtOnce;
                 }
                 self.absent.remove(key);
-                // Where its own file has a mistake, that says enough.
+                // An error in its own file is explanation enough.
                 problems.entry(place.file.clone()).or_insert_with(|| {
                     format!(
-                        "{key} is not described any more, and nothing is changed, for {doubt}; to delete it, put its text \
-                         into {}.{DELETED}",
+                        "{key} is no longer described; nothing is changed, because {doubt}; to delete it, put its \
+                         manifest into {}.{DELETED}",
                         place.file.display()
                     )
                 });
@@ -268,8 +268,8 @@ impl Folder {
         found
     }
 
-    /// Which file describes a federation, if several do: the one that did so before. People copy a file before they change it, and then
-    /// neither the copy nor, after a mistake, what it says may come into force.
+    /// Selects the file if several describe a federation: the one that did so before. Users copy a file before they
+    /// change it; neither the copy nor, after an error in the original, its content may become effective.
     fn choose(&self, key: &FederationKey, mut files: Vec<(PathBuf, Manifest)>, found: &mut Found) {
         let before = self.places.get(key).map(|place| &place.file);
         let mut own = files.iter().position(|(path, _)| Some(path) == before);
@@ -296,13 +296,13 @@ impl Folder {
     fn note(&mut self, problems: BTreeMap<PathBuf, String>) {
         for (path, problem) in &problems {
             if self.problems.get(path) != Some(problem) {
-                tracing::warn!(file = %path.display(), problem, "a manifest cannot be used; all others are");
+                tracing::warn!(file = %path.display(), problem, "a manifest cannot be used; others are unaffected");
             }
         }
         self.problems = problems;
     }
 
-    /// Writes down what has to be known after a restart, if it changed.
+    /// Writes the state that a restart needs, if it changed.
     fn remember(&mut self) {
         let Some((file, written)) = &mut self.memory else { return };
         let described = self.places.iter().map(|(key, place)| (key.clone(), place.clone())).collect();
@@ -312,9 +312,9 @@ impl Folder {
         }
         match durable::write(file, FORMAT, &memory) {
             Ok(_) => *written = memory,
-            // Tried again with the next look. What is not remembered is never a deletion later.
+            // Retried with the next read. A federation missing from the state file is never reported as deleted later.
             Err(error) => {
-                tracing::warn!(error = crate::chain(&error), "what the manifests say is not remembered");
+                tracing::warn!(error = crate::chain(&error), "the manifest state cannot be written");
             }
         }
     }
@@ -322,7 +322,7 @@ impl Folder {
 
 struct Read {
     folder: FolderId,
-    /// Everything that a file system does not bring along by itself.
+    /// Entries that do not belong to the file system itself.
     entries: usize,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -334,7 +334,7 @@ fn read(folder: &Path) -> std::io::Result<Read> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        // Editors leave hidden files behind.
+        // Editors leave hidden files.
         if name.starts_with('.') || name == "lost+found" {
             continue;
         }
@@ -344,7 +344,7 @@ fn read(folder: &Path) -> std::io::Result<Read> {
         if !end.is_some_and(|end| end == "yaml" || end == "yml") {
             continue;
         }
-        // A little more than may be used says that it is too much.
+        // One byte over the limit is enough to reject the file.
         let mut text = Vec::new();
         fs::File::open(&path)?.take(LIMIT + 1).read_to_end(&mut text)?;
         read.files.insert(path, text);
@@ -375,7 +375,7 @@ mod tests {
         write("b.yaml", &GOOD.replace("NAME", "b"));
         assert_eq!(look.look().changed.len(), 1);
         assert!(look.problems().is_empty());
-        // A file that becomes unreadable takes nothing away, a file that goes does.
+        // An unreadable file is no deletion, a removed one is.
         write("a.yaml", "kind: [");
         assert_eq!(settled(&mut look), Changes::default());
         fs::remove_file(folder.path().join("a.yaml")).unwrap();
@@ -385,7 +385,7 @@ mod tests {
         assert_eq!(settled(&mut look), Changes::default(), "an empty folder is never a deletion");
         let problem = &look.problems()[&folder.path().join("b.yaml")];
         assert!(problem.contains("etcd/b") && problem.contains("empty"), "{problem}");
-        // It is one as soon as something else is there: the folder is no bare mount point.
+        // It is a deletion as soon as the folder contains something else: then it is no bare mount point.
         write("readme.txt", "hello");
         assert_eq!(deleted(&mut look), ["etcd/b"]);
         write("b.yaml", &GOOD.replace("NAME", "b"));
@@ -401,7 +401,7 @@ mod tests {
         let mut look = Folder::new(folder.path().to_owned());
         write("main.yaml", &old);
         assert_eq!(look.look().changed.len(), 1);
-        // "-" comes before ".".
+        // "-" sorts before ".".
         write("main-old.yaml", &old);
         assert_eq!(settled(&mut look), Changes::default());
         assert!(look.problems()[&folder.path().join("main-old.yaml")].contains("main.yaml already"));
@@ -414,12 +414,12 @@ mod tests {
         write("main.yaml", "kind: [");
         assert_eq!(settled(&mut look), Changes::default());
         assert!(look.problems()[&folder.path().join("main-old.yaml")].contains("has a mistake"));
-        // Only where the other one is gone it is a new name of the same file.
+        // Only once the original is removed does the copy count as the same file under a new name.
         fs::remove_file(folder.path().join("main.yaml")).unwrap();
         assert_eq!(settled(&mut look).changed.len(), 1);
     }
 
-    /// More looks than it takes to believe something; all that they found.
+    /// Reads often enough to detect a deletion; returns all changes.
     fn settled(look: &mut Folder) -> Changes {
         let mut all = Changes::default();
         for _ in 0..=LOOKS {
@@ -447,7 +447,7 @@ mod tests {
         write("readme.txt", "hello");
         let mut look = open();
         assert_eq!(look.look().changed.len(), 2);
-        // The folder is moved away, and another one stands in its place: as with a file system that is not mounted.
+        // The folder is moved away and replaced by another one, as when a file system is not mounted.
         let aside = root.path().join("aside");
         fs::rename(&folder, &aside).unwrap();
         assert_eq!(deleted(&mut look), Vec::<String>::new());
@@ -468,7 +468,7 @@ mod tests {
         }
         assert_eq!(deleted(&mut look), Vec::<String>::new());
         assert!(says(&look, "at once"), "{:?}", look.problems());
-        // One of them is said to be deleted.
+        // One of them is explicitly deleted.
         fs::rename(root.path().join("a"), folder.join("a.yaml.deleted")).unwrap();
         assert_eq!(deleted(&mut look), ["etcd/a"]);
         assert_eq!(deleted(&mut look), Vec::<String>::new(), "told once");
@@ -502,7 +502,7 @@ mod tests {
         let mut look = Folder::new(folder.path().to_owned()).at(SiteName::new("west").unwrap(), zones);
         let file = folder.path().join("main.yaml");
         let text = GOOD.replace("NAME", "main");
-        // Which zones another site has is its own business.
+        // The zones of another site are not checked here.
         let other = text.replace("{name: east}", "{name: east, zones: [z9]}");
         fs::write(&file, &other).unwrap();
         assert_eq!(look.look().changed.len(), 1, "{:?}", look.problems());

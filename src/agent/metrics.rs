@@ -1,4 +1,4 @@
-//! Metrics of the agent, prefix `quorate_`; labels are sites, kinds and reasons, never keys of users.
+//! Metrics of the agent, prefix `quorate_`. Labels are sites, kinds and reasons, never keys stored in etcd.
 
 use std::sync::PoisonError;
 use std::sync::atomic::AtomicU64;
@@ -62,7 +62,7 @@ pub struct Metrics {
     peer_rtt: Family<Peer, Gauge<f64, AtomicU64>>,
     certificates: Family<Certificate, Gauge>,
     restarts: Counter,
-    /// How long one turn of a federation's loop takes, waits aside.
+    /// Duration of one reconcile of a federation, without waits.
     pub loop_seconds: Histogram,
 }
 
@@ -76,36 +76,36 @@ impl Default for Metrics {
                 metric
             }};
         }
-        let intents = add!("intents", "Steps by kind and how they ended", Family::default());
+        let intents = add!("intents", "Membership steps by kind and result", Family::default());
         let refusals = add!("refusals", "Waits and refusals by reason", Family::default());
         let rejected =
-            add!("rejected_plans", "Steps that the independent check refused: bugs", Family::default());
-        let events = add!("events", "Transitions by kind", Family::default());
+            add!("rejected_plans", "Steps rejected by the independent check: bugs", Family::default());
+        let events = add!("events", "Events by kind", Family::default());
         let voters = add!("voters", "Voters of a federation", Family::default());
         let alive = add!("voters_alive", "Alive voters of a federation", Family::default());
         let margin =
             add!("margin", "Alive voters minus quorum; negative means quorum lost", Family::default());
-        let help = "Whether a federation has its backups where they should be (BackupReady)";
+        let help = "Whether enough sites hold recent backups (condition BackupReady)";
         let backed_up = add!("backup_ready", help, Family::default());
-        let help = "Up to this revision enough sites hold everything";
+        let help = "Latest revision that is backed up at enough sites";
         let saved_revision = add!("backup_revision", help, Family::default());
         let saved_at = Family::default();
-        let help = "When that was saved, since 1970";
+        let help = "Unix time of the latest backup that enough sites hold";
         registry.register_with_unit("backup_saved", help, Unit::Seconds, saved_at.clone());
-        let leads = add!("leader", "Whether a member of this site leads", Family::default());
-        let restarts = add!("supervisor_restarts", "Supervisors that were started again", Counter::default());
+        let leads = add!("leader", "Whether a member of this site is raft leader", Family::default());
+        let restarts = add!("supervisor_restarts", "Restarts of supervisors", Counter::default());
         let seconds = || exponential_buckets(0.000_1, 4.0, 9);
         let loop_seconds = Histogram::new(seconds());
         registry.register_with_unit(
             "loop",
-            "One turn of a federation's loop",
+            "Duration of one reconcile of a federation",
             Unit::Seconds,
             loop_seconds.clone(),
         );
         let peer_age = Family::default();
         registry.register_with_unit(
             "peer_age",
-            "Age of what a peer said last",
+            "Age of the last message from a peer",
             Unit::Seconds,
             peer_age.clone(),
         );
@@ -117,7 +117,7 @@ impl Default for Metrics {
             peer_rtt.clone(),
         );
         let certificates = Family::default();
-        let help = "Time until a certificate ends";
+        let help = "Time until a certificate expires";
         registry.register_with_unit("certificate_expiry", help, Unit::Seconds, certificates.clone());
         Self {
             registry: Mutex::new(registry),
@@ -147,32 +147,32 @@ impl Metrics {
         Arc::default()
     }
 
-    /// A step ended.
+    /// A membership step has ended.
     pub fn intent(&self, kind: &str, result: &'static str) {
         self.intents.get_or_create(&KindResult { kind: kind.to_owned(), result }).inc();
     }
 
-    /// Something was refused or has to wait.
+    /// A step was refused or has to wait.
     pub fn refused(&self, reason: &str) {
         self.refusals.get_or_create(&ReasonLabel { reason: reason.to_owned() }).inc();
     }
 
-    /// The independent check refused a step.
+    /// The independent check rejected a step.
     pub fn rejected(&self, kind: &str) {
         self.rejected.get_or_create(&Kind { kind: kind.to_owned() }).inc();
     }
 
-    /// A transition happened.
+    /// An event was recorded.
     pub fn event(&self, kind: &str) {
         self.events.get_or_create(&Kind { kind: kind.to_owned() }).inc();
     }
 
-    /// A supervisor was started again.
+    /// A supervisor was restarted.
     pub fn restarted(&self) {
         self.restarts.inc();
     }
 
-    /// What a peer said last is so old, and so far away is it if that is known.
+    /// Age of the last message from a peer and, if known, the round-trip time to it.
     pub fn peer(&self, site: &str, age_seconds: f64, rtt_seconds: Option<f64>) {
         let peer = Peer { peer: site.to_owned() };
         self.peer_age.get_or_create(&peer).set(age_seconds);
@@ -181,7 +181,7 @@ impl Metrics {
         }
     }
 
-    /// A certificate ends in so many seconds.
+    /// Seconds until a certificate expires.
     pub fn certificate(&self, name: &str, seconds: i64) {
         self.certificates.get_or_create(&Certificate { certificate: name.to_owned() }).set(seconds);
     }
@@ -202,13 +202,13 @@ impl Metrics {
         self.leads.get_or_create(&named).set(i64::from(leads));
     }
 
-    /// Everything in the text format of Prometheus.
+    /// All metrics in the Prometheus text format.
     pub fn render(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         match prometheus_client::encoding::text::encode(&mut text, &registry) {
             Ok(()) => text,
-            // A String takes everything; the text would end in the middle of a line.
+            // Writing to a String does not fail. If it did, the text would end in the middle of a line.
             Err(std::fmt::Error) => String::new(),
         }
     }

@@ -1,6 +1,6 @@
-//! What the loops need from the world, in the words of `quorate-core`. Each port has a real adapter and a fake one.
+//! The interfaces between the loops and the outside, in types of `quorate-core`. Each has a real adapter and a fake.
 //!
-//! Nothing here says how: no protobuf, no path, no certificate. A failed look is a missing value, never an old one.
+//! No protobuf, path or certificate appears here. A failed request yields a missing value, never an old one.
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -27,16 +27,16 @@ use quorate_core::intent::{Intent, Resolution};
 use quorate_core::membership::disruption::{DrainGrant, DrainRequest};
 use quorate_core::reason::Reason;
 
-/// A member whose peer port is looked at from here.
+/// A member whose peer port is probed from here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// The federation; the probe certificate carries its name.
     pub uid: Uid,
-    /// The site that hosts it: its root has to vouch for the port.
+    /// The site that hosts it; the port's certificate must be signed by a CA of that site.
     pub site: SiteName,
     /// The member.
     pub member: MemberId,
-    /// Where.
+    /// Its address.
     pub peer_url: PeerUrl,
     /// The cluster that must answer.
     pub cluster: ClusterId,
@@ -47,35 +47,35 @@ pub struct Target {
 pub struct DataHash {
     /// The hash.
     pub hash: u32,
-    /// The compacted revision when it was made; only hashes with an equal one compare.
+    /// The compacted revision at that time; only hashes with the same one are comparable.
     pub compacted: Revision,
 }
 
-/// The etcds of one federation: the own ones through their client port, all of them through their peer port.
+/// The etcds of one federation: local members through their client port, all members through their peer port.
 pub trait Etcd: Send + Sync + 'static {
-    /// Status, local member list and readiness of an own member.
+    /// Status, local member list and readiness of a local member.
     fn status(&self, slot: &Slot) -> impl Future<Output = Option<Status>> + Send;
-    /// The supervisor of an own member has told this of it: nothing need be asked for a while, and no connection kept.
+    /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
     fn told(&self, slot: &Slot, sample: &Sample);
-    /// The linearizable member list, with the term of the answer.
+    /// The linearizable member list, with the raft term of the response.
     fn list(&self, slot: &Slot) -> impl Future<Output = Option<(MemberList, Term)>> + Send;
-    /// One membership call to an own member, with a deadline in milliseconds.
+    /// One membership call to a local member, with a deadline in milliseconds.
     fn call(&self, slot: &Slot, call: &Call, deadline_ms: u64) -> impl Future<Output = CallResult> + Send;
-    /// The hash of an own member's data at a revision. It reads all of them, and applies no write meanwhile.
+    /// The hash of a local member's data at a revision. etcd reads all its data for it, and applies no write meanwhile.
     fn hash(
         &self,
         slot: &Slot,
         revision: Revision,
         limit: Duration,
     ) -> impl Future<Output = Option<DataHash>> + Send;
-    /// A hash that an own member has in memory, with its revision. Others of its cluster have the one of the same revision in memory or
-    /// refuse.
+    /// A hash that a local member has in memory, with its revision. For the same revision the other members of the
+    /// cluster return theirs from memory too, or refuse.
     fn remembered(&self, slot: &Slot) -> impl Future<Output = Option<(Revision, DataHash)>> + Send;
-    /// Ends an alarm at an own member; whether it did.
+    /// Disarms an alarm at a local member; returns whether that succeeded.
     fn disarm(&self, slot: &Slot, alarm: Alarm) -> impl Future<Output = bool> + Send;
-    /// Forgets what was before a revision; false also if somebody has done it already.
+    /// Compacts the history before a revision; also false if that was done already.
     fn compact(&self, slot: &Slot, revision: Revision) -> impl Future<Output = bool> + Send;
-    /// Looks at a member's peer port; the round-trip time in microseconds if all is as expected.
+    /// Probes a member's peer port; returns the round-trip time in microseconds if the expected member answers.
     fn probe(&self, target: &Target) -> impl Future<Output = Option<u32>> + Send;
     /// The hash of any member's data at a revision, from its peer port.
     fn peer_hash(
@@ -84,26 +84,26 @@ pub trait Etcd: Send + Sync + 'static {
         revision: Revision,
         limit: Duration,
     ) -> impl Future<Output = Option<DataHash>> + Send;
-    /// The statuses of the foreign members behind these client URLs; from then on the other calls take their slots too.
+    /// The statuses of the external members at these client URLs; from then on the other calls accept their slots.
     fn foreign(
         &self,
         site: &SiteName,
         endpoints: &[String],
     ) -> impl Future<Output = Vec<(Slot, Status)>> + Send;
-    /// The client URLs of all members, as an own member listed them last.
+    /// The client URLs of all members, as a local member listed them last.
     fn endpoints(&self) -> Vec<(MemberId, String)>;
 }
 
-/// How often something new was heard of the own members.
+/// Counts the news from local supervisors.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Version {
     /// Changes of [`Runtime::reports`].
     pub reports: u64,
-    /// Answers of [`Runtime::sample`].
+    /// New results of [`Runtime::sample`].
     pub samples: u64,
 }
 
-/// What a supervisor is started with.
+/// The parameters of a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Supervised {
     /// The federation.
@@ -112,33 +112,33 @@ pub struct Supervised {
     pub slot: Slot,
 }
 
-/// A certificate that the CA of a foreign etcd's peers has to give.
+/// A certificate that the peer CA of an external etcd has to sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// What to ask for.
+    /// The request.
     pub request: CertificateRequest,
-    /// There is none that could be used meanwhile.
+    /// No usable certificate exists meanwhile.
     pub missing: bool,
 }
 
-/// The CA of a foreign etcd's peers at this site (ADR 4).
+/// The peer CA of an external etcd at this site (ADR 4).
 pub trait Adoption: Send + Sync + 'static {
-    /// From now on believe peers that these roots (PEM) vouch for, or none any more; whether that is a change.
+    /// Sets the roots (PEM) that are trusted for peers in addition, or none; returns whether that is a change.
     fn trust(&self, roots: Option<&str>) -> Result<bool, Fault>;
-    /// What has to be certified for the own slots and the agent; keys are made here and stay here.
+    /// The certificates that the local slots and the agent need. Keys are generated here and never leave this site.
     fn requests(
         &self,
         uid: Uid,
         slots: &[(Slot, PeerUrl)],
     ) -> impl Future<Output = Result<Vec<Wanted>, Fault>> + Send;
-    /// Certifies for a site, where the key of the CA is; else what a person has signed meanwhile, if anything.
+    /// Signs a site's request if the CA key is here; else returns the certificate that the operator has signed, if any.
     fn certify(
         &self,
         site: &SiteName,
         uid: Uid,
         request: &CertificateRequest,
     ) -> impl Future<Output = Result<Option<String>, Fault>> + Send;
-    /// Takes the certificate chain for an own request.
+    /// Installs the certificate chain for a local request.
     fn install(
         &self,
         uid: Uid,
@@ -147,45 +147,44 @@ pub trait Adoption: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), Fault>> + Send;
 }
 
-/// Runs the supervisors of the own slots.
+/// Runs the supervisors of the local slots.
 pub trait Runtime: Send + Sync + 'static {
-    /// Gives each of these slots its address, if it has none; durable when it returns, and never changed for a living
-    /// member.
+    /// Allocates an address for each of these slots that has none. It is durable when this returns, and never changes
+    /// while a member uses it.
     fn place(&self, slots: &[Slot]) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// The one peer URL of an own slot that has its address.
+    /// The peer URL of a local slot; none until its address is allocated.
     fn peer_url(&self, slot: &Slot) -> Option<PeerUrl>;
-    /// Makes certificates and starts a supervisor, or adopts the one that runs. Idempotent.
+    /// Creates certificates and starts a supervisor, or adopts the running one. Idempotent.
     fn supervise(&self, wanted: &Supervised) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Where the member of a slot is served, once it has an address.
+    /// The addresses of a slot's member; none until they are allocated.
     fn serving(&self, slot: &Slot) -> Option<Serving>;
-    /// Whether a voter that is listed with this URL has to be served elsewhere, or need no longer be.
+    /// Whether the served peer URLs of a voter that is listed with this one have to change.
     fn strays(&self, slot: &Slot, listed: &PeerUrl) -> bool;
-    /// Does what [`Runtime::strays`] asks: address and certificates, not the listening of a running etcd.
+    /// Applies what [`Runtime::strays`] detects to addresses and certificates, not to listeners of a running etcd.
     fn follow(&self, slot: &Slot, listed: &PeerUrl) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Supervises again what was supervised before, without knowing the record: the guard makes that safe.
+    /// Supervises all earlier members again, without the record: the guard checks each data directory first.
     fn resume(&self) -> impl Future<Output = ()> + Send;
-    /// Gives a grant. One to resume with other settings restarts an etcd that runs.
+    /// Sends a grant. A running etcd is restarted if the grant has other settings.
     fn grant(&self, grant: &Grant) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Answers a report that asks: how far agents have seen an incarnation (rule I5).
+    /// Answers a supervisor that asks how far the agents have seen an incarnation (rule I5).
     fn vouch(
         &self,
         slot: &Slot,
         incarnation: IncarnationId,
         mark: Mark,
     ) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Stops an incarnation; if a reason is given its directory goes to the archive.
+    /// Stops an incarnation; with a reason its directory is archived.
     fn stop(
         &self,
         slot: &Slot,
         incarnation: IncarnationId,
         archive: Option<&str>,
     ) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Ends the supervisor of a slot.
+    /// Stops the supervisor of a slot.
     fn retire(&self, slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Ends all supervisors and their etcds; nothing is forgotten.
+    /// Stops all supervisors and their etcds, unless they are pods; deletes nothing.
     fn stop_all(&self) -> impl Future<Output = ()> + Send;
-    /// What the own member of a slot holds, as the file of a segment: everything, or what came after a revision; nothing if nothing
-    /// came.
+    /// A backup file of a slot's local member: full, or incremental after a revision; empty without changes.
     fn segment(
         &self,
         slot: &Slot,
@@ -193,106 +192,110 @@ pub trait Runtime: Send + Sync + 'static {
         after: Option<Revision>,
     ) -> impl Future<Output = Result<Parts, Interrupted>> + Send {
         let _ = (epoch, after);
-        std::future::ready(Err(Fault::new(format!("{slot} gives no backups")).into()))
+        std::future::ready(Err(Fault::new(format!("{slot} does not support backups")).into()))
     }
-    /// The variables with the credentials of this name, for the store of the federation.
+    /// The environment variables with the credentials of this name, for the backup store of the federation.
     fn credentials(&self, name: &str) -> impl Future<Output = Result<Variables, Fault>> + Send {
         std::future::ready(Err(Fault::new(format!("there are no credentials {name}"))))
     }
-    /// What the supervisors said last; a slot whose supervisor does not answer is there with an unknown process.
+    /// The last reports of the supervisors. If a supervisor does not answer, the process of its slot is unknown.
     fn reports(&self) -> Vec<MemberReport>;
-    /// Whether the supervisors are to tell of their etcds. Those that are asked all the time need not be looked at twice.
+    /// Whether supervisors send samples of their etcds. The agent does not need them while it polls the etcds itself.
     fn listen(&self, wanted: bool);
-    /// What the supervisor of a slot told last of its etcd, and how many milliseconds ago that was true.
+    /// The last sample that the supervisor of a slot sent, and its age in milliseconds.
     fn sample(&self, slot: &Slot) -> Option<(Arc<Sample>, u64)>;
-    /// Counts the changes of what supervisors say.
+    /// Counts the changes of reports and samples.
     fn version(&self) -> Version;
-    /// Waits until [`Runtime::version`] is another one than `seen`. May be dropped.
+    /// Waits until [`Runtime::version`] differs from `seen`. Cancel-safe.
     fn changed(&self, seen: Version) -> impl Future<Output = ()> + Send;
-    /// The own slots whose host wants to take their member away for a while: a node that is drained.
+    /// The local slots whose host wants to evict their member for a while: their node is being drained.
     fn leaving(&self) -> Vec<Slot>;
-    /// Lets the host take away the member of this slot and of no other; none = of no slot.
+    /// Whether the host only starts an eviction that is permitted already: a cluster with an autoscaler.
+    fn autoscaled(&self) -> bool {
+        false
+    }
+    /// Permits the host to evict the member of this slot and of no other; none = of no slot.
     fn admit(&self, slot: Option<&Slot>) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Where other sites reach the own members, as far as their peer URLs alone do not say it there.
+    /// The addresses at which other sites reach the local members, where the peer URLs are not enough.
     fn endpoints(&self) -> Vec<MemberEndpoint>;
-    /// On which nodes the own members run, where the site has several.
+    /// The nodes of the local members, if the site has several.
     fn nodes(&self) -> Vec<Placed> {
         Vec::new()
     }
-    /// What is known of the members of other sites. Never waits.
+    /// Passes on what is known about the members of other sites. Does not block.
     fn reach(&self, others: Others);
-    /// The sites whose applications use this etcd; empty while it is not there or about to go. Never waits.
+    /// Sets the sites whose applications use this etcd; empty if it does not exist or is being deleted. Does not block.
     fn share(&self, sites: Vec<SiteName>);
-    /// Certificates and bundles are made again where they changed, without waiting for the next look.
+    /// Renews certificates and bundles that have changed, without waiting for the next periodic check.
     fn renew(&self);
-    /// The certificates of a slot are good for more than a day, or a quarter of their life (rule I9).
+    /// Whether the certificates of a slot stay valid for more than a day, or a quarter of their lifetime (rule I9).
     fn certificates_good(&self, slot: &Slot) -> bool;
 }
 
-/// Environment variables, with secrets in them: never logged.
+/// Environment variables. They contain secrets and are never logged.
 pub type Variables = Vec<(OsString, OsString)>;
 
 /// The agents of the other sites, for one federation.
 pub trait Peers: Send + Sync + 'static {
-    /// Whether the configuration names the agent of this site.
+    /// Whether the configuration contains the agent of this site.
     fn has(&self, site: &SiteName) -> bool;
-    /// Asks for the summary of a record.
+    /// Requests the summary of a record.
     fn record(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<RecordSummary>> + Send;
-    /// Asks for a whole record, to rebuild a lost one.
+    /// Requests a whole record, to rebuild a lost one.
     fn whole_record(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<Record>> + Send;
-    /// Asks for the spec with this digest, which the site's CR or its effective spec has.
+    /// Requests the spec with this digest; a site has that of its CR and the effective one.
     fn spec(
         &self,
         site: &SiteName,
         from: Sender,
         digest: Digest,
     ) -> impl Future<Output = Option<Spec>> + Send;
-    /// Asks for a vote; the summary of the record that now holds it.
+    /// Requests a vote; returns the summary of the record that now contains it.
     fn vote(
         &self,
         site: &SiteName,
         from: Sender,
         ballot: &Arc<Ballot>,
     ) -> impl Future<Output = Result<RecordSummary, Reason>> + Send;
-    /// Asks for an acknowledgement; it carries the agent's `sent_by_me`.
+    /// Requests an acknowledgement; it contains the agent's `sent_by_me`.
     fn propose(
         &self,
         site: &SiteName,
         from: Sender,
         intent: &Arc<Intent>,
     ) -> impl Future<Output = Result<bool, Reason>> + Send;
-    /// Tells how an intent ended; whether it was taken note of.
+    /// Reports the result of an intent; returns whether the peer has recorded it.
     fn resolve(
         &self,
         site: &SiteName,
         from: Sender,
         resolution: &Arc<Resolution>,
     ) -> impl Future<Output = bool> + Send;
-    /// Asks an agent of the mesh whether a federation of this name has a record there; none if it does not answer.
+    /// Asks an agent of the mesh whether it has a record of a federation of this name; none if it does not answer.
     fn name_taken(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<bool>> + Send;
-    /// All agents of the mesh but the own one, whether they have a part in this federation or not.
+    /// All other agents of the mesh, including those that do not participate in this federation.
     fn mesh(&self) -> Vec<SiteName>;
-    /// Asks the executor's agent for the token to restart an own voter.
+    /// Asks the executor's agent for the token to restart a local voter.
     fn drain(
         &self,
         site: &SiteName,
         from: Sender,
         request: DrainRequest,
     ) -> impl Future<Output = Result<DrainGrant, Reason>> + Send;
-    /// Asks the site that declares a foreign etcd for a certificate of its CA; none = not yet.
+    /// Asks the site that declares an external etcd for a certificate of its CA; none = not yet.
     fn certify(
         &self,
         site: &SiteName,
         from: Sender,
         request: &CertificateRequest,
     ) -> impl Future<Output = Result<Option<String>, Reason>> + Send;
-    /// Makes the own observation known to the agents of some sites. Never waits.
+    /// Publishes the local observation to the agents of some sites. Does not block.
     fn publish(&self, publication: Publication);
-    /// The distance to the agent of a site over the last minute; none while it is not proven.
+    /// The round-trip time to the agent of a site over the last minute; none without enough recent samples.
     fn round_trip(&self, site: &SiteName) -> Option<Distance>;
 }
 
-/// For which federation an agent speaks.
+/// Identifies the federation for which an agent sends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sender {
     /// The uid, once bound.
@@ -301,115 +304,119 @@ pub struct Sender {
     pub epoch: Epoch,
 }
 
-/// The bytes of a file as they come.
+/// The bytes of a file, as a stream.
 pub type Parts = BoxStream<'static, Result<Vec<u8>, Interrupted>>;
 
-/// Why a segment did not come.
+/// Why a backup file was not received.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Interrupted {
-    /// These changes cannot be had any more: everything has to be saved anew.
+    /// These changes are no longer available: a full backup is needed.
     #[error("{0}")]
     Gone(String),
-    /// Something else.
+    /// Any other error.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
 
-/// The members of other sites, as the runtime has to know them. What is not known has to stay as it is.
+/// What the runtime has to know about the members of other sites. Unknown values leave the previous ones in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Others {
-    /// What the sites say of their own members' addresses.
+    /// The addresses that the sites publish for their own members.
     pub endpoints: Vec<MemberEndpoint>,
-    /// The slots of the whole federation that have a member or are to have one.
+    /// All slots of the federation that have a member or should have one.
     pub slots: Option<Vec<Slot>>,
-    /// Those whose members vote and are alive.
+    /// The slots of alive voters.
     pub alive: Option<Vec<Slot>>,
-    /// The own slots whose members are about to be removed, while others serve: no client is to be there by then.
+    /// The local slots whose members are about to be removed while others serve: clients must leave them first.
     pub leaves: Vec<Slot>,
 }
 
-/// Where the member of a slot is served.
+/// The addresses of a slot's member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Serving {
     /// The peer URL that it is listed with.
     pub peer_url: PeerUrl,
     /// Further peer URLs.
     pub also: Vec<PeerUrl>,
-    /// The one of them that the configuration wants it to have.
+    /// The one of them that the configuration asks for.
     pub moves_to: Option<PeerUrl>,
-    /// On which ports its etcd has to listen for peers; none = only on the one of the slot.
+    /// The ports on which its etcd listens for peers; none = only the port of the slot.
     pub ports: Vec<u16>,
-    /// The sites whose peer roots are there for its etcd, in order.
+    /// The sites whose peer roots are available to its etcd, in order.
     pub trusts: Vec<SiteName>,
 }
 
-/// The own observation, for others.
+/// The local observation, for other agents.
 #[derive(Debug, Clone)]
 pub struct Publication {
     /// The federation.
     pub federation: FederationKey,
-    /// For which federation it is said.
+    /// The uid and epoch that it belongs to.
     pub from: Sender,
-    /// What was seen.
+    /// The observation.
     pub observation: Arc<SiteObservation>,
-    /// Own clock at which that was true, ms.
+    /// Local clock at which it was true, ms.
     pub true_at: u64,
-    /// Who may hear it.
+    /// The sites that receive it.
     pub sites: Vec<SiteName>,
-    /// The order of what this agent said, for the receiver.
+    /// Increases with each new observation, so that the receiver can order them.
     pub version: u64,
-    /// Sites that had a part once and are told that they have none now.
+    /// Former participants, which are notified of their removal.
     pub partings: Vec<Parting>,
 }
 
-/// A site that was taken out of the spec, and what it is told.
+/// A site that was removed from the spec, and the notice for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parting {
     /// The site.
     pub site: SiteName,
-    /// What it is told.
+    /// The notice.
     pub retired: Retired,
 }
 
-/// What a load of the record found.
+/// The result of loading the record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loaded {
     /// A record.
     Found(Box<Record>, u64),
-    /// None, and nothing of this federation is here.
+    /// There is no record, and no member volume of this federation.
     Fresh,
-    /// None, although member volumes are here.
+    /// There is no record, although there are member volumes.
     Missing,
-    /// One that cannot be read; the text says why.
+    /// The record cannot be read; the text contains the cause.
     Unreadable(String),
 }
 
-/// The durable record of one federation, and the marks outside the member volumes.
+/// The durable record of one federation, and the high-water marks outside the member volumes.
 pub trait Records: Send + Sync + 'static {
     /// Reads the record with its version.
     fn load(&self) -> impl Future<Output = Loaded> + Send;
-    /// Replaces the record if it still has the version; the new one. Returns after it is durable.
+    /// Replaces the record if it still has the version; returns the new version once the record is durable.
     fn store(&self, record: &Record, version: u64) -> impl Future<Output = Result<u64, Fault>> + Send;
-    /// Whether the record that this agent knows of was deleted by somebody.
+    /// Whether the record that this agent knows was deleted by another client.
     fn gone(&self) -> impl Future<Output = bool> + Send {
         std::future::ready(false)
     }
-    /// Writes a record that was deleted again: found. If another agent may have written a newer one, it is missing. One that
-    /// may be forgotten is not written if no volume is there either: fresh.
+    /// Writes a deleted record again: `Found`. `Missing` if another agent may have written a newer one. With `forgets`
+    /// nothing is written if there is no volume either: `Fresh`.
     fn restore(&self, record: &Record, forgets: bool) -> impl Future<Output = Result<Loaded, Fault>> + Send {
         let _ = (record, forgets);
         async { Ok(self.load().await) }
     }
     /// Writes the high-water mark of a slot.
     fn mark(&self, slot: &Slot, mark: &OutsideMark) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// Reads it.
+    /// Reads the high-water mark of a slot.
     fn marked(&self, slot: &Slot) -> impl Future<Output = Option<OutsideMark>> + Send;
 }
 
-/// The own monotonic clock.
+/// The local monotonic clock.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since some start.
+    /// Milliseconds since an arbitrary start.
     fn now_ms(&self) -> u64;
+    /// The wall clock, for what all sites do at the same time.
+    fn unix_s(&self) -> u64 {
+        quorate_link::clock::Clock::unix_seconds()
+    }
 }
 
 /// Randomness.
@@ -418,17 +425,17 @@ pub trait Rng: Send + Sync + 'static {
     fn uuid(&self) -> u128;
 }
 
-/// Why an adapter could not do what it was asked for; the loop tries again.
+/// Why an adapter failed; the loop retries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Fault {
     text: String,
-    /// The trouble of the host behind it, if there is one; the site is not in it.
+    /// The host problem that caused it, if there is one; without the site.
     pub trouble: Option<Reason>,
 }
 
 impl Fault {
-    /// From words.
+    /// From a text.
     pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), trouble: None }
     }
@@ -438,7 +445,7 @@ impl Fault {
         Self { text: crate::chain(error), trouble: quorate_link::host::trouble(error) }
     }
 
-    /// From a trouble of the host.
+    /// From a host problem.
     pub fn host(trouble: Reason) -> Self {
         Self { text: trouble.to_string(), trouble: Some(trouble) }
     }
@@ -469,7 +476,7 @@ pub struct Ports<W: World> {
     pub etcd: Arc<W::Etcd>,
     /// Its supervisors.
     pub runtime: Arc<W::Runtime>,
-    /// The CA of a foreign etcd.
+    /// The CA of an external etcd.
     pub adoption: Arc<W::Adoption>,
     /// The other agents.
     pub peers: Arc<W::Peers>,

@@ -1,4 +1,4 @@
-//! The federations of this site: one task each, made when a manifest or a record names one.
+//! The federations of this site: one task each, started when a manifest or a record names the federation.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ struct Running {
 pub struct Registry {
     site: Site,
     host: Arc<dyn Host>,
-    /// The last lines of the own log.
+    /// The last lines of this agent's log.
     log: Recent,
     running: Mutex<BTreeMap<FederationKey, Running>>,
-    /// What the start-up still waits for.
+    /// The parts of the start-up that are not complete.
     awaited: Mutex<Vec<String>>,
     problems: Mutex<Vec<String>>,
     /// The file of each federation.
@@ -46,7 +46,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Registry {
-    /// Runs nothing yet.
+    /// Starts no task yet.
     pub fn new(site: Site, host: Arc<dyn Host>, log: Recent) -> Arc<Self> {
         let awaited = vec!["manifests are read".to_owned(), "records are read".to_owned()];
         Arc::new(Self {
@@ -60,7 +60,7 @@ impl Registry {
         })
     }
 
-    /// Gives a federation its manifest; the task is started if need be.
+    /// Passes a manifest to its federation; starts the task if necessary.
     pub async fn manifest(&self, manifest: Arc<Manifest>) {
         if manifest.spec.has_site(&self.site.config.site) {
             self.host.reserve(&manifest.key).await;
@@ -69,22 +69,22 @@ impl Registry {
         handle.tell(Message::Spec(Some(manifest))).await;
     }
 
-    /// The manifest of a federation was deleted here. One that has no task has nothing that could be stopped.
+    /// The manifest of a federation was deleted here. Without a task there is nothing to stop.
     pub async fn deleted(&self, key: &FederationKey) {
         self.tell(key, Message::Deleted).await;
     }
 
-    /// Nobody says here any more what a federation is to be; it goes on as it is.
+    /// No manifest describes the federation here any more; it keeps running unchanged.
     pub async fn undeclared(&self, key: &FederationKey) {
         self.tell(key, Message::Spec(None)).await;
     }
 
-    /// A person wants a federation looked at now.
+    /// Reconciles a federation now, at an operator's request.
     pub async fn reconcile(&self, key: &FederationKey) {
         self.tell(key, Message::Reconcile).await;
     }
 
-    /// A person wants a federation saved now. Gives up to which revision that is; none if it is not here or keeps no backups.
+    /// Backs a federation up now, at an operator's request, up to the returned revision; none without backups here.
     pub async fn save(&self, key: &FederationKey) -> Option<Revision> {
         self.handle(key)?.save(Work::Changes).await
     }
@@ -99,7 +99,7 @@ impl Registry {
         }
     }
 
-    /// The task of a federation, started if need be.
+    /// The task of a federation; starts it if necessary.
     pub async fn federation(&self, key: &FederationKey) -> Handle {
         if let Some(handle) = self.handle(key) {
             return handle;
@@ -107,7 +107,7 @@ impl Registry {
         let Opened { task, handle, stop } = self.host.open(key).await;
         {
             let mut running = lock(&self.running);
-            // Only one task per federation, whoever came first.
+            // One task per federation: a concurrent call may have been faster.
             if let Some(other) = running.get(key) {
                 return other.handle.clone();
             }
@@ -118,23 +118,23 @@ impl Registry {
         handle
     }
 
-    /// Ends all supervisors and their etcds.
+    /// Stops all supervisors and their etcds, unless they are pods.
     pub async fn stop_members(&self) {
         let stops: Vec<_> = lock(&self.running).values().map(|running| Arc::clone(&running.stop)).collect();
         futures::future::join_all(stops.iter().map(|stop| stop())).await;
     }
 
-    /// Part of the start-up is over.
+    /// Marks a part of the start-up as complete.
     pub fn done(&self, what: &str) {
         lock(&self.awaited).retain(|awaited| awaited != what);
     }
 
-    /// What the start-up still waits for. Peers and quorum are not in it.
+    /// The parts of the start-up that are not complete. Peers and quorum do not belong to them.
     pub fn awaited(&self) -> Vec<String> {
         lock(&self.awaited).clone()
     }
 
-    /// What is wrong with manifests and certificates.
+    /// Sets the problems with manifests and certificates.
     pub fn set_problems(&self, problems: Vec<String>) {
         *lock(&self.problems) = problems;
     }
@@ -144,7 +144,7 @@ impl Registry {
         lock(&self.problems).clone()
     }
 
-    /// The file of each federation.
+    /// Sets the file of each federation.
     pub fn set_files(&self, files: BTreeMap<FederationKey, PathBuf>) {
         *lock(&self.files) = files;
     }
@@ -159,7 +159,7 @@ impl Registry {
         self.handle(key).map(|handle| handle.snapshot())
     }
 
-    /// The last snapshots of all.
+    /// The last snapshots of all federations.
     pub fn snapshots(&self) -> Vec<Arc<Snapshot>> {
         lock(&self.running).values().map(|running| running.handle.snapshot()).collect()
     }
@@ -169,7 +169,7 @@ impl Registry {
         &self.site.mesh
     }
 
-    /// What this agent says of itself and of the mesh.
+    /// The report of this agent about itself and the mesh.
     pub fn report(&self) -> SiteReport {
         let Site { config, tls, mesh, .. } = &self.site;
         let expiries = tls.expiries().into_iter();

@@ -1,4 +1,4 @@
-//! `quorate agent`: from a configuration to running loops, and back.
+//! `quorate agent`: starts the loops from a configuration, and shuts them down.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use futures::StreamExt as _;
-use quorate_api::config::{Peer, SiteConfig};
+use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::id::BootId;
 use quorate_link::clock::{self, Clock};
 use quorate_link::drain::Drain;
@@ -34,21 +34,21 @@ use crate::process::{Addresses, ProcessHost};
 use crate::registry::Registry;
 use crate::store::{self, Fixed, StateFolder};
 
-/// How often manifests are looked at.
+/// How often manifests are read.
 const LOOK: Duration = Duration::from_secs(1);
-/// How often certificate files are looked at.
+/// How often certificate files are read.
 const RELOAD: Duration = Duration::from_secs(5);
-/// How often the own leaf is looked at for renewal and the expiry metrics are made.
+/// How often the agent's certificate is checked for renewal and the expiry metrics are updated.
 const RENEW: Duration = Duration::from_mins(1);
-/// Federations that are opened at the same time: each asks the API server a few things.
+/// Federations that are opened at the same time: each sends a few requests to the API server.
 const OPENED_AT_ONCE: usize = 16;
 
-/// What the agent is started with.
+/// The parameters of the agent.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The configuration of the site.
     pub config: SiteConfig,
-    /// At the end, stop the members too; otherwise they go on and are adopted later.
+    /// Whether to stop the members too at the end; otherwise they keep running and are adopted later.
     pub stop_members: bool,
     /// The program whose subcommand `member` runs a supervisor; none = this program.
     pub executable: Option<PathBuf>,
@@ -76,24 +76,24 @@ pub enum Error {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
     /// The socket of the JSON API.
-    #[error("cannot make the socket {}", path.display())]
+    #[error("cannot create the socket {}", path.display())]
     Socket {
         /// The socket.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
-    /// The cluster that it runs in.
-    #[error("the cluster cannot be used")]
+    /// The Kubernetes cluster that the agent runs in.
+    #[error("cannot use the Kubernetes cluster")]
     Cluster(#[from] Fault),
-    /// This program cannot be found again.
-    #[error("cannot tell which program this is, to start members with it")]
+    /// The path of this program is unknown.
+    #[error("cannot determine the path of this program, to start members with it")]
     Executable(#[source] io::Error),
 }
 
@@ -160,12 +160,12 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     drain.spawn(http::serve(http_listener, http::public(Arc::clone(&registry)), drain.clone()));
     drain.spawn(http::serve_socket(socket, http::api(Arc::clone(&registry)), drain.clone()));
     stay_current(&pki, &tls, &metrics, &drain);
-    // Peers are heard from the begin on: a federation that finds what they say is calm at once.
+    // Messages of peers are accepted from the start: a federation that has their state goes idle immediately.
     mesh.opening(true);
     let router = peers::router(Arc::clone(&mesh), None, drain.clone());
     hear(mesh_listener, tls, Admit::AnyAgent, router, &drain);
     mesh.start(&drain);
-    // Records first: a member whose manifest is gone is still ours.
+    // Records first: a member without a manifest still belongs to this site.
     futures::stream::iter(known)
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
         .await;
@@ -186,12 +186,12 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         registry.stop_members().await;
     }
     if let Err(error) = std::fs::remove_file(&socket_path) {
-        tracing::debug!(%error, "the socket is gone already");
+        tracing::debug!(%error, "the socket is already removed");
     }
     Ok(())
 }
 
-/// The cluster that the agent runs in, once this replica is the active one there.
+/// The Kubernetes cluster that the agent runs in, once this replica is the active one.
 async fn cluster(config: &Arc<SiteConfig>, executable: &Path) -> Result<Option<Active>, Error> {
     match &config.kubernetes {
         Some(section) => Ok(Some(Active::become_active(section, config, executable).await?)),
@@ -199,7 +199,7 @@ async fn cluster(config: &Arc<SiteConfig>, executable: &Path) -> Result<Option<A
     }
 }
 
-/// Keeps copies of backups for the active agent of this site, until `drain` is signalled. Nobody else is heard.
+/// Keeps copies of backups for the active agent of this site, until `drain` is signalled. Accepts no other peer.
 pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Drain) -> Result<(), Error> {
     let (pki, tls) = identity(config)?;
     let metrics = Metrics::shared();
@@ -212,7 +212,7 @@ pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Dr
     Ok(())
 }
 
-/// Who this agent is to others, and whom it believes.
+/// The identity of this agent, and the roots that it trusts.
 fn identity(config: &SiteConfig) -> Result<(SitePki, TlsStore), Error> {
     let pki = SitePki::open(&config.state_dir, config.site.as_str(), &config.trust_domain)?;
     pki.ensure(&pki::Leaf::Agent, &pki.agent_pair())?;
@@ -224,13 +224,13 @@ fn identity(config: &SiteConfig) -> Result<(SitePki, TlsStore), Error> {
     Ok((pki, tls))
 }
 
-/// Certificates end, and others come.
+/// Starts certificate reload and renewal.
 fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, drain: &Drain) {
     drain.spawn(tls.clone().follow(RELOAD, drain.child()));
     drain.spawn_until(renew(pki.clone(), tls.clone(), Arc::clone(metrics)));
 }
 
-/// The other agents, as the configuration names them.
+/// The connections to the other agents in the configuration.
 fn mesh(
     config: &SiteConfig,
     others: &[Peer],
@@ -238,11 +238,17 @@ fn mesh(
     clock: Clock,
     metrics: &Arc<Metrics>,
 ) -> Result<Arc<Mesh>, Error> {
+    // Sites that share this machine are the only ones whose addresses lead back to it.
+    let from = if config.peer_cidrs.is_empty() && config.address.is_loopback() {
+        Cidr::LOOPBACK.to_vec()
+    } else {
+        config.peer_cidrs.clone()
+    };
     let setup = peers::Setup {
         site: config.site.clone(),
         mesh: config.mesh.clone(),
         peers: others.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect(),
-        from: config.peer_cidrs.clone(),
+        from,
         boot: BootId(ThreadRng.uuid()),
         tls: tls.clone(),
         pki: pki.clone(),
@@ -256,13 +262,13 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
     TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })
 }
 
-/// Begins to hear other agents.
+/// Starts the gRPC server for other agents.
 fn hear(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, drain: &Drain) {
     let (limits, counters) = (Limits::default(), Arc::default());
     drain.spawn(transport::serve(listener, tls, admit, router, limits, counters, drain.clone()));
 }
 
-/// Looks at the manifests until dropped.
+/// Reads the manifests until dropped.
 async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
     let mut tick = tokio::time::interval(LOOK);
     loop {
@@ -278,7 +284,7 @@ async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
             registry.manifest(manifest).await;
         }
         for key in changes.deleted {
-            tracing::warn!(federation = %key, "the manifest is deleted; nothing stops until it is deleted everywhere");
+            tracing::warn!(federation = %key, "manifest deleted; members run until it is deleted everywhere");
             registry.deleted(&key).await;
         }
         let problem = |(path, problem): (&PathBuf, &String)| format!("{}: {problem}", path.display());
@@ -288,7 +294,7 @@ async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
     }
 }
 
-/// Renews the own leaf in time, and tells when certificates end.
+/// Renews the agent's certificate in time, and updates the expiry metrics.
 async fn renew(pki: SitePki, tls: TlsStore, metrics: Arc<Metrics>) {
     loop {
         let mine = pki.clone();
@@ -300,7 +306,7 @@ async fn renew(pki: SitePki, tls: TlsStore, metrics: Arc<Metrics>) {
             Ok(Err(error)) => {
                 tracing::error!(error = crate::chain(&error), "the agent's certificate cannot be renewed");
             }
-            Err(error) => tracing::error!(%error, "the agent's certificate cannot be looked at"),
+            Err(error) => tracing::error!(%error, "the agent's certificate cannot be checked"),
         }
         let now = i64::try_from(Clock::unix_seconds()).unwrap_or(i64::MAX);
         for expiry in tls.expiries() {

@@ -1,4 +1,4 @@
-//! The status of a federation as people and other programs read it: the CR's `.status`, and the JSON API.
+//! The status of a federation, for users and other programs: the `.status` of the CR and the JSON API.
 
 use quorate_core::backup;
 use quorate_core::condition::{
@@ -17,7 +17,7 @@ use quorate_core::timing;
 
 use crate::federation::Names;
 
-/// What holds before anything is known.
+/// The status before the first observation.
 pub fn blank(names: &Names) -> Status {
     Status {
         namespace: names.federation.namespace.to_string(),
@@ -37,7 +37,7 @@ pub fn blank(names: &Names) -> Status {
         intent: None,
         operation: None,
         plan: Vec::new(),
-        decision: "not looked yet".to_owned(),
+        decision: "pending first observation".to_owned(),
         reason: None,
         sites: Vec::new(),
         backup: BackupStatus::default(),
@@ -67,7 +67,7 @@ fn from_record(names: &Names, record: &Record) -> Status {
     }
 }
 
-/// A federation without a cluster yet.
+/// A federation that is not bootstrapped yet.
 pub fn unborn(
     names: &Names,
     record: &Record,
@@ -103,23 +103,23 @@ pub fn unborn(
     }
 }
 
-/// A federation that this site was taken out of; nothing of it runs here any more.
+/// A federation that this site was removed from; none of its members runs here any more.
 pub fn retired(names: &Names, record: &Record) -> Status {
     let effective = record.effective.as_ref();
     Status {
-        // The generation that took it out; its spec may not be known here.
+        // The generation that removed it; its spec may be unknown here.
         generation: record.retired.max(effective.map(|e| e.generation)).unwrap_or_default(),
         digest: effective.filter(|e| record.retired <= Some(e.generation)).map(|e| e.digest),
         ..at_rest(names, record, Code::Retired)
     }
 }
 
-/// A federation that was deleted everywhere; its members are stopped.
+/// A federation that was deleted at every site; its members are stopped.
 pub fn deleted(names: &Names, record: &Record) -> Status {
     at_rest(names, record, Code::Deleted)
 }
 
-/// Nothing of it runs here, and nothing is to.
+/// No member runs here, and none should.
 fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
     let reason = Reason::new(code).site(&names.site);
     let condition = |kind, status| {
@@ -138,7 +138,7 @@ fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
     }
 }
 
-/// A federation that was born.
+/// A federation that is bootstrapped.
 pub fn living(names: &Names, record: &Record, view: &View, wish: &Wish, decision: &Decision) -> Status {
     let (plan, _) = plan::plan(view, wish);
     let decision = &seen_by_the_executor(view, wish, decision);
@@ -173,8 +173,8 @@ pub fn living(names: &Names, record: &Record, view: &View, wish: &Wish, decision
     }
 }
 
-/// A site that does not execute tells what the one that does will decide on the same facts, so that the picture is the
-/// same everywhere.
+/// A site that does not execute reports the decision that the executor derives from the same facts, so that all sites
+/// show the same.
 fn seen_by_the_executor(view: &View, wish: &Wish, decision: &Decision) -> Decision {
     let not_here = decision.reason().is_some_and(|reason| reason.code == Code::NotExecutor);
     if !not_here || view.leader.is_none() {
@@ -185,17 +185,17 @@ fn seen_by_the_executor(view: &View, wish: &Wish, decision: &Decision) -> Decisi
     plan::next(&view, wish)
 }
 
-/// The same while this site has no readable record.
+/// Adds that this site has no readable record.
 pub fn without_record(status: Status, reason: &Reason, why: &str) -> Status {
     held_up(status, reason, format!("{reason}: {why}"))
 }
 
-/// The same while the namespace is being deleted: nothing comes back there, and an operator has to say what is to go with it.
+/// Adds that the namespace is being deleted. Nothing can be created there; the operator decides what is deleted.
 pub fn without_namespace(status: Status, reason: &Reason) -> Status {
     held_up(status, reason, format!("{reason}; {}", reason.code.remedy()))
 }
 
-/// The same while a restore is asked for that waits for something.
+/// Adds that a requested restore is blocked.
 pub fn unrestored(status: Status, reason: &Reason) -> Status {
     held_up(status, reason, reason.to_string())
 }
@@ -214,7 +214,7 @@ fn held_up(status: Status, reason: &Reason, message: String) -> Status {
     Status { conditions, decision: reason.to_string(), reason: Some(reason.clone()), ..status }
 }
 
-/// The same if the spec names a site that the configuration of this agent does not.
+/// Adds that the spec names a site that the configuration of this agent does not contain.
 pub fn without_peer(status: Status, site: &SiteName) -> Status {
     let reason = Reason::new(Code::NoPeer).site(site);
     let condition = Condition {
@@ -229,7 +229,7 @@ pub fn without_peer(status: Status, site: &SiteName) -> Status {
     Status { conditions, ..status }
 }
 
-/// A member whose agent attests that its data are lost: a listed one, or any if nobody can read the list.
+/// A member whose agent attests that its data are lost: a listed one, or any if the member list is unavailable.
 fn data_lost(view: &View) -> Option<Reason> {
     let lost = |o: &SiteObservation| {
         let found = o.members.iter().find(|m| m.state == IncarnationState::Lost)?;
@@ -239,8 +239,8 @@ fn data_lost(view: &View) -> Option<Reason> {
     view.sites.iter().filter_map(|s| s.observation.as_deref()).find_map(lost)
 }
 
-/// The members that the sites tell of while nobody can read the list: what is known of their directories is what a
-/// person has to decide on (safety.md 9, `QuorumLost`).
+/// The members that the sites report while the member list is unavailable. The operator decides on a recovery by the
+/// state of their directories (`QuorumLost`).
 fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
     let told = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| &o.members);
     let member = |m: &LocalMember| {
@@ -271,7 +271,7 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
     let (state, reason) = condition::life_words(m.life);
     let name = match &m.slot {
         Some(slot) if !slot.is_external() => slot.name(&names.federation.name).to_string(),
-        // With the port: several may be on one machine.
+        // With the port: a machine may run several members.
         _ => m.peer_url.0.trim_start_matches("https://").to_owned(),
     };
     MemberStatus {

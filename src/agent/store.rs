@@ -1,4 +1,4 @@
-//! The state folder: who this site is for ever, the records, and the marks outside the member volumes.
+//! The state folder: the permanent identity of this site, the records, and the marks outside the member volumes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::ports::{Fault, Loaded, Records};
 const SITE: &str = "quorate.site/1";
 const SITE_FILE: &str = "site.json";
 pub(crate) const RECORD: &str = quorate_api::document::format::RECORD;
-/// Also read by the supervisors.
+/// Supervisors read this format too.
 pub(crate) const MARK: &str = "quorate.highwater/1";
 
 /// Why the state folder cannot be used.
@@ -26,24 +26,28 @@ pub enum Error {
     /// A document cannot be read or written.
     #[error(transparent)]
     Document(#[from] durable::Error),
-    /// Another agent uses it, or it cannot be locked.
+    /// Another agent uses the folder, or it cannot be locked.
     #[error(transparent)]
     Lock(#[from] lock::Error),
     /// The folder belongs to another site or mesh.
-    #[error("{} says {field} {theirs:?}, the configuration says {ours:?}; it is fixed: undo the change, or use another state folder", path.display())]
+    #[error(
+        "{} contains {field} {theirs:?}, the configuration {ours:?}; it is fixed: undo the change, or use another \
+         state folder",
+        path.display()
+    )]
     OtherSite {
-        /// The file that holds it.
+        /// The file that contains the identity.
         path: PathBuf,
-        /// Which field.
+        /// The field that differs.
         field: &'static str,
-        /// What the folder says.
+        /// The value in the folder.
         theirs: String,
-        /// What the configuration says.
+        /// The value in the configuration.
         ours: String,
     },
 }
 
-/// Who a site is; fixed with the first start.
+/// The identity of a site; fixed at the first start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fixed {
@@ -56,7 +60,7 @@ pub struct Fixed {
 }
 
 impl Fixed {
-    /// Whose state folder this is; none if it is nobody's yet.
+    /// The identity in a state folder; none if it has none yet.
     pub fn read(root: &Path) -> Result<Option<Self>, Error> {
         Ok(durable::read(&root.join(SITE_FILE), SITE)?)
     }
@@ -70,7 +74,7 @@ pub struct StateFolder {
 }
 
 impl StateFolder {
-    /// Locks the folder and checks that it belongs to this site; the first time, it is made so.
+    /// Locks the folder and checks that it belongs to this site; the first start writes the identity.
     pub fn open(root: &Path, fixed: &Fixed) -> Result<Self, Error> {
         durable::create_folder(root)?;
         let lock = Lock::acquire(root)?;
@@ -114,7 +118,7 @@ impl StateFolder {
     }
 }
 
-/// `<state>/federations/<ns>.<name>`; neither part can hold a dot.
+/// `<state>/federations/<ns>.<name>`; neither part can contain a dot.
 pub fn folder(state: &Path, key: &FederationKey) -> PathBuf {
     state.join("federations").join(format!("{}.{}", key.namespace, key.name))
 }
@@ -124,8 +128,7 @@ pub fn mark_path(federation: &Path, slot_name: &str) -> PathBuf {
     federation.join("highwater").join(format!("{slot_name}.json"))
 }
 
-/// The record file of one federation. The lock on the state folder keeps other processes away, the version other
-/// tasks.
+/// The record file of one federation. The lock on the state folder excludes other processes, the version other tasks.
 #[derive(Debug)]
 pub struct FileRecords {
     folder: PathBuf,
@@ -134,7 +137,7 @@ pub struct FileRecords {
 }
 
 impl FileRecords {
-    /// The record in `folder`, that of one federation.
+    /// The record of one federation in `folder`.
     pub fn new(folder: PathBuf, key: &FederationKey) -> Self {
         Self { folder, name: key.name.clone(), version: Arc::default() }
     }
@@ -143,14 +146,14 @@ impl FileRecords {
         self.folder.join("record.json")
     }
 
-    /// A record that cannot be read is kept beside the one that will be rebuilt: a person may still want to look at it.
+    /// Copies an unreadable record aside before it is rebuilt, so that the operator can still inspect it.
     fn keep_unreadable(&self) {
         let aside = (0..1_000)
             .map(|n| self.folder.join(format!("record.json.unreadable-{n}")))
             .find(|path| !path.exists());
         let Some(aside) = aside else { return };
         if let Err(error) = fs::copy(self.record(), &aside) {
-            tracing::warn!(path = %aside.display(), %error, "the unreadable record cannot be kept aside");
+            tracing::warn!(path = %aside.display(), %error, "cannot copy the unreadable record");
         }
     }
 
@@ -159,7 +162,7 @@ impl FileRecords {
     }
 }
 
-/// fsync takes milliseconds: not on a thread that others wait for.
+/// fsync takes milliseconds, which would block other tasks of the thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, durable::Error> + Send + 'static,
 ) -> Result<T, Fault> {
@@ -190,10 +193,10 @@ impl Records for FileRecords {
     async fn store(&self, record: &Record, version: u64) -> Result<u64, Fault> {
         let mut current = self.version.lock().await;
         if *current != version {
-            return Err(Fault::new("the record was changed by somebody else; it is read again"));
+            return Err(Fault::new("the record was changed concurrently; it is read again"));
         }
         let (path, record) = (self.record(), record.clone());
-        // A write that failed half-way left either the old record or one that nobody was told of: both are safe.
+        // A write that failed half-way left the old record, or a new one that was reported to no peer: both are safe.
         blocking(move || durable::write(&path, RECORD, &record)).await?;
         *current += 1;
         Ok(*current)

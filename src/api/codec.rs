@@ -1,4 +1,5 @@
-//! Protobuf with small buffers: an agent listens to thousands of members, each with a message of a few hundred bytes now and then.
+//! Protobuf with small buffers: an agent has streams from thousands of members, each with an occasional message of a
+//! few hundred bytes.
 
 use std::marker::PhantomData;
 
@@ -6,9 +7,9 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// What a call begins with; a larger message gets the room that it needs.
+/// Initial size of the buffers of a call; they grow with larger messages.
 const BEGIN: usize = 512;
-/// When what is encoded goes out: as tonic has it.
+/// Encoded data is sent from this size on: the default of tonic.
 const SEND: usize = 32 * 1024;
 
 /// See the module.

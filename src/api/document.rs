@@ -1,22 +1,22 @@
-//! JSON documents inside messages: every one names its format, and none is read that is larger than it may be.
+//! JSON documents inside messages. Each one names its format, and its size is limited.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The largest document; gRPC refuses larger messages anyway (networking.md 5).
+/// The largest document; gRPC refuses larger messages anyway (docs/design/networking.md).
 pub const LIMIT: usize = 4 * 1024 * 1024;
 
-/// The formats that this version speaks. Fields may be added under the same number; a change of meaning takes the next.
+/// The formats that this version supports. New fields keep the number; a change of meaning requires the next one.
 pub mod format {
-    /// What one agent saw of its own members and links.
+    /// The observation of one agent: its local members and its links.
     pub const OBSERVATION: &str = "quorate.observation/1";
     /// The durable record of an agent.
     pub const RECORD: &str = "quorate.record/1";
-    /// What an agent tells others of its record.
+    /// The part of its record that an agent sends to others.
     pub const RECORD_SUMMARY: &str = "quorate.recordsummary/1";
-    /// The spec of a digest.
+    /// The spec with a given digest.
     pub const SPEC: &str = "quorate.spec/1";
-    /// Whether a name has a record at a site.
+    /// Whether a site has a record of a federation with a given name.
     pub const NAME: &str = "quorate.name/1";
     /// A ballot.
     pub const BALLOT: &str = "quorate.ballot/1";
@@ -32,19 +32,19 @@ pub mod format {
     pub const DRAIN: &str = "quorate.drain/1";
     /// The answer to it.
     pub const DRAIN_REPLY: &str = "quorate.drain-reply/1";
-    /// What a site asks the CA of a foreign etcd's peers for.
+    /// A certificate request of a site to the peer CA of an external etcd.
     pub const CERTIFICATE_REQUEST: &str = "quorate.certificate-request/1";
-    /// The certificate chain, once it is there.
+    /// The certificate chain, once it is issued.
     pub const CERTIFICATE: &str = "quorate.certificate/1";
     /// Files of a backup, by their ids.
     pub const COPIES: &str = "quorate.copies/1";
-    /// The manifest entry of one that is copied; the answer is its SHA-256.
+    /// The manifest entry of a backup file that is copied; the answer is its SHA-256.
     pub const COPY: &str = "quorate.copy/1";
-    /// What a member may start.
+    /// The permission for a member to run etcd.
     pub const GRANT: &str = "quorate.grant/1";
-    /// What a member reports.
+    /// The report of a member.
     pub const REPORT: &str = "quorate.report/1";
-    /// What a member's etcd says of itself.
+    /// The status of a member's etcd.
     pub const SAMPLE: &str = "quorate.sample/1";
 }
 
@@ -54,9 +54,9 @@ pub enum DocumentError {
     /// Another format, usually of a newer version.
     #[error("the document has format {given:?}, this version reads {expected:?} here; update the older side")]
     Format {
-        /// What was asked for.
+        /// The expected format.
         expected: String,
-        /// What came.
+        /// The received format.
         given: String,
     },
     /// Too large.
@@ -67,12 +67,12 @@ pub enum DocumentError {
         /// Its size.
         size: usize,
     },
-    /// Not what the format says.
+    /// The content does not match the format.
     #[error("the {format} document cannot be read; the sender has a bug or another version")]
     Unreadable {
         /// Its format.
         format: String,
-        /// What the parser said.
+        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -81,7 +81,7 @@ pub enum DocumentError {
     Encode(#[source] serde_json::Error),
 }
 
-/// As JSON.
+/// Encodes a document as JSON.
 pub fn encode<T: Serialize>(document: &T) -> Result<Vec<u8>, DocumentError> {
     let bytes = serde_json::to_vec(document).map_err(DocumentError::Encode)?;
     if bytes.len() > LIMIT {
@@ -90,10 +90,10 @@ pub fn encode<T: Serialize>(document: &T) -> Result<Vec<u8>, DocumentError> {
     Ok(bytes)
 }
 
-/// Reads a document that came as format `given`, if that is the expected one.
+/// Decodes a document with format `given`, if that is the expected one.
 pub fn decode<T: DeserializeOwned>(expected: &str, given: &str, bytes: &[u8]) -> Result<T, DocumentError> {
     if given != expected {
-        // A stranger chooses this text: keep only what a format name can be.
+        // The sender chooses this text: keep no more than a format name can have.
         let given = given.chars().take(64).collect();
         return Err(DocumentError::Format { expected: expected.to_owned(), given });
     }

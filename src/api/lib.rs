@@ -1,6 +1,6 @@
-//! Words on the wire: the CRDs, the protobuf services and the parsing of what users write.
+//! External formats: the CRDs, the protobuf services, and the parsing of configuration files and manifests.
 //!
-//! Strings are parsed here, once, into the newtypes of `quorate-core`. No IO and no loops belong here.
+//! Strings are parsed here, once, into the newtypes of `quorate-core`. No IO and no event loops belong here.
 
 mod codec;
 pub mod config;
@@ -16,7 +16,7 @@ mod yaml;
 
 pub use problem::Problem;
 
-/// The generated services that agents of different sites speak.
+/// The generated services between agents of different sites.
 #[allow(missing_docs, clippy::pedantic, clippy::all, reason = "generated code")]
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");

@@ -14,7 +14,7 @@ use crate::schema::walk;
 use crate::workload::Workloads;
 use crate::yaml::{self, Kind, Node};
 
-/// Made once: a process may read thousands of files.
+/// Created once: a process may read thousands of files.
 static SPEC: LazyLock<serde_json::Value> = LazyLock::new(|| schema(&definition(), "spec"));
 
 /// One federation that a file describes.
@@ -22,15 +22,16 @@ static SPEC: LazyLock<serde_json::Value> = LazyLock::new(|| schema(&definition()
 pub struct Manifest {
     /// Namespace and name.
     pub key: FederationKey,
-    /// What is wanted; it has a layout.
+    /// The spec; its layout is valid.
     pub spec: Spec,
     /// The digest that all sites must agree on.
     pub digest: Digest,
-    /// The slots that it asks for.
+    /// The slots of the spec.
     pub layout: Layout,
-    /// Nothing new is to be begun: the annotation [`PAUSE`] of this site's object, which no digest counts.
+    /// Whether no new operation may start: the annotation [`PAUSE`] of the local object, which is not part of the
+    /// digest.
     pub paused: bool,
-    /// How its members run on Kubernetes, which no digest counts either.
+    /// How its members run on Kubernetes, which is not part of the digest either.
     pub workloads: Workloads,
 }
 
@@ -45,13 +46,13 @@ pub struct ManifestError {
     pub problems: Vec<Problem>,
 }
 
-/// What one document of a file is: a federation, or its mistakes. One malformed object never stops the others.
+/// The result of one document of a file: a federation, or its mistakes. A malformed object never blocks the others.
 pub type Document = Result<Manifest, ManifestError>;
 
 /// Reads all documents of a file.
 ///
 /// # Errors
-/// All mistakes of all documents. Use [`parse_each`] to go on with the good ones.
+/// All mistakes of all documents. Use [`parse_each`] to continue with the valid ones.
 pub fn parse(text: &str) -> Result<Vec<Manifest>, ManifestError> {
     let (mut manifests, mut problems) = (Vec::new(), Vec::new());
     for document in parse_each(text)? {
@@ -63,7 +64,7 @@ pub fn parse(text: &str) -> Result<Vec<Manifest>, ManifestError> {
     if problems.is_empty() { Ok(manifests) } else { Err(ManifestError { problems }) }
 }
 
-/// Reads all documents of a file, each for itself.
+/// Reads all documents of a file separately.
 ///
 /// # Errors
 /// Only if the file as a whole is not YAML.
@@ -88,7 +89,7 @@ fn read(node: &Node) -> Document {
     let mut problems = Vec::new();
     let cr = object(node, &mut problems);
     let mut manifest = None;
-    // The arithmetic of half a spec would only confuse.
+    // The layout of an incomplete spec would only produce misleading errors.
     if let (Some(cr), true) = (cr, problems.is_empty()) {
         let read = from_cr(&cr).and_then(|(key, spec)| spec.layout().map(|layout| (key, spec, layout)));
         match read {
@@ -109,7 +110,7 @@ fn read(node: &Node) -> Document {
     manifest.filter(|_| problems.is_empty()).ok_or(ManifestError { problems })
 }
 
-/// The object as the CRD has it.
+/// Converts a document to the type of the CRD.
 fn object(node: &Node, problems: &mut Vec<Problem>) -> Option<FederatedEtcd> {
     const FIELDS: [&str; 5] = ["apiVersion", "kind", "metadata", "spec", "status"];
     let Kind::Map(entries) = &node.kind else {
@@ -147,7 +148,7 @@ fn object(node: &Node, problems: &mut Vec<Problem>) -> Option<FederatedEtcd> {
     Some(cr)
 }
 
-/// Name and namespace. What else Kubernetes keeps there is of no meaning to us, but a misspelt name is caught.
+/// Reads name and namespace. Other metadata of Kubernetes is ignored, but a misspelt field name is an error.
 fn metadata(node: &Node, problems: &mut Vec<Problem>) -> (Option<String>, Option<String>) {
     const FIELDS: [&str; 11] = [
         "name",

@@ -1,5 +1,5 @@
-//! Parts of a pod that are written as in a pod. Their types are those of Kubernetes, which ignore what they do not know; here a
-//! field that would be ignored is a mistake.
+//! Parts of the pod spec in the syntax of Kubernetes. The types of Kubernetes ignore unknown fields; here such a field
+//! is an error.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-/// A value of Kubernetes.
+/// A value with a type of Kubernetes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Native<T>(pub T);
 
-/// None of the types that are used here holds a fraction.
+/// None of the types that are used here contains a floating-point number.
 impl<T: PartialEq> Eq for Native<T> {}
 
 impl<T: Serialize> Serialize for Native<T> {
@@ -33,7 +33,7 @@ impl<'de, T: Serialize + DeserializeOwned> Deserialize<'de> for Native<T> {
     }
 }
 
-/// The first field that a type of Kubernetes did not take over.
+/// The path of the first field that a type of Kubernetes ignored.
 fn ignored(given: &Value, known: &Value) -> Option<String> {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => given.iter().find_map(|(name, value)| {
@@ -47,12 +47,13 @@ fn ignored(given: &Value, known: &Value) -> Option<String> {
     }
 }
 
-/// An object whose fields the definition does not list: that of an affinity alone is longer than everything of ours.
+/// An object without a schema for its fields: the schema of an affinity alone is longer than the rest of the
+/// definition.
 pub(crate) fn object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "nullable": true, "x-kubernetes-preserve-unknown-fields": true})
 }
 
-/// A list of them.
+/// A list of such objects.
 pub(crate) fn list(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array", "nullable": true, "maxItems": 32,
@@ -60,12 +61,12 @@ pub(crate) fn list(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Amounts by name: text, or a whole number as people write `cpu: 2`.
+/// Quantities by name: text, or a whole number as in `cpu: 2`.
 pub(crate) fn quantities_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "additionalProperties": {"x-kubernetes-int-or-string": true}})
 }
 
-/// Reads them.
+/// Reads quantities by name.
 pub(crate) fn quantities<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {

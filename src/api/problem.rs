@@ -36,7 +36,7 @@ pub(crate) fn joined(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// `; did you mean "zones"?`, or nothing if no name is near.
+/// `; did you mean "zones"?`, or nothing if no name is similar.
 pub(crate) fn nearest<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> String {
     const NEAR: f64 = 0.7;
     let scored = names.map(|name| (strsim::jaro_winkler(&word.to_lowercase(), &name.to_lowercase()), name));

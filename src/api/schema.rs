@@ -1,5 +1,5 @@
-//! Checks a YAML value against a JSON schema that we made ourselves: unknown fields, shapes and required fields, all
-//! mistakes at once. Serde alone would stop at the first one and know no line.
+//! Checks a YAML value against a JSON schema that this crate generates: unknown fields, shapes and required fields. It
+//! reports all mistakes at once and with their lines; serde alone would stop at the first one.
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
@@ -27,8 +27,8 @@ pub(crate) fn properties(schema: &Value) -> Option<&Map<String, Value>> {
     }
 }
 
-/// Adds what is wrong with `node` to `problems` and gives back what can be used: without unknown fields, without fields
-/// of a wrong shape. Nulls mean "absent".
+/// Adds the mistakes in `node` to `problems` and returns the usable rest: without unknown fields and without fields of
+/// a wrong shape. Null means "absent".
 pub(crate) fn walk(node: &Node, schema: &Value, path: &str, problems: &mut Vec<Problem>) -> Option<Value> {
     let mut wrong = |message: String| {
         problems.push(Problem::new(Some(node.line), path, message));
@@ -38,7 +38,7 @@ pub(crate) fn walk(node: &Node, schema: &Value, path: &str, problems: &mut Vec<P
         return match &node.kind {
             Kind::Null => None,
             Kind::Scalar(Value::String(_)) => Some(node.json()),
-            // An API server takes no other one without quotes.
+            // An API server accepts no other number without quotes.
             Kind::Scalar(Value::Number(number)) if !number.is_f64() => Some(node.json()),
             _ => wrong("must be text or a whole number: put it in quotes".to_owned()),
         };
@@ -83,7 +83,7 @@ pub(crate) fn walk(node: &Node, schema: &Value, path: &str, problems: &mut Vec<P
             for (i, item) in items.iter().enumerate() {
                 good.extend(walk(item, schema, &format!("{path}[{i}]"), problems));
             }
-            // With a hole in it the places of the others would be wrong.
+            // Without one item the indices of the others would be wrong.
             (good.len() == items.len()).then_some(Value::Array(good))
         }
         (Kind::Scalar(Value::String(text)), "string") => {

@@ -1,8 +1,8 @@
-//! Text as people save it: with a byte-order mark, or in UTF-16, as the `>` of PowerShell writes it.
+//! Decodes text files: UTF-8 with or without a byte-order mark, or UTF-16, which `>` of PowerShell writes.
 
 use crate::Problem;
 
-/// Reads the bytes of a file. What cannot be read is named with its line, and with the encoding that it seems to have.
+/// Decodes the content of a file. An error contains the line and the probable encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
     if let Some(rest) = bytes.strip_prefix(b"\xef\xbb\xbf") {
         return utf8(rest);
@@ -12,7 +12,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(problem("it is UTF-32: save it as UTF-8")),
         [0xff, 0xfe, ref rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, ref rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // No text has zeros: without a mark, these say which half of a letter comes first.
+        // Text contains no zero bytes: without a byte-order mark their position shows the byte order of UTF-16.
         [1..=0xff, 0, 1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0, 1..=0xff, 0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
         _ => utf8(bytes),

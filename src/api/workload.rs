@@ -1,6 +1,6 @@
-//! How the members of a federation run on Kubernetes. The configuration of a site says it for all federations there, a
-//! `FederatedEtcd` for its own members, and one of its clusters for those there: what is given replaces what is more general,
-//! field by field.
+//! Settings of members on Kubernetes. The configuration of a site sets them for all federations there, a
+//! `FederatedEtcd` for its own members, and one of its clusters for the members in that cluster. The more specific
+//! setting replaces the more general one, field by field.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use crate::config::Kubernetes;
 use crate::native::{self, Native};
 
-/// What a `FederatedEtcd` says of its members on Kubernetes, for all its clusters and for some of them.
+/// The settings of a `FederatedEtcd` for its members on Kubernetes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Workloads {
-    /// For all.
+    /// For all clusters.
     pub general: Workload,
-    /// For one cluster each.
+    /// For single clusters.
     pub exceptions: BTreeMap<SiteName, Workload>,
 }
 
 impl Workloads {
-    /// What the configuration of a site becomes for this federation.
+    /// The section of a site's configuration, with the settings of this federation applied.
     #[must_use]
     pub fn at(&self, site: &SiteName, section: &Kubernetes) -> Kubernetes {
         let section = section.clone().with(&self.general);
@@ -33,20 +33,20 @@ impl Workloads {
     }
 }
 
-/// What a `FederatedEtcd` says of its members in clusters of Kubernetes. Machines have nothing of it.
+/// Settings of the members on Kubernetes. They have no effect on members that run on machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Workload {
-    /// The volumes of the members. A volume that is there grows with its size and keeps its class.
+    /// The volumes of the members. A larger size also expands existing volumes; an existing volume keeps its class.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<VolumeSection>,
     /// Requests and limits of a member's containers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
-    /// Their pods. A pod that runs takes it over with its next restart.
+    /// The pods of the members. A running pod gets changes at its next restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<Pods>,
-    /// The Service `<name>-client`.
+    /// The Service `<name>-client`, for applications.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_service: Option<ClientService>,
 }
@@ -69,11 +69,11 @@ pub struct VolumeSection {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Resources {
-    /// What is asked for.
+    /// Resource requests, such as `cpu` and `memory`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "native::quantities")]
     #[schemars(schema_with = "native::quantities_schema")]
     pub requests: BTreeMap<String, String>,
-    /// What is not exceeded.
+    /// Resource limits, such as `cpu` and `memory`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "native::quantities")]
     #[schemars(schema_with = "native::quantities_schema")]
     pub limits: BTreeMap<String, String>,
@@ -85,7 +85,7 @@ impl Resources {
     }
 }
 
-/// The pods of members, in the words of Kubernetes.
+/// The pods of members, with the fields of a Kubernetes pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Pods {
@@ -96,16 +96,16 @@ pub struct Pods {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "native::list")]
     pub tolerations: Option<Vec<Native<Toleration>>>,
-    /// Affinities. The zone of a member is added to them.
+    /// Affinity rules. A rule for the zone of the member is added.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "native::object")]
     pub affinity: Option<Native<Affinity>>,
-    /// How members are spread. Without a labelSelector it is about the members of this federation. Absent: over nodes, as far as
-    /// there are any.
+    /// How members are spread. A constraint without a labelSelector applies to the members of this federation. Absent:
+    /// members run on different nodes if possible.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "native::list")]
     pub topology_spread_constraints: Option<Vec<Native<TopologySpreadConstraint>>>,
-    /// The priority class. Whoever has more may take a member's place on a full node.
+    /// The priority class. On a full node, pods with a higher priority can preempt a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
@@ -113,14 +113,14 @@ pub struct Pods {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub runtime_class_name: Option<String>,
-    /// The ServiceAccount. It gets no token; admission may look at its name.
+    /// The ServiceAccount. No token is mounted; admission policies may depend on its name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub service_account_name: Option<String>,
-    /// Further labels.
+    /// Additional labels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Further annotations.
+    /// Additional annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
 }
@@ -129,29 +129,31 @@ pub struct Pods {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientService {
-    /// How it is reached. Absent: within the cluster.
+    /// The type of the Service. Absent: `ClusterIP`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<ServiceKind>,
-    /// Further labels.
+    /// Additional labels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Further annotations.
+    /// Additional annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
     /// The class of the load balancer.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub load_balancer_class: Option<String>,
-    /// Host names and addresses under which clients reach it besides its own: the certificates of the members name them.
+    /// Additional host names and IP addresses under which clients reach the Service. The certificates of the members
+    /// contain them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub names: Option<Vec<String>>,
 }
 
-/// How a Service is reached: from within the cluster, at a port of each node, or at a load balancer.
+/// The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
+/// `ClusterIP`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ServiceKind {
-    /// An address of the cluster.
+    /// An address within the cluster.
     ClusterIP,
     /// A port of each node.
     NodePort,
@@ -159,7 +161,7 @@ pub enum ServiceKind {
     LoadBalancer,
 }
 
-/// Takes over what is given.
+/// Replaces the general value if a special one is given.
 fn over<T: Clone>(general: &mut Option<T>, special: Option<&T>) {
     if let Some(special) = special {
         *general = Some(special.clone());
@@ -172,7 +174,7 @@ impl Pods {
     }
 
     pub(crate) fn over(&mut self, special: &Self) {
-        // Without `..`: a new field must be thought of here.
+        // Without `..`, so that a new field is a compile error here.
         let Self {
             node_selector,
             tolerations,

@@ -1,4 +1,4 @@
-//! YAML with line numbers: what a person wrote, before it is anything else.
+//! YAML with line numbers, as the first step of parsing.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde_saphyr::Spanned;
 
 use crate::problem::Problem;
 
-/// A value and the line that it stands on.
+/// A value and its line.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) line: u64,
@@ -65,7 +65,7 @@ impl Node {
         }
     }
 
-    /// The line of a path such as `spec.clusters[1].name`, or of the nearest thing above it that exists.
+    /// The line of a path such as `spec.clusters[1].name`, or of its nearest parent that exists.
     pub(crate) fn line_of(&self, path: &str) -> u64 {
         let mut node = self;
         let mut line = self.line;
@@ -108,7 +108,7 @@ pub(crate) fn documents(text: &str) -> Result<Vec<Node>, Problem> {
     Ok(nodes.into_iter().filter(|node| !matches!(node.kind, Kind::Null)).collect())
 }
 
-/// What is copied from a web page may have blanks that look like one and are none for YAML.
+/// Text that is copied from a web page may contain characters that look like a space, but are none in YAML.
 fn strange_blank(text: &str) -> Option<Problem> {
     let strange = |c: &char| c.is_whitespace() && !c.is_ascii() || matches!(*c, '\u{200b}' | '\u{feff}');
     text.lines().zip(1..).find_map(|(line, number)| {
@@ -119,10 +119,10 @@ fn strange_blank(text: &str) -> Option<Problem> {
     })
 }
 
-/// The message without the place, which we print ourselves.
+/// The message without the position, which [`Problem`] contains.
 fn first_line(message: &str) -> String {
     let line = message.lines().next().unwrap_or_default();
-    // The place, and advice for programmers.
+    // Removes the position, and advice for programmers.
     let end = [" at line ", ", set DuplicateKeyPolicy"].iter().filter_map(|tail| line.find(tail)).min();
     line.get(..end.unwrap_or(line.len())).unwrap_or(line).trim_start_matches("error: ").to_owned()
 }

@@ -1,5 +1,5 @@
-//! The git hash for `quorate version`: from the environment, else from git, else none. Only release builds ask git:
-//! a development build would be made anew with every commit.
+//! The git hash for `quorate version`: from the environment, else from git, else `unknown`. Only release builds call
+//! git: otherwise every commit would trigger a rebuild during development.
 
 use std::process::Command;
 

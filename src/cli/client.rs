@@ -81,7 +81,7 @@ impl Client {
         self.get(&format!("/v1/federations/{namespace}/{name}")).await
     }
 
-    /// What the agent says of itself and of the mesh.
+    /// The agent's report about itself and the mesh.
     pub async fn site(&self) -> Result<SiteReport, Failure> {
         match self.get("/v1/site").await? {
             Some(site) => Ok(site),
@@ -140,7 +140,7 @@ impl Client {
     async fn fetch(&self, path: &str, post: bool) -> Result<Option<Bytes>, Failure> {
         let Ok(answer) = tokio::time::timeout(self.deadline, self.exchange(path, post)).await else {
             let message = format!("the agent at {self} gave no answer within {:?}", self.deadline);
-            let hint = "look at the agent's log; it may be stuck on a disk";
+            let hint = "check the agent's log; it may be blocked by a disk";
             return Err(Failure::message(Exit::Timeout, message).hint(hint));
         };
         let (code, body) = answer?;
@@ -155,7 +155,7 @@ impl Client {
         }
     }
 
-    /// One question, or a wish that something is done.
+    /// One request: GET, or POST to start an action.
     pub(crate) async fn exchange(&self, path: &str, post: bool) -> Result<(u16, Bytes), Failure> {
         let socket = match &self.way {
             Way::Socket(socket) => socket,
@@ -182,7 +182,7 @@ impl Client {
             let body = Limited::new(answer.into_body(), LIMIT).collect().await;
             anyhow::Ok((code, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
         };
-        // The connection does its work only while somebody waits for it.
+        // The connection makes progress only while it is polled.
         tokio::select! {
             answer = answer => answer.map_err(broken),
             end = connection => Err(broken(match end {
@@ -204,12 +204,12 @@ impl Client {
             ),
             io::ErrorKind::ConnectionRefused => (
                 format!("no agent listens on {self} any more"),
-                "start the agent again; etcd goes on without it",
+                "restart the agent; etcd keeps running without it",
             ),
             io::ErrorKind::PermissionDenied => {
                 (format!("{self} may not be used by this user"), "run this command as the user of the agent")
             }
-            _ => (format!("cannot reach the agent at {self}"), "look at the agent's log"),
+            _ => (format!("cannot reach the agent at {self}"), "check the agent's log"),
         };
         Failure::new(Exit::Unreachable, anyhow::Error::new(error).context(what)).hint(hint)
     }

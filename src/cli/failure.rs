@@ -1,32 +1,32 @@
-//! How a command ends when it cannot do what was asked: the error once, a hint, and an exit code that scripts can use.
+//! Failures of commands: the error, a hint, and an exit code for scripts.
 
 use std::fmt;
 use std::process::ExitCode;
 
-/// What the exit code says.
+/// The exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Something that we did not think of.
+    /// An unexpected error.
     Bug = 1,
-    /// What was asked for is wrong: arguments, a file, a name.
+    /// Wrong arguments, file or name.
     Usage = 2,
-    /// It would be unsafe.
+    /// Refused as unsafe.
     Unsafe = 3,
-    /// Nobody answers.
+    /// No answer.
     Unreachable = 4,
-    /// It took too long.
+    /// Timed out.
     Timeout = 5,
 }
 
 /// For the help of the whole program.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  a bug, or something unexpected
-  2  wrong usage: arguments, a file or a name
-  3  refused because it would be unsafe
-  4  nobody answers
-  5  it took too long";
+  0  success
+  1  unexpected error
+  2  wrong arguments, file or name
+  3  refused as unsafe
+  4  no answer from an agent or etcd
+  5  timed out";
 
 /// Why a command did not do what was asked.
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! The agent of a Kubernetes cluster, reached through kubectl: whoever may run a program in its pod may ask it. No port is
-//! opened for that, and nothing is needed here but the kubeconfig that kubectl uses anyway.
+//! Queries the agent of a Kubernetes cluster through `kubectl exec`, so every user who may exec into its pod has
+//! access. This opens no port and needs only kubectl and its kubeconfig.
 
 use std::fmt;
 use std::process::{ExitCode, Stdio};
@@ -10,17 +10,17 @@ use tokio::process::Command;
 
 use crate::failure::{Exit, Failure};
 
-/// Where the image has the program.
+/// Path of the program in the image.
 const PROGRAM: &str = "/quorate";
-/// Where the chart puts the configuration of the agent.
+/// Path at which the chart mounts the configuration of the agent.
 const CONFIG: &str = "/etc/quorate/quorate.yaml";
 
-/// The agents of one cluster; the one that is active has the answers.
+/// The agents of one Kubernetes cluster; only the active one answers queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
     context: String,
     namespace: String,
-    /// Of the release: its Lease is called so too.
+    /// Name of the Helm release, which is also that of its Lease.
     release: String,
 }
 
@@ -37,7 +37,7 @@ impl Pod {
         Self { context: context.to_owned(), namespace: namespace.to_owned(), release: release.to_owned() }
     }
 
-    /// The answer of the active agent to a path of its API.
+    /// Requests a path of the API from the active agent; returns the status code and the body.
     pub(crate) async fn ask(&self, path: &str, post: bool) -> Result<(u16, Bytes), Failure> {
         let pod = self.active().await?;
         let exec = [&pod, "-c", "agent", "--", PROGRAM, "ask", path];
@@ -47,12 +47,12 @@ impl Pod {
         let code = line.and_then(|end| std::str::from_utf8(answer.get(..end)?).ok()?.parse().ok());
         match (code, line) {
             (Some(code), Some(line)) => Ok((code, Bytes::from(answer).slice(line + 1..))),
-            _ => Err(Failure::message(Exit::Bug, format!("the agent of {self} is of another version"))
+            _ => Err(Failure::message(Exit::Bug, format!("the agent of {self} has another version"))
                 .hint("use the `quorate` that the agent runs")),
         }
     }
 
-    /// Runs this program beside the active agent and with its configuration, with the output here.
+    /// Runs this program in the pod of the active agent with its configuration; `output` receives its stdout.
     pub(crate) async fn run(&self, args: &[&str], output: Stdio) -> Result<ExitCode, Failure> {
         let pod = self.active().await?;
         let mut command = self.command(&self.beside("exec", &[&pod, "-c", "agent", "--", PROGRAM]));
@@ -61,7 +61,7 @@ impl Pod {
         Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Bug as u8)))
     }
 
-    /// Applies an object as `kubectl apply` does, in its own namespace.
+    /// Runs `kubectl apply` on an object, which contains its namespace.
     pub(crate) async fn apply(&self, object: &str) -> Result<(), Failure> {
         self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await.map(drop)
     }
@@ -70,17 +70,18 @@ impl Pod {
         let ask = self.beside("get", &["lease", &self.release, "-o", "jsonpath={.spec.holderIdentity}"]);
         let holder = String::from_utf8_lossy(&self.kubectl(&ask, b"").await?).trim().to_owned();
         if holder.is_empty() {
-            let message =
-                format!("no agent is active in {self}, by Lease {}/{}", self.namespace, self.release);
-            return Err(
-                Failure::message(Exit::Unreachable, message).hint("etcd goes on without; look at its pods")
+            let message = format!(
+                "no agent is active in {self}: Lease {}/{} has no holder",
+                self.namespace, self.release
             );
+            return Err(Failure::message(Exit::Unreachable, message)
+                .hint("etcd keeps running without an agent; check the agent's pods"));
         }
-        // The uid of the pod comes after its name.
+        // The identity is the name of the pod, an underscore and its uid.
         Ok(holder.split('_').next().unwrap_or_default().to_owned())
     }
 
-    /// A command of kubectl about something in the namespace of the agents.
+    /// Arguments for kubectl in the namespace of the agents.
     fn beside<'a>(&'a self, verb: &'a str, args: &[&'a str]) -> Vec<&'a str> {
         [&[verb, "--namespace", &self.namespace], args].concat()
     }
@@ -96,7 +97,7 @@ impl Pod {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(missing)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // Whoever does not read says why in the end.
+            // If kubectl does not read its input, its stderr contains the reason.
             let _ = stdin.write_all(input).await;
         }
         let output = child.wait_with_output().await?;
@@ -111,6 +112,6 @@ impl Pod {
 }
 
 fn missing(error: std::io::Error) -> Failure {
-    Failure::new(Exit::Usage, anyhow::Error::new(error).context("kubectl cannot be started"))
-        .hint("install kubectl; with --context everything goes through it")
+    Failure::new(Exit::Usage, anyhow::Error::new(error).context("cannot start kubectl"))
+        .hint("install kubectl: --context needs it")
 }

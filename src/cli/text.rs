@@ -1,10 +1,10 @@
-//! Files that people write.
+//! Text files that users write, in any supported encoding.
 
 use std::path::Path;
 
 use crate::failure::{Exit, Failure};
 
-/// The text of a file, in whichever encoding that can be told.
+/// Reads a text file and detects its encoding.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| {
         let error = anyhow::Error::new(error).context(format!("cannot read {}", path.display()));
@@ -13,7 +13,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     decode(&path.display().to_string(), &bytes)
 }
 
-/// The text of bytes that came from somewhere.
+/// Decodes bytes and detects their encoding; `name` is their origin, for errors.
 pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<String, Failure> {
     quorate_api::text::decode(bytes).map_err(|problem| {
         let line = problem.line.map(|line| format!(":{line}")).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! An etcd that quorate did not create becomes a federation: what must hold before it does, and what sites ask of the
-//! CA of its peers. Nothing is born: the ballot agrees on uid, epoch and spec, and the record takes the cluster as it is.
+//! Adoption of an external etcd: its preconditions, and the certificates that sites request from the CA of its peers.
+//! Nothing is bootstrapped: the ballot agrees on uid, epoch and spec, and the record takes the cluster as it is.
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -9,7 +9,7 @@ use crate::federation::spec::AdoptSpec;
 use crate::id::{Epoch, ObjectName, PeerUrl, SiteName, Slot};
 use crate::reason::{Code, Reason};
 
-/// What was seen of a foreign etcd through its declared endpoints.
+/// What was observed of an external etcd through its declared endpoints.
 #[derive(Debug, Clone, Copy)]
 pub struct Foreign<'a> {
     /// The statuses, one for each member that answered.
@@ -18,7 +18,7 @@ pub struct Foreign<'a> {
     pub list: Option<&'a MemberList>,
 }
 
-/// Everything that stands against adopting it, worst first.
+/// Everything that blocks the adoption, worst first.
 pub fn obstacles(adopt: &AdoptSpec, federation: &ObjectName, seen: Foreign<'_>) -> Vec<Reason> {
     let about = |code: Code| Reason::new(code).site(&adopt.cluster);
     let Some(first) = seen.statuses.first() else {
@@ -37,7 +37,7 @@ pub fn obstacles(adopt: &AdoptSpec, federation: &ObjectName, seen: Foreign<'_>) 
     let mut found = Vec::new();
     for member in list.iter() {
         let mut add = |code: Code| found.push(about(code).member(member.id));
-        // Then its site would seem to host it, and that site's agent knows nothing of it.
+        // Otherwise that site would seem to host the member, although its agent does not know it.
         if member.peer_url.slot(federation).is_some() {
             add(Code::AdoptNameClash);
         }
@@ -58,7 +58,7 @@ fn single_https(url: &PeerUrl) -> bool {
     url.0.starts_with("https://") && !url.0.contains(',')
 }
 
-/// The cluster as the record takes it, once nothing stands against that.
+/// The cluster as the record stores it, if nothing blocks the adoption.
 ///
 /// # Errors
 /// The worst obstacle.
@@ -76,37 +76,37 @@ pub fn taken(
     Ok(Seeded { epoch, cluster: adopt.cluster_id, member })
 }
 
-/// Which certificate of the peer side is asked for.
+/// The kinds of peer certificates that a site can request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CertificateKind {
-    /// What the peer port of a slot shows.
+    /// The server certificate for the peer port of a slot.
     PeerServer {
         /// The slot.
         slot: Slot,
         /// The host of its peer URL.
         host: SmolStr,
     },
-    /// What the member of a slot shows to others.
+    /// The client certificate of the member of a slot.
     PeerClient {
         /// The slot.
         slot: Slot,
     },
-    /// What the agent shows to peer ports that it looks at.
+    /// The client certificate that the agent uses to probe peer ports.
     Probe,
 }
 
-/// What a site asks the CA of the foreign peers for. The key stays at the site.
+/// A site's certificate request to the CA of the external peers. The key stays at the site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateRequest {
-    /// For what. It alone decides the names in the certificate, not what the request says.
+    /// The kind of certificate. It alone decides the names in the certificate, not the content of the request.
     pub kind: CertificateKind,
-    /// The request as PEM; only its public key counts.
+    /// The request as PEM; only its public key is used.
     pub request: String,
 }
 
 impl CertificateKind {
-    /// Whether a site may ask for it: only for its own slots, under their own names.
+    /// Whether a site may request it: only for its own slots, under their own names.
     pub fn belongs_to(&self, site: &SiteName, federation: &ObjectName) -> bool {
         match self {
             Self::PeerServer { slot, host } => {

@@ -1,5 +1,5 @@
-//! Backups without configuration (backup.md 4): when something is saved, and whether enough sites hold it. None of it gives a say in
-//! membership (rule I17).
+//! Automatic backups (docs/design/backup.md): when one is due, and whether enough sites hold it. Holding backups gives
+//! a site no influence on membership (rule I17).
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
@@ -13,9 +13,9 @@ use crate::federation::view::View;
 use crate::id::{Epoch, Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
 
-/// Milliseconds after which the first changes after a full snapshot are saved, so that a new federation is safe soon.
+/// Milliseconds until the first incremental backup after a full snapshot, so that a new federation is protected soon.
 const FIRST_MS: u64 = 15_000;
-/// The site that saves, and two others (backup.md 4).
+/// The site that makes the backups, and two others.
 const SITES: usize = 3;
 
 /// What a site holds of a federation's backups.
@@ -27,41 +27,41 @@ pub struct Copies {
     pub chain: Option<SmolStr>,
     /// Its revision.
     pub full: Revision,
-    /// The last revision of it and the changes after it.
+    /// The last revision in it and its incremental backups.
     pub last: Revision,
-    /// When that was saved, in seconds since 1970; for people.
+    /// When that revision was backed up, in seconds since 1970; for display.
     #[serde(default)]
     pub at_s: u64,
-    /// On how many other volumes of this site the same lies.
+    /// The number of other volumes of this site that hold the same.
     #[serde(default, skip_serializing_if = "is_none")]
     pub keepers: u8,
-    /// What somebody at this site wants saved now.
+    /// The backup that is requested at this site now.
     #[serde(default)]
     pub wanted: Wanted,
-    /// Why saving does not go on as it should, as the site that saves sees it.
+    /// What blocks backups, as the site that makes them reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Reason>,
 }
 
-/// Up to which revision everything is to be saved now.
+/// The revision up to which an immediate backup is requested.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    /// Of this epoch: the next one may count from the beginning.
+    /// The epoch of the revisions: the next one may count from the beginning.
     pub epoch: Epoch,
-    /// In whatever way.
+    /// In any backup, full or incremental.
     pub any: Revision,
     /// In one full snapshot.
     pub full: Revision,
 }
 
 impl Wanted {
-    /// Everything up to a revision of an epoch.
+    /// A request for everything up to a revision of an epoch.
     pub const fn until(epoch: Epoch, revision: Revision, how: Work) -> Self {
         let full = if matches!(how, Work::Full) { revision } else { Revision(0) };
         Self { epoch, any: revision, full }
     }
 
-    /// What both want; an older epoch is over.
+    /// Both requests combined; a request of an older epoch is void.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match self.epoch.cmp(&other.epoch) {
@@ -71,7 +71,7 @@ impl Wanted {
         }
     }
 
-    /// What of it is left to do in an epoch, where so much is saved.
+    /// The part of it that is left to do in an epoch, given the revisions that are already backed up.
     pub fn left(self, epoch: Epoch, full: Revision, last: Revision) -> Option<Work> {
         let same = self.epoch == epoch;
         let (all, rest) = (same && self.full > full, same && self.any > last);
@@ -84,31 +84,31 @@ const fn is_none(keepers: &u8) -> bool {
     *keepers == 0
 }
 
-/// Whether the other agents of the own site keep copies too: only where two other sites cannot (backup.md 4).
+/// Whether the standby replicas of the local site keep copies too: only where two other sites cannot.
 pub const fn needs_keepers(other_sites: usize) -> bool {
     other_sites + 1 < SITES
 }
 
-/// What is to be saved.
+/// The kind of backup that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Everything.
+    /// A full snapshot.
     Full,
-    /// What came after the last revision that is safe.
+    /// An incremental backup: the changes after the last revision that is backed up.
     Changes,
 }
 
-/// How often something is saved.
+/// How often backups are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// Seconds from one full snapshot to the next.
     full_s: u64,
-    /// Milliseconds after which changes are saved.
+    /// Milliseconds between incremental backups.
     changes_ms: u64,
 }
 
 impl Schedule {
-    /// As a spec says it, or does not.
+    /// The schedule of a spec, with defaults.
     pub fn of(spec: &Spec) -> Self {
         let backup = spec.backup.as_ref();
         let full = backup.and_then(|backup| backup.full_interval_seconds).unwrap_or(BackupSpec::FULL_S);
@@ -117,30 +117,30 @@ impl Schedule {
         Self { full_s: u64::from(full).max(1), changes_ms: u64::from(changes) * 1_000 }
     }
 
-    /// Seconds after which changes are saved.
+    /// Seconds between incremental backups.
     pub const fn changes_s(self) -> u64 {
         self.changes_ms / 1_000
     }
 }
 
-/// What was saved before.
+/// The backups that exist already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Past {
-    /// When the newest full snapshot was made, in seconds since 1970; none if there is none to go on from.
+    /// When the newest full snapshot was made, in seconds since 1970; none if there is none to continue from.
     pub full_s: Option<u64>,
-    /// There are changes after it.
+    /// There are incremental backups after it.
     pub changes: bool,
-    /// There are changes that are not saved.
+    /// There are changes that are not backed up.
     pub moved: bool,
     /// For how many milliseconds at most.
     pub since_ms: u64,
-    /// Somebody waits for it.
+    /// An immediate backup is requested.
     pub wanted: Option<Work>,
 }
 
-/// What is to be saved now. A wrong clock costs a full snapshot too many or one that comes late, and never a change.
+/// The backup that is due now. A wrong clock causes an additional or late full snapshot, but never loses a change.
 pub fn due(uid: Uid, Schedule { full_s, changes_ms }: Schedule, now_s: u64, past: Past) -> Option<Work> {
-    // Not all federations of a site at the same minute.
+    // Spreads the full snapshots of a site's federations over time.
     let offset = u64::try_from(uid.0 % u128::from(full_s)).unwrap_or_default();
     let turn = |at: u64| at.saturating_add(offset) / full_s;
     if past.wanted == Some(Work::Full) || past.full_s.is_none_or(|at| turn(now_s) > turn(at)) {
@@ -159,23 +159,24 @@ pub fn told(view: &View) -> impl Iterator<Item = (&SiteName, &Copies)> {
     view.sites.iter().filter_map(|site| Some((&site.name, site.observation.as_ref()?.backup.as_ref()?)))
 }
 
-/// What all sites want saved now.
+/// The immediate backups that all sites request, combined.
 pub fn wanted(view: &View) -> Wanted {
     told(view).fold(Wanted::default(), |all, (_, copies)| all.and(copies.wanted))
 }
 
-/// The newest backup of all sites, as the site tells of it that holds it.
+/// The newest backup of all sites, as reported by the site that holds it.
 pub fn newest(view: &View) -> Option<&Copies> {
     let held = told(view).map(|(_, copies)| copies).filter(|copies| copies.chain.is_some());
     held.max_by_key(|copies| (copies.epoch, copies.last, copies.full))
 }
 
-/// What people see: up to which revision enough sites hold everything, and which. While there are not enough, what they have in common.
+/// The backup status for users: the revision up to which enough sites hold everything, and those sites. With too few
+/// sites, what they have in common.
 pub fn status(view: &View) -> BackupStatus {
     common(&told(view).collect::<Vec<_>>(), view.sites.len().min(SITES))
 }
 
-/// Whether enough sites hold everything up to a revision, as a status says it.
+/// Whether enough sites hold everything up to a revision, according to a status.
 pub fn holds(status: &Status, revision: Revision) -> bool {
     let far = status.backup.revision.and_then(|saved| i64::try_from(saved).ok());
     far.is_some_and(|far| far >= revision.0) && status.backup.sites.len() >= status.sites.len().min(SITES)
@@ -202,12 +203,12 @@ fn common(told: &[(&SiteName, &Copies)], enough: usize) -> BackupStatus {
     }
 }
 
-/// For how many seconds at most there are changes that no verified backup has.
+/// The maximum age, in seconds, of changes that no verified backup contains.
 pub fn age_s(view: &View) -> Option<u64> {
     view.sites.iter().filter(|s| s.heard()).filter_map(|s| s.observation.as_ref()?.backup_age_s).min()
 }
 
-/// Whether enough sites hold a backup with what was written more than two intervals ago, in words; or why not.
+/// Whether enough sites hold a backup of everything that was written more than two intervals ago, as text; or why not.
 pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
     if told(view).next().is_none() {
         return Err(Code::NoBackup.into());
@@ -318,7 +319,7 @@ mod tests {
         };
         assert_eq!(said([("", 0, 0), ("", 0, 0), ("", 0, 0)]), (None, String::new()));
         assert_eq!(said([("a", 5, 5), ("a", 5, 5), ("", 0, 0)]), (Some(5), "east north".to_owned()));
-        // Changes count once they are where the snapshot is, and only as far as all of them have them.
+        // Incremental backups count only where their full snapshot is, and only up to the revision that all sites have.
         assert_eq!(said([("a", 5, 9), ("a", 5, 5), ("a", 5, 5)]), (Some(9), "east".to_owned()));
         assert_eq!(said([("a", 5, 9), ("a", 5, 9), ("a", 5, 20)]), (Some(9), "east north west".to_owned()));
         assert_eq!(said([("b", 20, 20), ("a", 5, 20), ("b", 20, 20)]), (Some(20), "east west".to_owned()));

@@ -1,16 +1,17 @@
-//! Old revisions that nobody compacts. Kubernetes compacts every five minutes, and some rely on etcd's own flags; where nobody does,
-//! the database grows until etcd refuses every write.
+//! Compaction of old revisions if no client does it. Kubernetes compacts every five minutes, and some clients rely on
+//! etcd's own flags; without either the database grows until etcd refuses every write.
 
 use std::collections::VecDeque;
 
 use crate::id::Revision;
 
 const MINUTE_MS: u64 = 60_000;
-/// What a watch that was interrupted may want to read again. With less room left it has to begin anew rather than everybody stop.
+/// History that an interrupted watch may want to read again. With little space left, that watch has to start again:
+/// better than an etcd that refuses writes.
 const HISTORY_MS: u64 = 60 * MINUTE_MS;
 const SHORT_MS: u64 = 5 * MINUTE_MS;
 
-/// How much history stays in a database of this size; none = whoever uses it has room enough for all of it.
+/// How much history to keep in a database of this size; none = there is room for all of it.
 const fn kept_ms(db_size: u64, quota: u64) -> Option<u64> {
     if db_size < quota / 2 {
         None
@@ -21,28 +22,28 @@ const fn kept_ms(db_size: u64, quota: u64) -> Option<u64> {
     }
 }
 
-/// The revisions of the last hour, one for each minute.
+/// The revisions of the last hour, one per minute.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     seen: VecDeque<(u64, Revision)>,
-    /// Up to where it was compacted from here.
+    /// The revision of the last compaction from here.
     done: Revision,
 }
 
 impl History {
-    /// Takes note of a revision of now.
+    /// Records the current revision.
     pub fn note(&mut self, now: u64, revision: Revision) {
         if self.seen.back().is_some_and(|(at, _)| now.saturating_sub(*at) < MINUTE_MS) {
             return;
         }
         self.seen.push_back((now, revision));
-        // The oldest one that is old enough is the one to compact at.
+        // Of the entries that are at least an hour old only the newest is needed: the revision to compact at.
         while self.seen.get(1).is_some_and(|(at, _)| now.saturating_sub(*at) >= HISTORY_MS) {
             self.seen.pop_front();
         }
     }
 
-    /// Up to where a database of this size has to be compacted. Each answer is given once.
+    /// The revision at which a database of this size has to be compacted. Each one is returned once.
     pub fn due(&mut self, now: u64, db_size: u64, quota: u64) -> Option<Revision> {
         let kept = kept_ms(db_size, quota)?;
         let old = self.seen.iter().rev().find(|(at, _)| now.saturating_sub(*at) >= kept);

@@ -1,20 +1,21 @@
-//! How the data of two members are compared, so that nobody who writes notices.
+//! How the data of two members are compared without a noticeable effect on clients.
 //!
-//! For a HashKV a member reads all its data, at some 4 s for each GB, and applies nothing meanwhile: no write that a client sends to it
-//! is acknowledged. What it hashed for a compaction it has in memory, and tells at once.
+//! For a HashKV a member reads all its data, which takes about 4 s per GB, and applies nothing meanwhile: writes that
+//! clients send to it are not acknowledged. A hash that it computed for a compaction is in memory and returned
+//! immediately.
 
-/// A database that is read within a tenth of a second or two.
+/// A database of this size is read within one or two tenths of a second.
 const SMALL: u64 = 32 << 20;
-/// Bytes that etcd reads and hashes in a second at least, from a slow disk with a cold cache.
+/// Bytes per second that etcd reads and hashes at least, from a slow disk with a cold cache.
 const SPEED: u64 = 50 << 20;
-/// Until a small database has answered.
+/// Timeout for a small database.
 const LIMIT_MS: u64 = 60_000;
-/// Until a member that had nothing in memory is asked again.
+/// Pause before a member that had no hash in memory is asked again.
 const LATER_MS: u64 = 10_000;
-/// The longest pause after hashes that never came.
+/// The longest pause after hashes that were never returned.
 const PAUSE_MS: u64 = 3_600_000;
 
-/// Whether a member reads all its data so fast that nobody notices.
+/// Whether a member reads all its data so fast that no client notices.
 pub const fn is_small(db_size: u64) -> bool {
     db_size <= SMALL
 }
@@ -22,15 +23,16 @@ pub const fn is_small(db_size: u64) -> bool {
 /// Where a hash comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// From memory, of the data before some compaction.
+    /// From memory, of the data before a compaction.
     Remembered,
-    /// From all data, by two members at once.
+    /// From all data, by two members at the same time.
     Small,
     /// From all data, by one member after the other.
     Large,
 }
 
-/// How a member is to be compared. The data of a `new` one were never compared; another one reads them only for a step that `waits` for it.
+/// How to compare a member. The data of a `new` one were never compared; any other reads all its data only for a step
+/// that `waits` for it.
 pub const fn way(db_size: u64, new: bool, waits: bool) -> Way {
     if is_small(db_size) {
         Way::Small
@@ -41,13 +43,14 @@ pub const fn way(db_size: u64, new: bool, waits: bool) -> Way {
     }
 }
 
-/// How long a member may take for a hash. Whoever asks again before makes it read twice at once.
+/// How long a member may take for a hash. Asking again earlier would make it read twice at the same time.
 pub const fn limit_ms(db_size: u64) -> u64 {
     LIMIT_MS + db_size / SPEED * 1_000
 }
 
-/// How long the member rests after so many comparisons that said nothing, of which the last one took so long, and whether all others rest
-/// with it: one that did not answer in time goes on reading. One that refused, as a learner does that is not there yet, has read nothing.
+/// How long the member rests after so many comparisons without a result, of which the last one took so long, and
+/// whether all others rest with it: a member that did not answer in time keeps reading. One that refused, such as a
+/// learner that is not ready yet, has read nothing.
 pub fn rest_ms(way: Way, took_ms: u64, misses: u32) -> (u64, bool) {
     match way {
         Way::Remembered => (LATER_MS, false),

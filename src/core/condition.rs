@@ -1,4 +1,4 @@
-//! What users are told: conditions and status, the same picture in every site. Pure.
+//! Conditions and status of a federation, the same at every site. Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
 use crate::timing;
 
-/// Condition types (decisions.md 1).
+/// Condition types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the field's names; the reference describes each")]
 pub enum ConditionType {
@@ -37,7 +37,7 @@ pub enum ConditionType {
 }
 
 impl ConditionType {
-    /// The status that it has while all is well.
+    /// Its status in a healthy federation.
     pub fn good(self) -> ConditionStatus {
         match self {
             Self::Ready
@@ -74,15 +74,15 @@ pub struct Condition {
     /// Which.
     #[serde(rename = "type")]
     pub kind: ConditionType,
-    /// How it stands.
+    /// Its status.
     pub status: ConditionStatus,
-    /// The word.
+    /// The reason code.
     pub reason: String,
-    /// The sentence.
+    /// The explanation.
     pub message: String,
 }
 
-/// Room for losses.
+/// Quorum and fault tolerance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArithmeticStatus {
@@ -94,7 +94,7 @@ pub struct ArithmeticStatus {
     pub quorum: usize,
     /// alive − quorum.
     pub margin: i64,
-    /// How many more members may be lost.
+    /// Fault tolerance: how many more members can fail without stopping writes.
     pub can_lose_members: usize,
     /// Zones whose loss now would not stop writes.
     pub can_lose_zones: Vec<String>,
@@ -128,7 +128,7 @@ pub struct MemberStatus {
     pub db_size: u64,
     /// etcd's version.
     pub version: String,
-    /// It leads.
+    /// Whether it is the raft leader.
     pub leader: bool,
 }
 
@@ -140,7 +140,7 @@ pub struct TimingStatus {
     pub heartbeat_ms: u32,
     /// Election timeout, ms.
     pub election_ms: u32,
-    /// The round-trip time that they were chosen for, ms; none if a person wrote both.
+    /// The round-trip time that they were chosen for, ms; none if the spec sets both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rtt_ms: Option<u32>,
 }
@@ -158,7 +158,7 @@ pub struct PlanLine {
     pub after: String,
     /// What it waits for.
     pub waits: Vec<String>,
-    /// What to know of the state that it leaves: an even number of voters, sites whose loss would stop writes.
+    /// Properties of the state after the step: an even number of voters, sites whose loss would stop writes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
 }
@@ -169,7 +169,7 @@ pub struct PlanLine {
 pub struct SiteStatus {
     /// The site.
     pub name: String,
-    /// Its agent is heard.
+    /// Whether its agent is reachable.
     pub reachable: bool,
     /// Digest of the spec that it holds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -180,12 +180,12 @@ pub struct SiteStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
-    /// Whether they are made.
+    /// Whether automatic backups are made.
     pub enabled: bool,
-    /// Up to this revision everything is saved at each of the sites.
+    /// Each of the sites has a backup up to this revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// When it was saved, in seconds since 1970.
+    /// When it was made, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_at: Option<u64>,
     /// The sites that hold it.
@@ -201,7 +201,7 @@ pub struct Status {
     pub namespace: String,
     /// Name.
     pub name: String,
-    /// The site that says this.
+    /// The site that reports this status.
     pub observed_from: String,
     /// The federation's uid.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -218,28 +218,28 @@ pub struct Status {
     pub cluster_id: Option<String>,
     /// Conditions, by type.
     pub conditions: Vec<Condition>,
-    /// Room for losses.
+    /// Quorum and fault tolerance.
     pub arithmetic: ArithmeticStatus,
     /// etcd's timers, the same in every site; none before they are agreed on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timing: Option<TimingStatus>,
     /// Members.
     pub members: Vec<MemberStatus>,
-    /// The leading member's id.
+    /// The id of the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// The site that executes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub executor: Option<String>,
-    /// The intent that is open or was last, as text.
+    /// The pending or last intent, as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<String>,
     /// The running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// What will be done, step by step.
+    /// The planned steps.
     pub plan: Vec<PlanLine>,
-    /// What is decided now: `Done`, or why nothing happens.
+    /// The current decision: `Done`, a step, or why it waits.
     pub decision: String,
     /// The reason of a wait or refusal, for `quorate explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -248,7 +248,7 @@ pub struct Status {
     pub sites: Vec<SiteStatus>,
     /// Backups.
     pub backup: BackupStatus,
-    /// Client endpoints of the voters; those that the spec takes out come last. See [`endpoints`].
+    /// Client endpoints of the voters; those that will be removed come last. See [`endpoints`].
     pub endpoints: Vec<String>,
 }
 
@@ -261,8 +261,8 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
     condition(kind, status, reason.code.name(), reason.to_string())
 }
 
-/// Where clients should go: learners serve no writes, so they are left out, and who is about to leave comes last, so that
-/// clients go elsewhere while it still serves. `told` are the client URLs as a member lists them.
+/// The endpoints for clients. Learners accept no writes and are left out. A member that will be removed comes last, so that
+/// clients use others while it still serves. `told` are the client URLs as a member lists them.
 pub fn endpoints(view: &View, wish: &Wish, told: &[(MemberId, String)]) -> Vec<String> {
     let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
     let leaves = |id: MemberId| crate::membership::safety::leaving(view, wish).any(|m| m.id == id);
@@ -272,7 +272,7 @@ pub fn endpoints(view: &View, wish: &Wish, told: &[(MemberId, String)]) -> Vec<S
     all.into_iter().map(|(_, url)| url.clone()).collect()
 }
 
-/// Arithmetic for people.
+/// Quorum and fault tolerance for the status.
 pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
     let now = arithmetic(view);
     let safe = |zones: bool| {
@@ -298,7 +298,7 @@ pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
     }
 }
 
-/// All conditions of a federation that was born. `data_lost` names a member whose directory was refused (rule I5).
+/// All conditions of a bootstrapped federation. `data_lost` names a member whose directory was refused (rule I5).
 pub fn conditions(
     view: &View,
     wish: &Wish,
@@ -352,14 +352,14 @@ pub fn conditions(
     all
 }
 
-/// The members that are missed, and what their sites know of them (safety.md 9, `QuorumLost`).
+/// The missing members, and what their sites report about them.
 fn missing(view: &View, arithmetic: String) -> String {
     let listed = view.members.iter().filter(|m| !m.life.alive()).map(|m| {
         let (state, reason) = life_words(m.life);
         let site = m.site().map(|site| format!(" at {site}")).unwrap_or_default();
         format!("member {}{site}: {state}{}", m.id, reason.map(|r| format!(" ({r})")).unwrap_or_default())
     });
-    // Nobody can read the list: what the sites hold is told instead.
+    // Without quorum the member list cannot be read: the members that the sites report are listed instead.
     let told = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| {
         let member = |m: &LocalMember| {
             let id = m.member?;
@@ -367,7 +367,7 @@ fn missing(view: &View, arithmetic: String) -> String {
         };
         o.members.iter().filter_map(member)
     });
-    let silent = view.sites.iter().filter(|s| !s.heard()).map(|s| format!("site {}: not heard", s.name));
+    let silent = view.sites.iter().filter(|s| !s.heard()).map(|s| format!("site {}: unreachable", s.name));
     let mut all: Vec<String> = if view.list.is_some() { listed.collect() } else { told.collect() };
     all.extend(silent);
     if all.is_empty() { arithmetic } else { format!("{arithmetic}; {}", all.join("; ")) }
@@ -380,7 +380,7 @@ fn process_words(process: &Process) -> String {
     }
 }
 
-/// A trouble of some site's host, as its agent says now.
+/// A fault of some site's host that blocks a member, as its agent reports it now.
 fn hindrance(view: &View) -> Option<&Reason> {
     let heard = view.sites.iter().filter(|site| site.heard()).filter_map(|site| site.observation.as_ref());
     heard.flat_map(|o| &o.hindered).map(|hindrance| &hindrance.reason).next()
@@ -432,13 +432,13 @@ fn spec_agreed(view: &View, wish: &Wish) -> Condition {
     }
     match &wish.pending {
         Some(_) => {
-            condition(SpecAgreed, false, Code::ActivationPending.name(), "a new spec waits".to_owned())
+            condition(SpecAgreed, false, Code::ActivationPending.name(), "a new spec is pending".to_owned())
         }
         None => condition(SpecAgreed, true, "Agreed", format!("generation {}", wish.generation)),
     }
 }
 
-/// Here it is deleted: for whom the deletion waits.
+/// The site that the deletion of the local `FederatedEtcd` waits for.
 fn deletion_waits(view: &View) -> Option<Reason> {
     let deleted = |site: &SiteName| view.heard(site).is_some_and(|o| o.deleted);
     if !deleted(&view.me) {
@@ -448,12 +448,12 @@ fn deletion_waits(view: &View) -> Option<Reason> {
     Some(Reason::new(Code::DeletionWaits).site(&site.name))
 }
 
-/// A reaches B, B reaches C, A does not reach C (safety.md 9). Told by fresh rows of sites that are heard, so that neither
-/// a silent site nor a dead member is taken for a broken link; `None` if there is no such pair.
+/// A reaches B, B reaches C, A does not reach C. Only recent reports of reachable sites count, so that neither an
+/// unreachable site nor a dead member is taken for a broken link; `None` if there is no such pair.
 fn non_transitive(view: &View) -> Option<(&SiteName, &SiteName)> {
     let rows = || view.sites.iter().filter(|site| site.heard()).filter_map(|s| s.observation.as_deref());
     let fresh = |o: &SiteObservation, id: MemberId| o.link(id).filter(|link| !link.stale).cloned();
-    // Who dies is missed by everybody, only not in the same moment: one miss is enough to say nothing.
+    // All sites lose a member that dies, but not at the same moment: one missed probe is enough to report nothing.
     let good =
         |o: &SiteObservation, id: MemberId| fresh(o, id).is_some_and(|link| link.up() && link.misses == 0);
     rows().find_map(|from| {
@@ -482,11 +482,11 @@ fn peers_reachable(view: &View) -> Condition {
             if let Some(age) = site.age_ms {
                 from_reason(PeersReachable, false, &reason.numbers(age, 0))
             } else {
-                let message = format!("the agent of site {} was not heard yet", site.name);
+                let message = format!("no message from the agent of site {} yet", site.name);
                 condition(PeersReachable, false, reason.code.name(), message)
             }
         }
-        None => condition(PeersReachable, true, "AllHeard", "all agents are heard".to_owned()),
+        None => condition(PeersReachable, true, "AllHeard", "all agents are reachable".to_owned()),
     }
 }
 
@@ -508,7 +508,7 @@ fn at_risk_condition(view: &View) -> Condition {
         Reason::new(Code::VotersOnOneNode).site(site).place(node).numbers(alive as u64, now.voters as u64)
     });
     match risky.first() {
-        // A single voter is at risk by wish; the layout says so already.
+        // A single voter is at risk by design; the layout shows that already.
         Some((domain, alive)) if now.voters > 1 => {
             let reason = Reason::new(Code::QuorumAtRisk).site(&domain.site);
             let reason = reason.numbers((now.alive - alive) as u64, now.quorum as u64);
@@ -522,7 +522,12 @@ fn at_risk_condition(view: &View) -> Condition {
         }
         _ => match &crowded {
             Some(reason) => from_reason(QuorumAtRisk, true, reason),
-            None => condition(QuorumAtRisk, false, "Tolerant", "no single site stops writes".to_owned()),
+            None => condition(
+                QuorumAtRisk,
+                false,
+                "Tolerant",
+                "the loss of any single site does not stop writes".to_owned(),
+            ),
         },
     }
 }
@@ -535,9 +540,7 @@ fn frozen(decision: &Decision) -> Condition {
     };
     match decision.reason().filter(freezes) {
         Some(reason) => from_reason(ConditionType::Frozen, true, reason),
-        None => {
-            condition(ConditionType::Frozen, false, "Calm", "membership changes are permitted".to_owned())
-        }
+        None => condition(ConditionType::Frozen, false, "Calm", "membership changes are allowed".to_owned()),
     }
 }
 
@@ -547,7 +550,7 @@ fn divergent(view: &View) -> Condition {
             let reason = Reason::new(Code::DivergentData).member(m.id).maybe_site(m.site());
             from_reason(ConditionType::DivergentData, true, &reason)
         }
-        None => condition(ConditionType::DivergentData, false, "Equal", "no difference was seen".to_owned()),
+        None => condition(ConditionType::DivergentData, false, "Equal", "no difference was found".to_owned()),
     }
 }
 
@@ -562,7 +565,7 @@ fn slow_failover(wish: &Wish) -> Condition {
     condition(SlowFailover, false, "InTime", format!("election timeout {election_ms} ms"))
 }
 
-/// The state of a member as one word, with the reason.
+/// The state of a member and the reason.
 pub fn life_words(life: Life) -> (&'static str, Option<&'static str>) {
     match life {
         Life::Alive => ("alive", None),
@@ -591,9 +594,9 @@ pub fn plan_lines(plan: &[Planned]) -> Vec<PlanLine> {
     plan.iter().map(line).collect()
 }
 
-/// A step with the place of its member; a member that is not listed yet has no id to tell.
+/// A step with the slot of its member; a member that is not listed yet has no id.
 fn step_words(step: &Step, place: Option<&Slot>, invented: bool) -> String {
-    // The place of a foreign member is made from its id, and tells no more.
+    // The slot of an external member is derived from its id and adds nothing.
     match (&step.kind, place.filter(|slot| !slot.is_external())) {
         (StepKind::AddLearner { .. }, _) | (_, None) => step.kind.to_string(),
         (kind, Some(slot)) if invented => format!("{} the new member of {slot}", kind.verb()),
@@ -651,8 +654,8 @@ mod tests {
             told(&silent)
         };
         assert_eq!(heard(Some(60_000)).0, "PeerUnreachable");
-        assert!(heard(Some(60_000)).1.ends_with("the agent of site north was last heard 60000 ms ago"));
-        assert_eq!(heard(None).1, "the agent of site north was not heard yet");
+        assert!(heard(Some(60_000)).1.ends_with("no message from the agent of site north for 60000 ms"));
+        assert_eq!(heard(None).1, "no message from the agent of site north yet");
     }
 
     #[test]

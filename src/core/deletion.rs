@@ -1,7 +1,7 @@
-//! When a federation is deleted, and when a missing file is only a missing file (decisions.md 4). Pure.
+//! When a federation is deleted, and when a missing file is only a missing file (docs/design/agreement.md). Pure.
 //!
-//! A `FederatedEtcd` that is gone in one site is drift: nothing stops. Gone in all of them, each of which says so, it stops
-//! the members; data and records stay, and a `FederatedEtcd` of the same name resumes them.
+//! A `FederatedEtcd` that is missing at one site is drift: nothing stops. Once every site reports that it was deleted,
+//! the members are stopped; data and records stay, and a `FederatedEtcd` of the same name resumes them.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::federation::view::HEARD_MS;
 use crate::id::SiteName;
 use crate::intent::record::Record;
 
-/// What a look at the folder of manifests found, as far as it tells a deletion from an accident.
+/// The state of the manifest folder, as far as it distinguishes a deletion from an accident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
     /// The folder that was read; none if it is missing or cannot be read.
@@ -21,11 +21,11 @@ pub struct Look {
     pub entries: usize,
     /// Federations that its files describe.
     pub described: usize,
-    /// Some file has a mistake, so nobody knows what it describes.
+    /// Some file is invalid, so it is unknown which federation it describes.
     pub unclear: bool,
 }
 
-/// Device and inode of a folder: another file system, mounted or unmounted, has other ones.
+/// Device and inode of a folder: they differ once another file system is mounted or unmounted there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FolderId {
@@ -35,18 +35,18 @@ pub struct FolderId {
     pub inode: u64,
 }
 
-/// Why a manifest that is not found is not taken for a deleted one.
+/// Why a missing manifest is not treated as deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doubt {
     /// The folder is missing or cannot be read.
     NoFolder,
-    /// The folder is another one than that in which the file was seen last.
+    /// The folder is not the one in which the file was seen last.
     OtherFolder,
-    /// Nothing at all is in the folder, as in a mount point without its file system.
+    /// The folder is empty, like a mount point without its file system.
     Empty,
-    /// Several federations vanished and none is left.
+    /// Several federations disappeared and none is left.
     AllAtOnce,
-    /// A file with a mistake may be the one that describes it.
+    /// An invalid file may be the one that describes it.
     Unclear,
 }
 
@@ -62,8 +62,8 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// Whether a federation whose file was last seen in `seen_in`, and is not found now, was deleted. `vanished` counts
-/// the federations that are missing so, this one included.
+/// Whether a federation whose file was last seen in `seen_in`, and is missing now, was deleted. `vanished` is the
+/// number of federations that are missing like this one, itself included.
 pub fn vanished(seen_in: FolderId, vanished: usize, now: Look) -> Result<(), Doubt> {
     let Some(folder) = now.folder else { return Err(Doubt::NoFolder) };
     if folder != seen_in {
@@ -78,18 +78,18 @@ pub fn vanished(seen_in: FolderId, vanished: usize, now: Look) -> Result<(), Dou
     if now.unclear { Err(Doubt::Unclear) } else { Ok(()) }
 }
 
-/// How far the deletion of a federation is.
+/// The progress of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deletion {
     /// It is not deleted here.
     No,
-    /// It is deleted here; this site still has it, or does not say.
+    /// It is deleted here; this site still has it, or is unreachable.
     Waits(SiteName),
-    /// It is deleted in every site that has a part.
+    /// It is deleted at every participating site.
     Everywhere,
 }
 
-/// Judges from what the sites with a part say. `here`: the own `FederatedEtcd` was deleted.
+/// Decides from the reports of the participating sites. `here`: the local `FederatedEtcd` was deleted.
 pub fn judge(
     me: &SiteName,
     here: bool,
@@ -106,12 +106,12 @@ pub fn judge(
         Some(&heard.observation)
     };
     let said = |site: &SiteName| fresh(site).filter(|o| o.deleted);
-    // Whoever has concluded it has heard everybody, this site included; some of them may have been switched off since.
+    // A site that has concluded it had reports of all sites, including this one; some may be switched off since.
     let concluded = |site: &SiteName| {
         said(site)
             .is_some_and(|o| o.record.deleted && o.record.uid == record.uid && o.record.epoch == record.epoch)
     };
-    // It is declared there, or was again since: what somebody once concluded is over.
+    // That site still has it, or has it again: an earlier conclusion is void.
     if let Some(site) = others().find(|site| fresh(site).is_some_and(|o| !o.deleted)) {
         return Deletion::Waits(site.clone());
     }
@@ -125,8 +125,8 @@ pub fn judge(
 }
 
 impl Record {
-    /// The record with what follows from the own `FederatedEtcd`: one that is there resumes what was stopped, whatever
-    /// the others do; one that is gone everywhere stops it.
+    /// Updates the record, if necessary. `here`: the local `FederatedEtcd` exists, which resumes stopped members,
+    /// whatever the other sites have. One that is deleted everywhere stops them.
     pub fn deleted_by(&self, here: bool, deletion: &Deletion) -> Option<Self> {
         let deleted = if here {
             false
@@ -175,7 +175,7 @@ mod tests {
         Record { uid: Some(Uid(7)), epoch: Epoch(1), ..Record::new(key) }
     }
 
-    /// What sites say: `here`, `deleted`, `silent` and deleted, or `stopped`.
+    /// The reports of sites: `here`, `deleted`, `silent` (deleted, but unreachable now) or `stopped`.
     fn heard(said: &[(&str, &str)]) -> Vec<(SiteName, Heard)> {
         let one = |(name, word): &(&str, &str)| {
             let record = Record { deleted: *word == "stopped", ..record() };

@@ -1,5 +1,5 @@
-//! What is wrong, where, and what helps: judged from facts that somebody else has gathered. Pure; `quorate doctor` and the
-//! support bundle print it.
+//! Finds problems, their places and their remedies in facts that the caller has gathered. Pure; `quorate doctor` and
+//! the support bundle print the findings.
 
 mod mesh;
 #[cfg(test)]
@@ -16,44 +16,44 @@ use crate::federation::view::View;
 use crate::reason::Code;
 use crate::report::{FederationReport, SiteReport};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
-    /// Good to know.
+    /// For information.
     Note,
-    /// It will hurt, or already hurts a little.
+    /// It will cause harm, or already causes a little.
     Warning,
     /// Something does not work.
     Error,
 }
 
-/// One thing that was found.
+/// One problem that was found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// How bad it is.
+    /// Its severity.
     pub severity: Severity,
-    /// The part that was looked at.
+    /// The part that was checked.
     pub check: String,
-    /// Where.
+    /// Where the problem is.
     pub place: String,
     /// What is wrong.
     pub message: String,
-    /// What helps.
+    /// How to fix it.
     pub remedy: String,
 }
 
-/// What the command found on its own machine.
+/// What the command found on the machine where it runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Host {
     /// The state folder.
     pub state_dir: PathBuf,
-    /// It is the pod of an agent. Its members have pods of their own, with their disks and their etcd, and the state folder is
-    /// memory.
+    /// The command runs in the pod of an agent. The members have pods of their own, with their disks and their etcd,
+    /// and the state folder is in memory.
     pub in_pod: bool,
-    /// Its file system.
+    /// The file system of the state folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
     /// Times of small synced writes in the state folder, microseconds, sorted.
@@ -61,24 +61,24 @@ pub struct Host {
     /// Why the state folder cannot be written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unwritable: Option<String>,
-    /// Where etcd was looked for.
+    /// Where etcd was searched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_dir: Option<PathBuf>,
-    /// The etcds that were found.
+    /// The etcd binaries that were found.
     pub etcds: Vec<Binary>,
     /// The certificate files of the site.
     pub certificates: Vec<File>,
-    /// The peer ports, as this command reaches them with the agent's own probe certificate.
+    /// The peer ports, as probed by this command with the agent's own probe certificate.
     pub peer_ports: Vec<PeerPort>,
 }
 
-/// Room on a file system, bytes.
+/// Space on a file system, bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Disk {
     /// In total.
     pub total: u64,
-    /// Free for us.
+    /// Available to the user of the command.
     pub free: u64,
 }
 
@@ -88,7 +88,7 @@ pub struct Disk {
 pub struct Binary {
     /// Where.
     pub path: PathBuf,
-    /// What it says of itself, for example `3.6.16`; none if it does not run.
+    /// The version that it reports, for example `3.6.16`; none if it does not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
@@ -99,18 +99,18 @@ pub struct Binary {
 pub struct File {
     /// Where.
     pub path: PathBuf,
-    /// It is a root, not a leaf.
+    /// It is a root certificate, not a leaf.
     pub root: bool,
-    /// First moment, seconds since 1970.
+    /// Start of its validity, seconds since 1970.
     pub begins: u64,
-    /// Last moment, seconds since 1970.
+    /// End of its validity, seconds since 1970.
     pub ends: u64,
     /// Why it cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// A peer port, dialled by the command itself.
+/// A peer port, probed by the command itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PeerPort {
@@ -121,17 +121,17 @@ pub struct PeerPort {
     /// Round-trip time, microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rtt_us: Option<u64>,
-    /// Why there was no answer.
+    /// Why the probe failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// Everything that is judged.
+/// The input of [`examine`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The wall clock, seconds since 1970; for certificates.
     pub now: u64,
-    /// What the agent says, or why it says nothing.
+    /// The report of the agent, or why there is none.
     pub agent: Result<SiteReport, String>,
     /// This machine.
     pub host: Host,
@@ -140,31 +140,31 @@ pub struct Facts {
 }
 
 const DAY: u64 = 24 * 60 * 60;
-/// Leaves are renewed a month before their end: less than this is left only if that failed for weeks.
+/// Leaf certificates are renewed a month before they expire: less than this is left only if that failed for weeks.
 const LEAF_DAYS: u64 = 14;
-/// A root has to reach every other site by hand.
+/// A new root certificate has to be copied to every other site by hand.
 const ROOT_DAYS: u64 = 90;
-/// etcd's own advice is 10 ms for the slowest percent.
+/// etcd recommends at most 10 ms for the 99th percentile.
 const FSYNC_SLOW_US: u64 = 10_000;
 /// So slow that heartbeats are late.
 const FSYNC_BAD_US: u64 = 100_000;
-/// Less room than this: a database at its default quota, its snapshots and its log.
+/// Space for a database at its default quota, its snapshots and its log.
 const DISK_LOW: u64 = 4 * 1024 * 1024 * 1024;
-/// etcd stops writing for good when its log cannot grow.
+/// etcd stops writing permanently when its log cannot grow.
 const DISK_FULL: u64 = 128 * 1024 * 1024;
 
-/// All findings, the worst first.
+/// Returns all findings, the most severe first.
 pub fn examine(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     match &facts.agent {
         Ok(agent) => {
             let place = format!("site {}", agent.site);
             for problem in &agent.problems {
-                // A site that has no part in anything yet has an empty folder.
+                // The folder of a site that participates in no federation yet is empty.
                 let folder = problem.strip_prefix(&*agent.manifests.to_string_lossy());
                 let spare = facts.federations.is_empty() && folder.is_some_and(|rest| rest.starts_with(':'));
                 let severity = if spare { Severity::Note } else { Severity::Error };
-                let remedy = "correct the file; what was in force before stays in force meanwhile";
+                let remedy = "correct the file; the previous spec stays effective until then";
                 found.push(finding(severity, "files", &place, problem, remedy));
             }
             found.extend(mesh::agents(agent));
@@ -173,7 +173,8 @@ pub fn examine(facts: &Facts) -> Vec<Finding> {
             found.extend(presented(agent, facts.now));
         }
         Err(why) => {
-            let remedy = "start the agent, or name its folder with --state-dir; etcd goes on without it";
+            let remedy =
+                "start the agent, or name its folder with --state-dir; etcd keeps running without it";
             found.push(error("agent", "this machine", why, remedy));
         }
     }
@@ -206,13 +207,13 @@ fn warning(check: &str, place: &str, message: &str, remedy: &str) -> Finding {
     finding(Severity::Warning, check, place, message, remedy)
 }
 
-/// What is left of a certificate, in words, if that is too little.
+/// Severity and text if a certificate has expired or expires soon.
 fn ending(ends: u64, now: u64, days: u64) -> Option<(Severity, String)> {
     let left = ends.saturating_sub(now);
     match left {
         0 => Some((Severity::Error, "it has expired".to_owned())),
-        left if left < DAY => Some((Severity::Error, format!("it ends in {} h", left / 3600))),
-        left if left < days * DAY => Some((Severity::Warning, format!("it ends in {} days", left / DAY))),
+        left if left < DAY => Some((Severity::Error, format!("it expires in {} h", left / 3600))),
+        left if left < days * DAY => Some((Severity::Warning, format!("it expires in {} days", left / DAY))),
         _ => None,
     }
 }
@@ -221,17 +222,22 @@ fn files(host: &Host, now: u64) -> Vec<Finding> {
     let judged = host.certificates.iter().filter_map(|file| {
         let place = file.path.display().to_string();
         if let Some(problem) = &file.problem {
-            return Some(error("certificates", &place, problem, "restore the file, or let the agent make it anew"));
+            return Some(error(
+                "certificates",
+                &place,
+                problem,
+                "restore the file, or let the agent create a new one",
+            ));
         }
         if file.begins > now {
-            let message = "it is not good yet: was it made by a clock that is ahead?";
+            let message = "it is not valid yet: was it made by a clock that is ahead?";
             return Some(error("certificates", &place, message, "set the clock of this machine"));
         }
         let (severity, message) = ending(file.ends, now, if file.root { ROOT_DAYS } else { LEAF_DAYS })?;
         let remedy = if file.root {
-            "make a new root and let every site trust it before the old one ends"
+            "make a new root and let every site trust it before the old one expires"
         } else {
-            "the agent renews it by itself while it runs and has the key of its root; its log says why it did not"
+            "the agent renews it automatically if it has the key of its root; check its log"
         };
         Some(finding(severity, "certificates", &place, &message, remedy))
     });
@@ -242,7 +248,7 @@ fn presented(agent: &SiteReport, now: u64) -> Vec<Finding> {
     let judged = agent.peers.iter().filter_map(|peer| {
         let (severity, message) = ending(peer.certificate_ends?, now, LEAF_DAYS)?;
         let message = format!("the certificate that its agent presents: {message}");
-        let remedy = "look at the log of that agent: it renews its certificate by itself";
+        let remedy = "check the log of that agent: it renews its certificate automatically";
         Some(finding(severity, "certificates", &format!("site {}", peer.name), &message, remedy))
     });
     judged.collect()
@@ -252,7 +258,7 @@ fn disk(host: &Host) -> Vec<Finding> {
     let place = host.state_dir.display().to_string();
     let mut found = Vec::new();
     if let Some(why) = &host.unwritable {
-        let remedy = "give the user of the agent this folder, on a file system that can be written";
+        let remedy = "make the folder writable for the user of the agent";
         found.push(error("disk", &place, &format!("it cannot be written: {why}"), remedy));
     }
     if host.in_pod {
@@ -304,7 +310,7 @@ fn etcds(host: &Host, federations: &[FederationReport]) -> Vec<Finding> {
             error(
                 "etcd",
                 &binary.path.display().to_string(),
-                "it does not run",
+                "it does not start",
                 "install an etcd for this machine",
             )
         })
@@ -318,7 +324,7 @@ fn etcds(host: &Host, federations: &[FederationReport]) -> Vec<Finding> {
         let fits = |version: &str| if exact { version == wanted } else { minor(version) == wanted };
         if !host.etcds.iter().filter_map(|binary| binary.version.as_deref()).any(fits) {
             let message =
-                format!("{}/{} wants etcd {wanted}, and there is none", status.namespace, status.name);
+                format!("{}/{} needs etcd {wanted}, which is not installed", status.namespace, status.name);
             found.push(error(
                 "etcd",
                 &place,
@@ -350,11 +356,14 @@ fn conditions(status: &Status) -> Vec<Finding> {
             }
             T::QuorumAtRisk | T::Frozen | T::SlowFailover => (ConditionStatus::True, Severity::Warning),
             T::AllMembersReady | T::TrustReady => (ConditionStatus::False, Severity::Warning),
-            // Backups are not there yet, and every status says so.
+            // A new federation has no backup for a minute.
+            T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld") => {
+                (ConditionStatus::False, Severity::Warning)
+            }
             T::BackupReady
-            // Looked at more closely below.
+            // Checked in more detail below.
             | T::SpecAgreed | T::PeersReachable | T::AllMembersUpdated
-            // Made of the others.
+            // Derived from the others.
             | T::Ready | T::Progressing => return None,
         };
         (*status == bad).then(|| {
@@ -367,7 +376,7 @@ fn conditions(status: &Status) -> Vec<Finding> {
 
 fn digests(federation: &FederationReport) -> Vec<Finding> {
     let FederationReport { status, own_digest, file, .. } = federation;
-    // Nothing of it runs, and nobody misses its file.
+    // Its members are stopped, so a missing file is expected.
     if status.reason.as_ref().is_some_and(|reason| matches!(reason.code, Code::Deleted | Code::Retired)) {
         return Vec::new();
     }
@@ -375,8 +384,8 @@ fn digests(federation: &FederationReport) -> Vec<Finding> {
     let wanted = own_digest.or(status.digest).map(|digest| digest.to_string());
     let mut found = Vec::new();
     if own_digest.is_none() {
-        let remedy = "put the file back: a file that is gone is never a deletion";
-        let message = "no file describes it here; it goes on as it was";
+        let remedy = "put the file back; to delete the federation, delete the file at every site";
+        let message = "no file describes it here; its members keep running";
         found.push(warning("specs", &place(&status.observed_from), message, remedy));
     }
     for site in status.sites.iter().filter(|site| site.reachable && site.name != status.observed_from) {
@@ -387,7 +396,7 @@ fn digests(federation: &FederationReport) -> Vec<Finding> {
             digest if *digest == wanted => {}
             Some(digest) => {
                 let own = wanted.as_deref().map_or_else(|| "none".to_owned(), short);
-                let message = format!("it holds {}, here is {own}", short(digest));
+                let message = format!("it holds {}, this site {own}", short(digest));
                 found.push(warning("specs", &place(&site.name), &message, &remedy));
             }
             None => found.push(warning("specs", &place(&site.name), "it holds no file", &remedy)),
@@ -401,7 +410,7 @@ fn links(status: &Status, view: &View) -> Vec<Finding> {
     let mut found = Vec::new();
     for site in view.sites.iter().filter(|site| site.heard()) {
         let Some(observation) = &site.observation else { continue };
-        // A site without a member need not reach anybody.
+        // A site without a member need not reach any other.
         if !view.members.iter().any(|m| m.site() == Some(&site.name)) {
             continue;
         }

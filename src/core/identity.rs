@@ -1,5 +1,5 @@
-//! Rule I5: may this data directory be started? Decided from the record beside it, the mark from outside the volume,
-//! what its log says, and the grant. Used by the supervisor, with or without an agent.
+//! Rule I5: may etcd start on this data directory? Decided from the record beside it, the mark outside the volume, the
+//! write-ahead log and the grant. Used by the supervisor, with or without an agent.
 
 use crate::federation::member::{
     DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark,
@@ -10,7 +10,7 @@ use crate::reason::{Code, Reason};
 /// What the guard permits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// Start etcd with `--initial-cluster-state new` on an empty directory (only under a live seed grant).
+    /// Start etcd with `--initial-cluster-state new` on an empty directory (only with a valid seed grant).
     New,
     /// Start etcd with `existing` on an empty directory, as a new learner.
     Join,
@@ -24,7 +24,7 @@ pub enum Start {
     ClearAndStart,
 }
 
-/// What the guard looks at.
+/// The input of the guard.
 #[derive(Debug, Clone, Copy)]
 pub struct Evidence<'a> {
     /// `incarnation.json` beside the directory.
@@ -35,9 +35,9 @@ pub struct Evidence<'a> {
     pub dir: &'a DirFacts,
     /// `desired.json`: the last grant.
     pub grant: Option<&'a Grant>,
-    /// What agents that answered within 2 s have seen of it.
+    /// The highest mark of it that was reported by agents that answered within 2 s.
     pub seen: Mark,
-    /// The incarnation was barred.
+    /// The incarnation was fenced.
     pub fenced: bool,
 }
 
@@ -56,14 +56,14 @@ pub fn decide(e: Evidence<'_>) -> Start {
     if e.fenced && in_force() {
         return Start::Refuse(reason(Code::DataLost));
     }
-    // The record beside the directory is of an earlier life: the directory was archived first, so it must be empty.
+    // A record of an earlier incarnation does not count: its directory was archived first, so it must be empty.
     let record = e.incarnation.filter(|i| i.id == grant.incarnation);
     if record.is_none() && e.incarnation.is_some_and(|i| i.state < IncarnationState::Removed) && in_force() {
         return Start::Await(reason(Code::AwaitingGrant));
     }
     let outside = e.outside.filter(|mark| mark.incarnation == grant.incarnation);
-    // The mark says `Started` from the moment in which the first start is permitted, so before a directory is there.
-    // Without a record beside the directory only a mark above zero proves that it ever ran.
+    // The mark contains `Started` from the moment the first start is permitted, so before there is a directory. Without
+    // a record beside the directory only a mark above zero, or a later state, proves that it ever ran.
     let ran = |mark: &&OutsideMark| {
         record.is_some() || mark.mark != Mark::default() || mark.state > IncarnationState::Started
     };
@@ -72,7 +72,7 @@ pub fn decide(e: Evidence<'_>) -> Start {
     if state >= IncarnationState::Removing && in_force() {
         return Start::Refuse(reason(Code::DataLost));
     }
-    // Whatever the states say: a mark above zero, wherever it comes from, proves that this incarnation has run.
+    // Whatever the states are: a mark above zero, from any source, proves that this incarnation has run.
     let noted = record.map(|i| i.mark).unwrap_or_default();
     let known = noted.max(outside.map(|o| o.mark).unwrap_or_default()).max(grant.mark).max(e.seen);
     if known != Mark::default()
@@ -88,8 +88,8 @@ pub fn decide(e: Evidence<'_>) -> Start {
             GrantKind::Join => Start::Join,
             GrantKind::Resume => Start::Await(reason(Code::AwaitingGrant)),
         },
-        // A crash between "Started is persisted" and etcd's first write. A seed that was not yet recorded as such
-        // served nobody (safety.md 7.5). A joiner's id is spent: it may have voted, so it is lost.
+        // A crash between persisting `Started` and etcd's first write. A seed that was not recorded as such yet has
+        // served no client. The id of a joiner is used up: it may have voted, so it is lost.
         DirFacts::Empty if seeding(record, outside) => Start::New,
         DirFacts::Unreadable(_) if seeding(record, outside) => Start::ClearAndStart,
         DirFacts::Empty | DirFacts::Unreadable(_) => Start::Refuse(reason(Code::DataLost)),
@@ -104,7 +104,7 @@ pub fn decide(e: Evidence<'_>) -> Start {
                 return Start::Refuse(reason(Code::DataLost));
             }
             if state < IncarnationState::Started {
-                // A log although no start was ever permitted: somebody else's.
+                // There is a log although no start was ever permitted: it belongs to another member.
                 return Start::Refuse(reason(Code::DataLost));
             }
             if outside.is_none() && in_force() {
@@ -127,7 +127,7 @@ fn seeding(record: Option<&Incarnation>, outside: Option<&OutsideMark>) -> bool 
 fn without_grant(e: Evidence<'_>) -> Start {
     match (e.incarnation, e.dir) {
         (Some(i), _) if i.state.may_have_run() => {
-            // The grant is persisted before the first start; without it the volume is not the one that it was.
+            // The grant is persisted before the first start; without it this is not the original volume.
             Start::Refuse(lost(i))
         }
         (None, DirFacts::Present { .. } | DirFacts::Unreadable(_)) => Start::Await(Code::DataLost.into()),

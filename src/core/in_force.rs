@@ -1,13 +1,13 @@
-//! Each precondition of a safety rule stands under [`in_force`], so that `make mutants` can take away one after the other and show which
-//! test misses it (safety.md 10.5).
+//! Each precondition of a safety rule is combined with [`in_force`], so that `make mutants` can disable one after the
+//! other and show which test fails without it.
 
-/// Always, so that the compiler leaves nothing of it.
+/// Always true, so that the compiler removes it.
 #[cfg(not(test))]
 pub(crate) const fn in_force() -> bool {
     true
 }
 
-/// Everywhere but in the line that `QUORATE_WITHOUT` names (`src/core/ballot.rs:378`).
+/// True except in the line that `QUORATE_WITHOUT` names (`src/core/ballot.rs:378`).
 #[cfg(test)]
 #[track_caller]
 pub(crate) fn in_force() -> bool {

@@ -1,57 +1,57 @@
-//! When a joiner is started a second time before it has served anybody.
+//! When a joining member is restarted once before it has served any client.
 //!
-//! etcd opens its client port when one proposal of its own, with its name and its client URLs ("publish"), comes back to
-//! it through raft. A joiner that is sent a database snapshot can lose it: the leader takes the proposal, commits it, and
-//! then makes the snapshot, which already holds it; so the entry itself never comes. etcd waits 5 s + 2 x election for it
-//! and only then proposes it again. Started again, the joiner has its data and needs no snapshot, and the proposal of the
-//! new process comes back at once.
+//! etcd opens its client port when one proposal of its own, with its name and its client URLs ("publish"), comes back
+//! to it through raft. A joiner that receives a database snapshot can miss it: the leader takes the proposal, commits
+//! it, and then makes the snapshot, which already contains it; so the entry itself is never sent. etcd waits 5 s + 2 x
+//! election for it and only then proposes it again. A restarted joiner has its data and needs no snapshot, and the
+//! proposal of the new process comes back immediately.
 //!
-//! Why that is harmless: it is done at most once in the life of an incarnation, to the process that was permitted to begin
-//! on an empty directory as a new learner ([`crate::identity::Start::Join`]). No member is added in another way (safety.md 3), a learner
+//! Why that is harmless: it happens at most once per incarnation, to the process that was permitted to start on an
+//! empty directory as a new learner ([`crate::identity::Start::Join`]). Members are added in no other way, a learner
 //! counts in no quorum, and one that has never answered at its client port was never alive, so rule I9 has never let it
-//! become a voter. The second start is one on its own directory, judged by rule I5 like that after any crash.
+//! become a voter. The second start is on its own directory and checked by rule I5, like the start after any crash.
 
-/// How long a joiner that has its snapshot may take to open its client port, ms. On a busy machine that is less than half
-/// a second if the proposal was not lost.
+/// How long a joiner that has its snapshot may take to open its client port, ms. If the proposal was not lost, it takes
+/// less than half a second, even on a busy machine.
 pub const OPENS_MS: u64 = 1_000;
 
-/// What is seen of a joiner whose client port was not open yet.
+/// The observed state of a joiner whose client port was not open yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Look {
     /// The client port is open.
     pub open: bool,
-    /// Database snapshots that came in completely.
+    /// Database snapshots that were received completely.
     pub received: u64,
-    /// Database snapshots that are coming in.
+    /// Database snapshots that are being received.
     pub receiving: u64,
     /// The last applied index; zero before the snapshot is applied.
     pub applied: u64,
 }
 
-/// What follows.
+/// What to do with the joiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Look again.
+    /// Check again later.
     Wait,
-    /// It is open: nothing to look for any more.
+    /// The client port is open: no more checks are needed.
     Open,
     /// Start it again on its directory.
     Restart,
 }
 
-/// Follows the one process of an incarnation that began on an empty directory. Make it for that start and for no other.
+/// Follows the one process of an incarnation that started on an empty directory. Create it for that start only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Joiner {
     complete_since: Option<u64>,
 }
 
 impl Joiner {
-    /// Takes a look at `now_ms`, ms on a clock that never goes back.
+    /// Evaluates the state at `now_ms`, milliseconds of a monotonic clock.
     pub fn look(&mut self, look: Look, now_ms: u64) -> Verdict {
         if look.open {
             return Verdict::Open;
         }
-        // Without a snapshot everything comes entry by entry, the own proposal too.
+        // Without a snapshot every entry is sent, including the joiner's own proposal.
         if look.received == 0 || look.receiving > 0 || look.applied == 0 {
             self.complete_since = None;
             return Verdict::Wait;
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(joiner.look(Look { open: true, ..COMPLETE }, 9_000), Verdict::Open);
     }
 
-    /// A large database takes long; a restart would make it begin anew.
+    /// A large database takes long; a restart would start the transfer again.
     #[test]
     fn a_snapshot_that_is_missing_coming_in_or_not_applied_is_waited_for() {
         for incomplete in [

@@ -1,11 +1,12 @@
-//! Which of an agent's replicas is the active one: a claim that its holder renews, in a Lease of the own cluster.
+//! Which of an agent's replicas is active: a claim that its holder renews, in a Lease of the local Kubernetes cluster.
 //!
-//! The Lease only keeps replicas out of each other's way. What must never be done twice is kept apart by the record's own
-//! precondition (safety.md 4), so that two replicas that both think themselves active cost time, never data. So a holder that
-//! cannot reach its API server goes on: nothing new can be promised without that server, and what runs needs its agent.
+//! The Lease only keeps replicas from interfering with each other. What must never happen twice is protected by the
+//! record's own precondition (docs/design/agreement.md), so two replicas that both consider themselves active cost
+//! time, never data. Therefore a holder that cannot reach its API server continues: nothing new can be promised without
+//! that server, and running members need their agent.
 
-/// A claim that was not renewed for so long may be taken: long enough for an API server that restarts, short enough
-/// that nobody waits for a dead node. Kubernetes' own controllers use the same.
+/// A claim that was not renewed for so long may be taken: long enough for an API server to restart, short enough for
+/// the failure of a node. Kubernetes' own controllers use the same value.
 pub const LIFE_MS: u64 = 15_000;
 /// Between two renewals.
 pub const RENEW_MS: u64 = 2_000;
@@ -13,7 +14,7 @@ pub const RENEW_MS: u64 = 2_000;
 /// A claim as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Who holds it; none after it was given back.
+    /// Its holder; none after the claim was released.
     pub holder: Option<String>,
     /// Changes with each renewal.
     pub version: String,
@@ -22,21 +23,21 @@ pub struct Claim {
 /// What to do about the claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
-    /// Write the own name over exactly this version, or make the claim if there is none.
+    /// Write the own name over exactly this version, or create the claim if there is none.
     Take,
-    /// Somebody else renews it.
+    /// Another replica renews it.
     Wait,
 }
 
-/// What one replica remembers of the claim. Only the own monotonic clock decides how old it is: the times in the object
-/// are other people's wall clocks.
+/// What one replica remembers of the claim. Its age is measured by the local monotonic clock only: the times in the
+/// object are wall clocks of other machines.
 #[derive(Debug, Clone, Default)]
 pub struct Watcher {
     seen: Option<(Claim, u64)>,
 }
 
 impl Watcher {
-    /// Judges what was read at `now` ms of the own clock; none = there is no claim.
+    /// Evaluates the claim that was read at `now`, ms of the local clock; none = there is no claim.
     pub fn judge(&mut self, claim: Option<Claim>, me: &str, now: u64) -> Move {
         let Some(claim) = claim else {
             self.seen = None;

@@ -1,9 +1,11 @@
 //! The decisions of quorate: pure, without IO, clock, randomness or async.
 //!
-//! [`federation`] says what is wanted and what was seen, [`membership`] what may be done next and why not,
-//! [`ballot`], [`intent`] and [`executor`] how agents agree on doing it, [`recovery`] how a lost etcd begins anew from a backup, [`adopt`] how a foreign etcd is taken over,
-//! [`identity`] whether a data directory may be started and [`joiner`] whether a new one is started once more, [`node`] what
-//! a site does for its own members, [`backup`] when their data are saved, [`deletion`] when it stops them, [`lease`] which replica of an agent acts, [`condition`] what users are told.
+//! [`federation`] holds specs and observations, [`membership`] decides which step is permitted next, [`ballot`],
+//! [`intent`] and [`executor`] implement the agreement between agents, [`recovery`] restores a lost etcd cluster,
+//! [`adopt`] adopts an external one, [`identity`] decides whether etcd may start on a data directory, [`joiner`]
+//! whether a new member is restarted once, [`node`] what a site does for its local members, [`backup`] when a backup is
+//! due, [`deletion`] when members are stopped, [`lease`] which replica of an agent is active, [`condition`] what the
+//! status reports.
 
 pub mod adopt;
 pub mod backup;

@@ -1,5 +1,5 @@
-//! What a site does for its own members: one thing at a time, from the record, the list and what the supervisors say.
-//! Level-triggered: a crash between two actions costs nothing but a second look.
+//! What a site does for its local members: one action at a time, from the record, the member list and the reports of
+//! the supervisors. Level-triggered: after a crash between two actions the state is simply read again.
 
 use smol_str::{SmolStr, format_smolstr};
 
@@ -8,14 +8,14 @@ use crate::federation::layout::Layout;
 use crate::federation::member::{
     DirFacts, EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Process,
 };
-use crate::federation::observed::{ListedMember, MemberList, Seeded, SlotOffer};
+use crate::federation::observed::{ListedMember, MemberList, Seeded, SlotOffer, Status};
 use crate::federation::spec::{DEFAULT_VERSION, Spec};
 use crate::id::{ClusterId, Digest, FederationKey, IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::record::Record;
 use crate::reason::Code;
 use crate::timing::{self, Timing};
 
-/// One thing to do for a member of the own site.
+/// One action for a member of the local site.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LocalAction {
     /// Persist a new incarnation for this slot (a fresh uuid from the caller), then offer it.
@@ -28,20 +28,20 @@ pub enum LocalAction {
     Supervise(Slot),
     /// Give this grant to the supervisor of its slot; then persist `granted`.
     Grant(Box<Grant>),
-    /// Persist the birth of the cluster, and the seed's ids with its incarnation.
+    /// Persist that the cluster is bootstrapped, and the seed's ids with its incarnation.
     Seeded(IncarnationId, Seeded),
     /// Stop etcd and move the data directory to the archive; the reason is the first part of the folder's name.
     Archive(IncarnationId, &'static str),
     /// Persist that nothing is left of an incarnation that has ended.
     Archived(IncarnationId),
-    /// End the supervisor of a slot that is not wanted and holds nothing.
+    /// Stop the supervisor of a slot that is not needed and holds nothing, or whose federation is deleted.
     Retire(Slot),
 }
 
-/// What is known about the own site.
+/// What is known about the local site.
 #[derive(Debug, Clone, Copy)]
 pub struct Local<'a> {
-    /// The own site.
+    /// The local site.
     pub me: &'a SiteName,
     /// The federation.
     pub federation: &'a FederationKey,
@@ -51,19 +51,19 @@ pub struct Local<'a> {
     pub layout: &'a Layout,
     /// The effective spec.
     pub spec: &'a Spec,
-    /// The newest linearizable list that was told, with its term; none if nobody leads.
+    /// The newest linearizable list that an agent published, with its term; none without a leader.
     pub list: Option<(&'a MemberList, Term)>,
-    /// Digests of the lists that the alive voters answer themselves all equal this one (S09): none if they differ.
+    /// The digest of the member list that all alive voters return themselves; none if they differ.
     pub settled: Option<Digest>,
-    /// The seed's grant is complete (the ballot said so).
+    /// All votes are there: the seed may start.
     pub may_seed: bool,
-    /// Reports of the supervisors that run, by slot.
+    /// Reports of the running supervisors, by slot.
     pub reports: &'a [MemberReport],
-    /// Peer URLs of the own slots, from the site's configuration.
+    /// Peer URLs of the local slots, from the site's configuration.
     pub urls: &'a [(Slot, PeerUrl)],
 }
 
-/// etcd's `--name`: slot name + 8 hex of the incarnation, globally unique (S12).
+/// etcd's `--name`: slot name + 8 hex digits of the incarnation, globally unique.
 pub fn etcd_name(federation: &FederationKey, slot: &Slot, incarnation: IncarnationId) -> SmolStr {
     format_smolstr!("{}-{}", slot.name(&federation.name), incarnation.short())
 }
@@ -74,16 +74,16 @@ pub fn current<'a>(record: &'a Record, slot: &Slot) -> Option<&'a Incarnation> {
     record.incarnations.iter().rev().find(|i| i.slot == *slot && !ended(i))
 }
 
-/// The slots that are to be filled here: none once the site was taken out, whatever the spec says that is known here.
+/// The slots to fill here: none once the site is removed from the federation, whatever the local spec says.
 fn own_slots<'a>(record: &'a Record, layout: &'a Layout, me: &'a SiteName) -> impl Iterator<Item = &'a Slot> {
     let part = record.retired.is_none();
     layout.slots.iter().filter(move |slot| part && slot.site == *me)
 }
 
-/// The next thing to do, if any, for the own members.
+/// The next action for the local members, if any.
 pub fn next(l: Local<'_>) -> Option<LocalAction> {
     if l.record.deleted {
-        // Nothing is archived, marked or planned: it goes on from here when it is declared again.
+        // Nothing is archived, marked or planned: a federation that is declared again continues from this state.
         return l.reports.first().map(|report| LocalAction::Retire(report.slot.clone()));
     }
     let own_slots = || own_slots(l.record, l.layout, l.me);
@@ -109,7 +109,7 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
             }
         }
     }
-    // Slots that are no longer wanted: their supervisors go once nothing lives there.
+    // Supervisors of slots that are no longer needed are stopped once no member is left there.
     for report in l.reports {
         let wanted = own_slots().any(|slot| *slot == report.slot);
         let lives = current(l.record, &report.slot).is_some_and(|i| i.state > IncarnationState::Planned);
@@ -117,8 +117,8 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
             return Some(LocalAction::Retire(report.slot.clone()));
         }
     }
-    // Members of slots that are no longer wanted but still listed keep running until they are removed; what was removed
-    // or lost is stopped and archived, also after a restart of this agent.
+    // Members of slots that are no longer needed but still listed keep running until they are removed. Removed and lost
+    // ones are stopped and archived, also after a restart of this agent.
     l.record
         .incarnations
         .iter()
@@ -145,7 +145,7 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
             if removed(l, i) {
                 return Some(LocalAction::Mark(i.id, IncarnationState::Removed));
             }
-            // A missing mark is waited for, not mourned.
+            // A missing high-water mark does not prove a loss: it may still arrive.
             let refused = report.is_some_and(|r| match &r.process {
                 Process::Quarantined(reason) => reason.code == Code::DataLost,
                 Process::Fenced => true,
@@ -170,8 +170,8 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
     }
 }
 
-/// The volume was lost together with what stood beside the directory (rule I5). Also in a slot that is no longer
-/// wanted: its member is still listed, and only this attestation lets it be removed.
+/// The volume is lost together with the files beside the data directory (rule I5). This includes slots that are no
+/// longer needed: their member is still listed, and only this attestation lets it be removed.
 fn volume_gone(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> bool {
     let started = matches!(i.state, IncarnationState::Started | IncarnationState::Voter);
     let unborn = i.seed && l.record.seeded.is_none();
@@ -183,8 +183,8 @@ fn volume_gone(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> 
     started && ran(i, report) && !unborn && report.is_some_and(bare)
 }
 
-/// Proof that the incarnation was started: an empty directory is a lost one then. The flag alone is not enough: the
-/// answer to a grant may get lost while the supervisor goes on by itself.
+/// Proof that the incarnation was started, so that an empty directory means lost data. The flag `granted` alone is not
+/// enough: the reply to a grant may get lost while the supervisor continues on its own.
 fn ran(i: &Incarnation, report: Option<&MemberReport>) -> bool {
     let started = |there: &Incarnation| there.id == i.id && there.state >= IncarnationState::Started;
     i.granted
@@ -193,15 +193,21 @@ fn ran(i: &Incarnation, report: Option<&MemberReport>) -> bool {
         || report.and_then(|r| r.incarnation.as_ref()).is_some_and(started)
 }
 
-/// Its id was removed: a resolution said so, or a linearizable list that is younger than its addition does not name it:
-/// one of a later term than the incarnation has seen, or, once it was seen as a voter, one of the same term.
+/// Whether the status of a local member contradicts a notice that it was removed: it follows a leader. A learner holds no
+/// elections, so one that is cut off reports its last leader forever; its word counts only if that leader is reachable.
+pub fn contradicts_removal(status: &Status, reachable: impl Fn(MemberId) -> bool) -> bool {
+    status.leader.is_some_and(|leader| !status.learner || reachable(leader))
+}
+
+/// Whether its member id was removed: a resolution says so, or a linearizable list that is newer than its addition does
+/// not contain it. Newer means a later term than that of its mark or, once it was seen as a voter, the same term.
 fn removed(l: Local<'_>, i: &Incarnation) -> bool {
     let Some(id) = i.member else { return false };
     if l.record.removed.contains(&id) {
         return true;
     }
-    // A list that is not younger than the incarnation's own knowledge proves nothing: it may be from before the addition.
-    // That a member votes was read in an earlier list of this leader, or of one before.
+    // A list that is not newer than the incarnation's mark proves nothing: it may be from before the addition. That a
+    // member is a voter was read in an earlier list of this leader, or of a previous one.
     l.list.is_some_and(|(list, term)| {
         let younger = match i.state {
             IncarnationState::Planned | IncarnationState::Added => false,
@@ -236,7 +242,7 @@ fn advance(
         }
         IncarnationState::Added => {
             let (list, _) = l.list?;
-            // Every reachable voter must know the new id, or etcd ends with "member count is unequal" (S09).
+            // Every reachable voter must know the new id, or etcd exits with "member count is unequal".
             (l.settled == Some(list.digest())).then_some(LocalAction::Mark(i.id, IncarnationState::Started))
         }
         IncarnationState::Started | IncarnationState::Voter => {
@@ -247,9 +253,9 @@ fn advance(
             let unborn = i.seed && l.record.seeded.is_none();
             match (awaiting, empty) {
                 (false, _) => None,
-                // The supervisor has its directory, but lost its grant or its mark.
+                // The supervisor has a data directory, but lost its grant or its mark.
                 (true, false) => grant(l, i, url, GrantKind::Resume).map(|g| LocalAction::Grant(Box::new(g))),
-                // The volume was lost together with what stood beside the directory (rule I5).
+                // The volume is lost together with the files beside the data directory (rule I5).
                 (true, true) if ran(i, report) && !unborn => {
                     Some(LocalAction::Mark(i.id, IncarnationState::Lost))
                 }
@@ -263,7 +269,7 @@ fn advance(
     }
 }
 
-/// The seed runs and its supervisor knows its ids: the cluster is born (safety.md 7.5).
+/// The seed runs and its supervisor knows its ids: the cluster is bootstrapped.
 fn born(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> Option<Seeded> {
     let there = report.filter(|r| r.process == Process::Running)?.incarnation.as_ref()?;
     let fresh = i.seed && l.record.seeded.is_none() && there.id == i.id;
@@ -276,10 +282,10 @@ pub fn grant(l: Local<'_>, i: &Incarnation, url: &PeerUrl, kind: GrantKind) -> O
     let name = etcd_name(l.federation, &i.slot, i.id);
     let initial_cluster = match kind {
         GrantKind::Seed => vec![(name.clone(), url.clone())],
-        GrantKind::Resume => Vec::new(), // etcd ignores it beside an existing log
+        GrantKind::Resume => Vec::new(), // etcd ignores it if there is a log
         GrantKind::Join => {
             let (list, _) = l.list?;
-            // etcd compares the URLs; only the own name counts. Foreign members may share one, or have none of our kind.
+            // etcd compares the URLs, and only the local name. External members may share a name or have none.
             let foreign = |m: &ListedMember| m.peer_url.slot(&l.federation.name).is_none();
             let named = |m: &ListedMember| match m {
                 own if Some(own.id) == i.member => name.clone(),
@@ -307,7 +313,7 @@ pub fn grant(l: Local<'_>, i: &Incarnation, url: &PeerUrl, kind: GrantKind) -> O
     })
 }
 
-/// What every etcd of a federation is started with: of the spec, and of the timing that was activated with it.
+/// The options that every etcd starts with: from the spec, and from the timing that was activated with it.
 pub fn options(spec: &Spec, timing: Option<Timing>) -> EtcdOptions {
     const DEFAULT_QUOTA: u64 = 2 << 30;
     let (heartbeat_ms, election_ms) = timing::timers(spec, timing);
@@ -322,7 +328,7 @@ pub fn options(spec: &Spec, timing: Option<Timing>) -> EtcdOptions {
     }
 }
 
-/// Slots that are ready to be filled: planned, with a supervisor that waits, and nothing left of the predecessor.
+/// Slots that are ready to be filled: planned, with a waiting supervisor, and with nothing left of the previous member.
 pub fn offers(
     record: &Record,
     layout: &Layout,
@@ -378,6 +384,39 @@ mod tests {
     use crate::federation::member::OutsideMark;
     use crate::id::{Epoch, Index, Uid};
     use crate::identity::{self, Evidence, Start};
+
+    #[test]
+    fn a_learner_that_is_cut_off_cannot_deny_its_removal() {
+        let status = |learner, leader: Option<u64>| Status {
+            cluster: ClusterId(1),
+            member: MemberId(2),
+            leader: leader.map(MemberId),
+            term: Term(1),
+            index: Index(1),
+            applied: Index(1),
+            revision: crate::id::Revision(1),
+            db_size: 0,
+            version: crate::federation::observed::Version { major: 3, minor: 6, patch: 16 },
+            learner,
+            alarm: false,
+            alarms: Vec::new(),
+            faulty: false,
+            list: None,
+            ready: true,
+            downgrading: false,
+        };
+        for (learner, leader, reachable, denies) in [
+            (false, Some(1), false, true),
+            (false, None, true, false),
+            (true, Some(1), true, true),
+            (true, Some(1), false, false),
+        ] {
+            assert_eq!(
+                contradicts_removal(&status(learner, leader), |id| reachable && id == MemberId(1)),
+                denies
+            );
+        }
+    }
 
     fn site(n: &str) -> SiteName {
         SiteName::new(n).unwrap()
@@ -473,7 +512,7 @@ mod tests {
         })
     }
 
-    /// A voter whose grant was never noted as delivered, and whose volume is lost as a whole, is lost too (rule I5).
+    /// A voter whose grant was never recorded as delivered, and whose whole volume is lost, is lost too (rule I5).
     #[test]
     fn a_voter_is_never_joined_again_under_its_id() {
         let mark = Mark { term: Term(5), index: Index(500) };
@@ -482,7 +521,7 @@ mod tests {
         let reports = [report(&slot("west"), Process::AwaitingGrant, None, Some(DirFacts::Empty))];
         let action = run(&record(Some(i.clone())), &["east", "north", "west"], Some((&l, Term(5))), &reports);
         assert_eq!(action, Some(LocalAction::Mark(i.id, IncarnationState::Lost)));
-        // And if a grant came all the same, the guard refuses: the marks prove that it ran.
+        // Even with a grant the guard refuses the start: the marks prove that it ran.
         let spec = spec(&["east", "north", "west"]);
         let (layout, urls) = (spec.layout().unwrap(), vec![(slot("west"), url(&slot("west")))]);
         let record = record(Some(i.clone()));
@@ -514,8 +553,8 @@ mod tests {
         assert_ne!(start, Start::Join, "same id, empty dir, kind {:?} mark {:?}", grant.kind, grant.mark);
     }
 
-    /// Deleted everywhere: supervisors end, whatever else there would be to do; declared again, they are started, and no
-    /// new life is planned.
+    /// Deleted everywhere: the supervisors are stopped, whatever else is due. Declared again, they are started, and no
+    /// new incarnation is planned.
     #[test]
     fn what_is_deleted_is_stopped_and_goes_on_where_it_was() {
         let names = ["east", "north", "west"];
@@ -535,7 +574,7 @@ mod tests {
         assert_eq!(run(&record, &names, None, &running), None);
     }
 
-    /// Somebody else removed it while it was down, and nobody's term has moved since (S05, S06).
+    /// An administrator removed it while it was down, and the term has not changed since.
     #[test]
     fn a_voter_that_no_list_names_is_removed_and_a_learner_only_by_a_later_term() {
         let l = list(&[(1, "east", false), (3, "north", false)]);
@@ -551,7 +590,7 @@ mod tests {
         assert_eq!([4, 5, 6].map(|term| removed(learner, term)), [false, false, true]);
     }
 
-    /// Removed or lost in a slot that is no longer wanted: stopped and archived also after a restart of the agent.
+    /// Removed or lost in a slot that is no longer needed: stopped and archived also after a restart of the agent.
     #[test]
     fn what_ended_in_an_unwanted_slot_is_stopped_after_a_restart() {
         for state in [IncarnationState::Removed, IncarnationState::Lost] {

@@ -1,7 +1,7 @@
-//! Why quorate waits or refuses: one list of words that feeds condition, event, metric, log, CLI and docs.
+//! Why quorate waits or refuses: one list for conditions, events, metrics, logs, the CLI and the docs.
 //!
-//! A reason is a small value: a rule, a code, the member and the site it is about, two numbers, and for the troubles of
-//! a host the place. The sentence is made when somebody reads it.
+//! A reason is a small value: a rule, a code, the member and the site, two numbers, and for faults of a host the place.
+//! The sentence is rendered on output.
 
 mod help;
 
@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 
 use crate::id::{MemberId, SiteName};
 
-/// An invariant of safety.md section 3.
+/// An invariant of docs/design/rules.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names are the rule numbers; `title` says what they mean")]
 pub enum Rule {
@@ -73,15 +73,15 @@ impl Rule {
                 "only the agent beside the raft leader changes membership, with the others' acknowledgement"
             }
             Self::I9 => "a learner is promoted only if it is alive, caught up and equal",
-            Self::I10 => "the leader moves away before its member is touched",
-            Self::I11 => "quorum lost: hands off",
-            Self::I12 => "an even number of voters is a short passage",
-            Self::I13 => "membership changes only on a calm cluster",
+            Self::I10 => "leadership moves away before a member is removed or restarted",
+            Self::I11 => "no automatic membership change without quorum",
+            Self::I12 => "an even number of voters is only a short intermediate state",
+            Self::I13 => "membership changes only on a stable cluster",
             Self::I14 => "a lost answer means unknown, and only the same step may follow",
-            Self::I15 => "a step is done only when every alive voter has seen it",
-            Self::I16 => "a peer URL changes only for a voter, one at a time, and probed",
-            Self::I17 => "a fresh backup before a voter is removed",
-            Self::I18 => "an agent never goes back to a lower number",
+            Self::I15 => "a step is complete only when every alive voter has applied it",
+            Self::I16 => "a peer URL changes only for a voter, one at a time, after a successful probe",
+            Self::I17 => "a recent verified backup before a voter is removed",
+            Self::I18 => "an agent never accepts a lower number than it has seen",
         }
     }
 }
@@ -94,7 +94,7 @@ impl fmt::Display for Rule {
 
 macro_rules! codes {
     ($($(#[doc = $doc:literal])+ $name:ident, $rule:expr, $text:literal, $remedy:literal;)+) => {
-        /// The words for reasons; each is a condition reason, an event reason and a metric label.
+        /// The reason codes; each is a condition reason, an event reason and a metric label.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[doc = $doc])+ $name,)+
@@ -119,7 +119,7 @@ macro_rules! codes {
                 match self { $(Self::$name => $text,)+ }
             }
 
-            /// What a person can do about it.
+            /// What the operator can do about it.
             pub const fn remedy(self) -> &'static str {
                 match self { $(Self::$name => $remedy,)+ }
             }
@@ -138,9 +138,9 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Another membership intent is open; it is resolved before anything else is planned.
-    IntentUnresolved, Some(Rule::I1), "intent {have} is still open at site {site}",
-        "wait; if the named site is gone for good, list its members' ids in spec.clusters[].lostMembers";
+    /// Another membership intent is pending. It is resolved before anything else is planned.
+    IntentUnresolved, Some(Rule::I1), "intent {have} is still pending at site {site}",
+        "wait; if the named site is permanently lost, list its members' ids in spec.clusters[].lostMembers";
     /// A learner is already being added; etcd and quorate allow one at a time.
     LearnerPresent, Some(Rule::I1), "learner {member} at site {site} is not a voter yet",
         "wait until it is promoted or removed";
@@ -150,19 +150,19 @@ codes! {
     /// A healthy voter is not removed while another voter is missing.
     RemovalWhileDegraded, Some(Rule::I3), "voter {member} at site {site} is missing; after the removal only {have} of {need} voters would be alive",
         "repair or replace the missing voter first";
-    /// The member is silent, and silence is no proof of death.
-    LostMemberUnconfirmed, Some(Rule::I3), "member {member} at site {site} is silent; only its own agent or a person can declare it lost",
+    /// The member is unreachable, which does not prove that it is lost.
+    LostMemberUnconfirmed, Some(Rule::I3), "member {member} at site {site} is unreachable; only its own agent or the operator can declare it lost",
         "bring the site back, or list the member id in spec.clusters[].lostMembers of every cluster";
-    /// Going down to one voter gives up every tolerance and needs a flag.
-    SingleVoterNotAllowed, Some(Rule::I3), "going from {have} voters to one is not allowed by the spec",
-        "set spec.allowSingleVoter: true if that is really wanted";
+    /// A single voter has no fault tolerance, so scaling down to one needs a flag.
+    SingleVoterNotAllowed, Some(Rule::I3), "the spec does not allow scaling down from {have} voters to one",
+        "set spec.allowSingleVoter: true if this is intended";
     /// Too many voters would sit in one site or zone.
-    DomainBound, Some(Rule::I4), "site {site} would hold {have} voters, at most {need} keep the loss of it harmless",
+    DomainBound, Some(Rule::I4), "with this step the loss of site {site} would stop writes ({have} voters too many there)",
         "spread the voters over more sites or zones";
-    /// The data directory is empty, behind or foreign, although this incarnation had started before.
+    /// The data directory is empty, outdated or of another member, although this incarnation had started before.
     DataLost, Some(Rule::I5), "the data directory of member {member} at site {site} is not the one that belongs to it",
-        "nothing: the member is replaced; the old directory is kept in the archive folder";
-    /// The data directory has no outside witness of how far it was; the agent is asked first.
+        "none needed: the member is replaced; the old directory is kept in the archive folder";
+    /// Only the agent knows how recent the data directory has to be; without its high-water mark etcd is not started.
     HighWaterMissing, Some(Rule::I5), "member at site {site} waits: no high-water mark from outside its volume",
         "start the agent of that site";
     /// A member waits for a grant of its agent.
@@ -171,81 +171,81 @@ codes! {
     /// A peer URL was freed less than 1.1 seconds ago; etcd derives ids from whole seconds.
     UrlTooFresh, Some(Rule::I6), "the peer URL was freed {have} ms ago, {need} ms are needed before it is used again",
         "wait";
-    /// The member id was removed once and stays dead.
-    IdRemoved, Some(Rule::I6), "member id {member} was removed and can never come back",
-        "nothing: the slot gets a new incarnation";
+    /// The member id was removed and is never used again.
+    IdRemoved, Some(Rule::I6), "member id {member} was removed and cannot be used again",
+        "none needed: the slot gets a new incarnation";
     /// A declared site that must vote has not answered.
-    WaitingForClusters, Some(Rule::I7), "waiting for site {site}: every declared site must agree before an etcd is born",
+    WaitingForClusters, Some(Rule::I7), "waiting for site {site}: every declared site must agree before etcd is bootstrapped",
         "start its agent, apply the same FederatedEtcd there, or name it in spec.bootstrap.skipClusters";
     /// Two sites hold different specs.
     SpecMismatch, Some(Rule::I7), "site {site} holds another spec",
         "apply the same file in every cluster";
-    /// etcd's timers follow from round-trip times, and those between some sites are not known yet.
+    /// etcd's timers depend on the round-trip times between the sites, and some are not measured yet.
     MeasuringDistance, None, "the round-trip time between site {site} and another site is not measured yet",
-        "wait: after ten seconds it is not waited for any longer";
-    /// Many etcds were asked for at once; they are born a few at a time.
-    BirthsUnderway, None, "{have} other etcds are being born here, and no more than {need} are at a time",
-        "nothing: its turn comes";
+        "wait: the bootstrap continues after ten seconds at the latest";
+    /// Many etcd clusters were requested at once. They are bootstrapped a few at a time.
+    BirthsUnderway, None, "{have} other clusters are bootstrapping at this site (limit {need})",
+        "none needed: it starts automatically";
     /// A site is bound to another federation uid or voted for something else.
     BallotConflict, Some(Rule::I7), "site {site} is bound to another federation or voted for another ballot",
         "see runbooks/ballot-conflict; nothing was started";
-    /// The site has data or records of an earlier life and cannot vote for a new cluster.
+    /// The site has data or records of an earlier etcd and cannot vote for a new one.
     VoteRefused, Some(Rule::I7), "site {site} holds data or a record of an earlier etcd and does not vote for a new one",
-        "resume the old federation, or put its folder away as runbooks/ballot-conflict says: members are stopped first";
-    /// A site that this one's FederatedEtcd does not name has a federation of this name, running or stopped. A new one is
-    /// not begun beside it: this site waits until it is brought in.
-    NameTaken, Some(Rule::I7), "site {site} has a federation of this name already, and none is begun beside it",
-        "apply the same file at that site too, and this one is brought in; if another federation is meant, choose another name";
-    /// Member volumes of an earlier etcd are there, and no site has a record of it: whether they may be thrown away is not
-    /// for an agent to say.
-    VolumesWithoutRecord, Some(Rule::I7), "site {site} has member volumes of an earlier etcd of this name and no record of it; none is begun over them",
-        "to resume it, put record.json back into the federation's state folder and restart the agent; to restore or to begin anew, first move the member volumes away and keep them";
+        "resume the old federation, or move its folder away as runbooks/ballot-conflict says: members are stopped first";
+    /// A site that the local FederatedEtcd does not name already has a federation of this name, running or stopped. No
+    /// second one is bootstrapped: this site waits until it is added to the existing one.
+    NameTaken, Some(Rule::I7), "site {site} already has a federation of this name; no second one is bootstrapped",
+        "apply the same file at that site too, and this site is added; if you mean another federation, choose another name";
+    /// There are member volumes of an earlier etcd, and no site has a record of it. Only the operator can decide whether
+    /// they are still needed.
+    VolumesWithoutRecord, Some(Rule::I7), "site {site} has member volumes of an earlier etcd of this name and no record of it; no new etcd is bootstrapped over them",
+        "to resume it, put record.json back into the federation's state folder and restart the agent; to restore a backup or to start with an empty etcd, first move the member volumes away and keep them";
     /// This agent's member is not the raft leader, so another agent executes.
     NotExecutor, Some(Rule::I8), "site {site} executes: member {member} is raft leader",
-        "nothing";
-    /// Nobody leads, or the leader's agent does not answer.
+        "none needed";
+    /// There is no raft leader, or the leader's agent does not answer.
     ExecutorUnavailable, Some(Rule::I8), "the agent beside raft leader {member} at site {site} does not answer",
-        "restart that agent; leadership moves away by itself after a while";
+        "restart that agent; leadership moves to another member automatically after a while";
     /// Too few agents acknowledged the intent.
     NotAcknowledged, Some(Rule::I8), "{have} voters' agents acknowledged, {need} are needed; missing: {site}",
         "restore the connection between the agents";
-    /// Term or member list changed between decision and call.
+    /// The raft term or the member list changed between decision and call.
     FenceFailed, Some(Rule::I8), "term or member list changed before the call (term {have}, expected {need})",
-        "nothing: it is planned again";
+        "none needed: the step is planned again";
     /// The durable record of a site is missing or unreadable.
     NoRecord, Some(Rule::I8), "site {site} has no readable record",
-        "nothing while the other agents answer; else see runbooks/no-record";
-    /// The learner is not alive by its own agent or not reachable.
+        "none needed while the other agents answer; else see runbooks/no-record";
+    /// The learner's agent does not report it as alive, or it is unreachable.
     LearnerNotAlive, Some(Rule::I9), "learner {member} at site {site} is not alive",
         "read etcd.log and supervisor.log of that member, at its site in <stateDir>/federations/<namespace>.<name>/members/<member>/";
-    /// The learner lags behind the leader, or was not yet seen good often enough.
+    /// The learner lags behind the leader, or has not been close to it for long enough.
     LearnerLagging, Some(Rule::I9), "learner {member} at site {site}: lag {have} entries, at most {need} on three samples over 3 s",
-        "wait; look at bandwidth and disk if it does not shrink";
+        "wait; if the lag does not shrink, check bandwidth and disk";
     /// Leader and learner do not reach each other in both directions.
     LearnerUnreachable, Some(Rule::I9), "learner {member} at site {site} and the leader do not reach each other both ways",
         "check firewalls and addresses of the peer ports";
     /// The learner's data differ from the leader's or were not compared yet.
     LearnerDataUnproven, Some(Rule::I9), "learner {member} at site {site}: data not yet proven equal to the leader's",
-        "wait; if it stays, the learner is replaced";
+        "wait; a learner with different data is replaced";
     /// The learner's etcd is older than the cluster version.
     LearnerTooOld, Some(Rule::I9), "learner {member} at site {site} runs an etcd older than the cluster",
         "install the newer etcd at that site";
-    /// The learner's certificates end too soon.
-    CertificateExpiring, Some(Rule::I9), "certificates of member {member} at site {site} end too soon",
-        "renew them; the agent does so by itself if its CA is there";
-    /// No election ends in reasonable time between voters that are so far apart.
-    TooFar, None, "site {site} is {have} ms away from another voter; beyond {need} ms it can hold a learner only",
-        "use a nearer site for the voter, or take the site out of spec.clusters";
-    /// Leadership must move off a member before it is touched.
+    /// The learner's certificates expire too soon.
+    CertificateExpiring, Some(Rule::I9), "certificates of member {member} at site {site} expire soon",
+        "renew them; the agent does so automatically if it has the CA key";
+    /// Elections between voters that are so far apart take too long.
+    TooFar, None, "the round-trip time from site {site} to another voter is {have} ms; above {need} ms the site can have a learner only",
+        "use a nearer site for the voter, or remove the site from spec.clusters";
+    /// Leadership must move to another member before this one is removed or restarted.
     LeaderInTheWay, Some(Rule::I10), "member {member} at site {site} is raft leader",
-        "nothing: leadership is moved first";
-    /// No alive voter is close enough to take over leadership.
+        "none needed: leadership is moved first";
+    /// No alive voter is up to date enough to take over leadership.
     NoTransferee, Some(Rule::I10), "no other alive voter is within {need} entries of the leader",
         "wait for the followers to catch up";
-    /// There is no linearizable read: nothing is changed.
+    /// etcd has no quorum: there is no linearizable read, and nothing is changed.
     QuorumLost, Some(Rule::I11), "{have} voters are alive, {need} are needed",
-        "bring members back; if they are gone for good, see runbooks/quorum-lost";
-    /// The cluster would become even without the step that leaves it being ready.
+        "bring members back; if they are permanently lost, see runbooks/quorum-lost";
+    /// The step would make the number of voters even, and the next step, which makes it odd again, is not possible yet.
     EvenStateUnprepared, Some(Rule::I12), "the step after this one is not prepared at site {site}",
         "start the agent of that site";
     /// A NOSPACE or CORRUPT alarm is active.
@@ -254,214 +254,214 @@ codes! {
     /// Alive members run different minors, or a downgrade is enabled.
     MixedVersions, Some(Rule::I13), "members run different minors; {member} at site {site} differs",
         "install the same minor at the named site and restart that member, or end the downgrade (etcdctl downgrade cancel)";
-    /// Leadership changed by itself twice or more in five minutes.
+    /// There were two or more unplanned leader changes in five minutes.
     LeaderUnstable, Some(Rule::I13), "{have} unplanned leader changes in five minutes",
-        "look at disks, CPU and round-trip times";
+        "check disk latency, CPU and round-trip times";
     /// Another operation that forbids membership changes is running.
     MaintenanceRunning, Some(Rule::I13), "a restore or defragmentation runs at site {site}",
         "wait";
-    /// Agents that are heard hold different specs.
+    /// Reachable agents hold different specs.
     SpecDrift, Some(Rule::I13), "site {site} holds a spec that differs from the others",
         "apply the same file in every cluster";
     /// A site of the effective spec has no FederatedEtcd of this name.
     SpecAbsent, Some(Rule::I13), "site {site} holds no FederatedEtcd of this name",
         "apply the same file there; an empty, missing or unmounted manifest folder is never a deletion";
-    /// The FederatedEtcd was deleted in some clusters and not in all: that is drift, and nothing stops.
-    SpecDeleted, Some(Rule::I13), "the FederatedEtcd is deleted at site {site}, and not everywhere: nothing stops",
-        "apply it there again; or delete it in every cluster; or take that site out of the spec of the others";
+    /// The FederatedEtcd was deleted in some clusters but not in all. This counts as drift: all members keep running.
+    SpecDeleted, Some(Rule::I13), "the FederatedEtcd is deleted at site {site} but not everywhere; all members keep running",
+        "apply it there again; or delete it in every cluster; or remove that site from the spec of the others";
     /// The `FederatedEtcd` of a site has the annotation that pauses it.
-    Paused, None, "site {site} has paused the federation: nothing new is begun",
-        "take the annotation quorate.dev/pause off the FederatedEtcd of that site";
-    /// The FederatedEtcd was deleted here. Its members are stopped when every site that has a part has said the same.
-    DeletionWaits, Some(Rule::I13), "the deletion waits for site {site}, which still has the FederatedEtcd or is not heard: nothing stops",
-        "delete it there too, or apply it here again; a site that is gone for good is first taken out of the spec";
-    /// Somebody's view of the links is too old.
-    MatrixStale, Some(Rule::I13), "the connectivity row of site {site} is {have} ms old, at most {need} are allowed",
+    Paused, None, "site {site} has paused the federation: no new operation is started",
+        "remove the annotation quorate.dev/pause from the FederatedEtcd of that site";
+    /// The FederatedEtcd was deleted here. The members are stopped once it is deleted at every participating site.
+    DeletionWaits, Some(Rule::I13), "the deletion waits for site {site}, which still has the FederatedEtcd or is unreachable; all members keep running",
+        "delete it there too, or apply it here again; if that site is permanently lost, first remove it from the spec";
+    /// A site's report about its links is too old.
+    MatrixStale, Some(Rule::I13), "the connectivity report of site {site} is {have} ms old, at most {need} are allowed",
         "wait, or restart the agent of that site";
-    /// The last change is too young; etcd wants five seconds between changes.
+    /// The last change was too recent; etcd needs five seconds between changes.
     TooSoon, Some(Rule::I13), "the last change is {have} ms old, {need} are needed",
         "wait";
     /// The outcome of the last call is unknown; only the same step may follow.
     OutcomeUnknown, Some(Rule::I14), "the outcome of the last step is unknown; the member list is read again after {need} ms",
         "wait";
-    /// Another step was asked for while the outcome of one is unknown.
-    OtherStepPending, Some(Rule::I14), "another step than the open one was asked for",
-        "nothing: the open one is finished first";
+    /// Another step was requested while the outcome of one is unknown.
+    OtherStepPending, Some(Rule::I14), "a different step than the pending one was requested",
+        "none needed: the pending step is completed first";
     /// An alive voter has not applied the last change yet.
-    NotSettled, Some(Rule::I15), "voter {member} at site {site} has not seen the last change yet",
+    NotSettled, Some(Rule::I15), "voter {member} at site {site} has not applied the last change yet",
         "wait";
-    /// The data of a voter were not compared with the leader's since this leader leads.
+    /// The data of a voter were not compared with those of the current leader yet.
     DataUnproven, Some(Rule::I15), "voter {member} at site {site}: data not yet compared with the leader's",
-        "wait; it takes a second or two once a change is wished";
-    /// A promoted member still calls itself a learner.
-    PromotionNotSettled, Some(Rule::I15), "member {member} at site {site} still calls itself a learner",
+        "wait; the comparison takes a second or two once a change is due";
+    /// A promoted member still reports that it is a learner.
+    PromotionNotSettled, Some(Rule::I15), "member {member} at site {site} still reports that it is a learner",
         "read etcd.log and supervisor.log of that member; see runbooks/promotion";
     /// A learner's URL is never updated.
     UpdateOfLearner, Some(Rule::I16), "member {member} at site {site} is a learner; it is removed and added again instead",
-        "nothing";
+        "none needed";
     /// The new URL is not reachable from every voter, or another voter is missing.
-    UpdateUnproven, Some(Rule::I16), "the new peer URL of member {member} at site {site} is not proven good from every voter",
+    UpdateUnproven, Some(Rule::I16), "the new peer URL of member {member} at site {site} is not reachable from every voter yet",
         "check the address, port and certificate";
-    /// No verified backup is young enough.
+    /// No verified backup is recent enough.
     BackupTooOld, Some(Rule::I17), "no verified backup is younger than {need} s",
-        "wait: one is being made, and BackupReady says what is in its way; or override I17 once";
-    /// No agent saves this etcd; rule I17 is off.
-    NoBackup, Some(Rule::I17), "no backup runs",
-        "nothing while an etcd is taken over: backups begin once its old members have left; until then use quorate snapshot follow";
-    /// The last backup could not be made.
-    BackupFailed, None, "the last backup was not made at site {site}: {place}",
-        "repair what the message names; it is tried again all the time, and nothing that was saved is lost";
+        "wait: a backup is being made, and the condition BackupReady names what blocks it; or override I17 once";
+    /// This etcd has no automatic backups; rule I17 does not apply.
+    NoBackup, Some(Rule::I17), "there are no automatic backups",
+        "none needed while an etcd is adopted: backups start once its old members are removed; until then use quorate snapshot follow";
+    /// The last backup failed.
+    BackupFailed, None, "the last backup failed at site {site}: {place}",
+        "repair what the message names; the backup is retried, and earlier backups stay";
     /// A site has no copy of the newest backups.
     BackupNotCopied, None, "site {site} does not hold the newest backups: {place}",
-        "look at the agent of that site and its disk; what it lacks is sent as soon as it takes it";
-    /// A restore is asked for, and the etcd still has a leader.
-    StillQuorate, Some(Rule::I11), "nothing is restored: a member at site {site} leads, and writes go on",
-        "take spec.restore out of the file; to go back on purpose, first delete the federation everywhere";
-    /// A restore is asked for, and a majority of the members still has its data.
-    MembersSurvive, Some(Rule::I11), "nothing is restored: {have} members have their data, and {need} are a majority",
-        "start the members that are down, nothing is lost then; take spec.restore out of the file";
-    /// A restore is asked for, and no site that is heard holds a backup.
-    BackupMissing, Some(Rule::I17), "nothing is restored: no site that is to have a member holds a backup",
+        "check the agent of that site and its disk; missing files are sent as soon as it accepts them";
+    /// A restore is requested while etcd still has a leader.
+    StillQuorate, Some(Rule::I11), "not restored: a member at site {site} is leader, and etcd accepts writes",
+        "remove spec.restore from the file; to go back to older data on purpose, first delete the federation everywhere";
+    /// A restore is requested while a majority of the members still has its data.
+    MembersSurvive, Some(Rule::I11), "not restored: {have} members have their data, and {need} are a majority",
+        "start the members that are down, which loses no data; remove spec.restore from the file";
+    /// A restore is requested, and no reachable site holds a backup.
+    BackupMissing, Some(Rule::I17), "not restored: no site with a member in the spec holds a backup",
         "start the agent of a site that holds one, and name that site in spec.clusters";
-    /// A recovery from survivors is asked for, and no data of any member are left.
-    NothingSurvives, Some(Rule::I11), "nothing is restored: no data of a member are left at any site that is heard",
-        "start the agents of all sites; if that changes nothing, take the newest backup: spec.restore.mode Snapshot";
-    /// A recovery from survivors is asked for, and the site that has the most data is to have no member.
-    SurvivorLeftOut, Some(Rule::I11), "nothing is restored: the data that go furthest are at site {site}, which is to have no member",
-        "name that site in spec.clusters with as many members as before, at least until the restore is over";
-    /// A restore is asked for that confirms another federation.
-    RestoreOther, Some(Rule::I7), "nothing is restored: spec.restore.confirm names another federation than the one at site {site}",
+    /// A recovery from surviving members is requested, and no member has data left.
+    NothingSurvives, Some(Rule::I11), "not restored: no reachable site has data of a member",
+        "start the agents of all sites; if that changes nothing, restore the newest backup: spec.restore.mode Snapshot";
+    /// A recovery from surviving members is requested, and the spec assigns no member to the site with the most recent data.
+    SurvivorLeftOut, Some(Rule::I11), "not restored: the most recent data are at site {site}, to which the spec assigns no member",
+        "name that site in spec.clusters with as many members as before, at least until the restore is complete";
+    /// A restore is requested that confirms another federation.
+    RestoreOther, Some(Rule::I7), "not restored: spec.restore.confirm names another federation than the one at site {site}",
         "write what `quorate plan` prints";
-    /// A restore has begun, and the spec does not ask for it any more.
-    RestoreUnfinished, Some(Rule::I7), "site {site} has voted to begin from a backup; nothing begins empty instead",
+    /// A restore has started, and the spec does not request it any more.
+    RestoreUnfinished, Some(Rule::I7), "site {site} has voted for a restore; no empty etcd is bootstrapped instead",
         "put spec.restore back into the file in every cluster";
     /// A lower number than one already seen.
     Stale, Some(Rule::I18), "site {site} has already seen number {have}, {need} was offered",
-        "nothing: the proposer reads again";
+        "none needed: the proposer reads the records again";
     /// The proposal is for another federation uid or epoch.
     WrongEpoch, Some(Rule::I18), "site {site} is in epoch {have}, the message in {need}",
-        "nothing: the older side learns of the newer one";
-    /// Two etcds of one federation serve at the same time (safety.md 8.6).
+        "none needed: the site in the older epoch catches up";
+    /// Two etcd clusters of one federation serve at the same time.
     EpochConflict, Some(Rule::I18), "site {site} serves another etcd of this federation, of epoch {have}; here it is epoch {need}",
         "decide which side gives way, and write spec.restore with a higher epoch into the file there; its data go to the archive";
     /// The same number was used for another step.
     IntentConflict, Some(Rule::I18), "site {site} holds another step under number {have}",
-        "nothing: the proposer resolves it";
-    /// A wanted slot has no offer: its agent is silent or its volume or address is not ready.
+        "none needed: the proposer resolves it";
+    /// A site does not offer a member slot that the spec asks for: its agent is unreachable, or the volume or address is not ready.
     SlotNotReady, None, "site {site} does not offer its slot yet",
-        "start the agent of that site and look at its status";
+        "start the agent of that site and check its status";
     /// HashKV differs between voters at one revision.
     DivergentData, None, "data of member {member} at site {site} differ from the others at one revision",
-        "a newly promoted member is removed; take the directory of another one away as runbooks/divergent-data says";
+        "a newly promoted member is removed; move the directory of any other one away as runbooks/divergent-data says";
     /// Some agents cannot reach each other although both reach a third one.
     NonTransitivePartition, None, "site {site} reaches some sites but not others",
         "check the links of that site";
     /// The loss of one site or zone would stop writes.
     QuorumAtRisk, None, "the loss of site {site} would stop writes ({have} of {need} voters would remain)",
         "bring missing members back, or add a third site";
-    /// Voters share a node, and stop with it.
+    /// Several voters run on one node and stop with it.
     VotersOnOneNode, None, "node {place} at site {site} has {have} of {need} voters: its loss would stop writes",
         "make room on another node, then delete one of these pods";
-    /// A member is being restarted as planned; nothing else is begun meanwhile.
-    RestartRunning, None, "member {member} at site {site} is being restarted as planned",
-        "wait: one at a time";
-    /// A new executor does not know yet whether the one before it has permitted a restart.
-    TokenUnsure, None, "the executor has led for {have} ms; after {need} ms no restart that another one permitted is under way",
+    /// A planned restart of a member is in progress; no other one starts meanwhile.
+    RestartRunning, None, "planned restart of member {member} at site {site} in progress",
+        "wait: members restart one at a time";
+    /// A new executor does not know yet whether its predecessor has permitted a restart.
+    TokenUnsure, None, "the executor has led for {have} ms; only after {need} ms every restart that its predecessor permitted is over",
         "wait";
-    /// With this voter stopped one more loss would stop writes.
+    /// With this voter stopped, one more failure would stop writes.
     NoSlack, None, "{have} voters are alive, a planned restart of member {member} at site {site} needs {need}",
         "bring missing members back; of two voters none can be restarted";
-    /// A membership step runs or comes next; restarts wait for it.
+    /// A membership step runs or is next; restarts wait for it.
     StepsFirst, None, "a membership step comes before a restart",
         "wait";
     /// A voter still runs with older settings than the effective ones.
     RestartPending, None, "member {member} at site {site} does not run with the effective settings yet",
-        "nothing: members are restarted one at a time, the leader last";
-    /// A voter started before a site was introduced that is to have a member: the two could not speak to each other.
-    PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer roots that it needs now",
-        "nothing, if all sites were introduced to each other: it is restarted when its turn comes; else quorate mesh invite there";
+        "none needed: members are restarted one at a time, the leader last";
+    /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
+    PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
+        "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
     /// The sites are so far apart that the loss of the leader stops writes for longer than Kubernetes' controllers wait.
-    SlowFailover, None, "without its leader etcd may not write for {have} ms; leases of Kubernetes' controllers end after {need} ms",
+    SlowFailover, None, "without its leader etcd may not accept writes for {have} ms; leases of Kubernetes' controllers expire after {need} ms",
         "use nearer sites, or give the controllers on this etcd longer leases";
     /// The site is no longer part of the federation.
     Retired, None, "site {site} was removed from the federation",
         "rename the file there to FILE.deleted, or name the site in the file of every site again; its volumes stay until you remove them";
-    /// The FederatedEtcd was deleted in every cluster: its members are stopped, data and records are kept.
+    /// The FederatedEtcd was deleted in every cluster. Its members are stopped, data and records are kept.
     Deleted, None, "the FederatedEtcd is deleted in every cluster; the members at site {site} are stopped, their data are kept",
         "apply the same FederatedEtcd again to resume it; the volumes stay until you remove them";
     /// A changed spec waits until enough sites hold it.
     ActivationPending, None, "the new spec is held by {have} of {need} sites that must hold it; missing: {site}",
         "apply the same file in every cluster";
-    /// No declared endpoint of the foreign etcd answers the agent that speaks for it.
+    /// No declared endpoint of the external etcd answers the agent that adopts it.
     AdoptUnreachable, None, "no endpoint in spec.adopt answers the agent of site {site}",
         "check the endpoints, and the client certificate in the adopt folder of that site";
-    /// An endpoint leads to another etcd cluster than the one that is meant, or this federation is another one already.
+    /// An endpoint leads to another etcd cluster than the declared one, or this federation already runs another one.
     AdoptOtherCluster, None, "spec.adopt leads to another etcd cluster than the one that it names, at site {site}",
         "correct spec.adopt.endpoints or spec.adopt.clusterId; nothing was changed";
-    /// No declared endpoint leads to the leader of the foreign etcd, or it has none.
-    AdoptNoLeader, None, "the foreign etcd has no leader among the endpoints in spec.adopt, as seen from site {site}",
-        "bring it to health first, and declare a client URL of each of its members";
-    /// The peer URL of a foreign member reads like one of a slot of this federation.
-    AdoptNameClash, None, "the peer URL of foreign member {member} reads like that of a slot of this federation",
+    /// No declared endpoint leads to the leader of the external etcd, or it has no leader.
+    AdoptNoLeader, None, "the external etcd has no leader among the endpoints in spec.adopt, as seen from site {site}",
+        "repair it first, and declare a client URL of each of its members";
+    /// The peer URL of an external member looks like that of a slot of this federation.
+    AdoptNameClash, None, "the peer URL of external member {member} looks like that of a slot of this federation",
         "give the FederatedEtcd another name; nothing was changed";
-    /// A foreign member has several peer URLs, or one without TLS.
-    AdoptPeerUrl, None, "foreign member {member} needs exactly one peer URL, and that with https",
+    /// An external member has several peer URLs, or one without TLS.
+    AdoptPeerUrl, None, "external member {member} needs exactly one peer URL, with https",
         "change its peer URL with `etcdctl member update` first";
-    /// The foreign etcd has a learner that quorate did not add.
-    AdoptLearner, None, "foreign member {member} is a learner",
+    /// The external etcd has a learner that quorate did not add.
+    AdoptLearner, None, "external member {member} is a learner",
         "promote or remove it first, and stop what added it";
-    /// A foreign member that no declared endpoint leads to: nobody could tell whether it is alive.
-    AdoptEndpointMissing, None, "no endpoint in spec.adopt leads to foreign member {member}",
+    /// No declared endpoint leads to this external member, so no agent could tell whether it is alive.
+    AdoptEndpointMissing, None, "no endpoint in spec.adopt leads to external member {member}",
         "add its client URL to spec.adopt.endpoints";
-    /// A site has no peer certificates from the CA of the foreign peers yet, so its member could not speak with them.
-    AdoptCertificateMissing, None, "site {site} waits for {have} peer certificates of the foreign CA",
+    /// A site has no peer certificates from the CA of the external members yet, so its member could not connect to them.
+    AdoptCertificateMissing, None, "site {site} waits for {have} peer certificates of the external CA",
         "see docs/how-to/adopt: give the CA's key to `quorate adopt`, or sign the requests in the adopt folder";
-    /// A site does not reach the peer port of a foreign member, or is refused there; its slots are not offered until then.
-    AdoptPeerUnreachable, None, "site {site} does not reach the peer port of foreign member {member}, or is refused there",
-        "open the port between them; the foreign member must trust the CA that is given as spec.adopt.peerCA";
-    /// A foreign member is listed still, and without spec.adopt nobody could speak for it.
-    AdoptUnfinished, None, "foreign member {member} is listed still; spec.adopt can only go after it",
-        "put spec.adopt back, and wait until quorate has removed the foreign members";
-    /// A peer's agent is silent.
-    PeerUnreachable, None, "the agent of site {site} was last heard {have} ms ago",
+    /// A site cannot connect to the peer port of an external member. Until it can, its slots are not offered.
+    AdoptPeerUnreachable, None, "site {site} does not reach the peer port of external member {member}, or is refused there",
+        "open the port between them; the external member must trust the CA that is given as spec.adopt.peerCA";
+    /// An external member is still listed, and no agent could manage it without spec.adopt.
+    AdoptUnfinished, None, "external member {member} is still listed; spec.adopt can be removed only after it",
+        "put spec.adopt back, and wait until quorate has removed the external members";
+    /// A peer's agent is unreachable.
+    PeerUnreachable, None, "no message from the agent of site {site} for {have} ms",
         "check that agent and the network between the sites";
-    /// Another process listens where a member has to; a living member is never moved to other ports by itself.
+    /// Another process listens on a port of a member. A running member is never moved to other ports automatically.
     PortInUse, None, "another process listens on {place} at site {site}",
         "stop that process; `ss -ltnp` on that host names it";
-    /// The folder of etcd's programs holds none of the minor that the spec asks for.
+    /// The folder with etcd's programs has none of the minor that the spec names.
     EtcdMissing, None, "there is no etcd {place} at site {site}",
         "install it there, or name another folder in etcdDir of the site's configuration";
     /// The etcd that is installed lacks fixes that quorate relies on.
     EtcdTooOld, None, "etcd is too old at site {site}: {place}",
         "install the newest patch of that minor there";
-    /// The etcd that is installed is another version than the spec asks for.
+    /// The installed etcd is another version than the spec names.
     EtcdOtherVersion, None, "etcd is another version than spec.version at site {site}: {place}",
-        "install the version that is asked for in etcd-<minor> beside it, or change spec.version";
-    /// A joiner cannot find another member by its name; etcd would look for it for half a minute and end (scenarios.md S10).
-    PeerDNSUnresolved, None, "the name of a member is not known at site {site}: {place}",
-        "let that name be resolved there; the join goes on by itself";
-    /// A folder that must hold what may not be forgotten cannot be written; nothing is promised until it can.
+        "install that version in etcd-<minor> beside it, or change spec.version";
+    /// A joining member cannot resolve the name of another member; etcd would retry for half a minute and exit.
+    PeerDNSUnresolved, None, "the name of a member does not resolve at site {site}: {place}",
+        "make the name resolve there; the join continues automatically";
+    /// A folder with durable state is not writable. The agent acknowledges nothing until it is.
     StateNotWritable, None, "the state cannot be written at site {site}: {place}",
-        "make it writable again: look at its mount, its owner and its mode";
-    /// No room is left on the disk; etcd stops, and what it has acknowledged is on the disk.
+        "make it writable again: check its mount, owner and mode";
+    /// The disk is full. etcd stops; everything that it acknowledged is on the disk.
     DiskFull, None, "the disk is full at site {site}: {place}",
-        "free some space there; everything goes on by itself";
+        "free some space there; everything else continues automatically";
     /// The host refuses something else that a member needs.
     HostFault, None, "the member at site {site} cannot run: {place}",
-        "repair what the message names; it is tried again all the time";
+        "repair what the message names; the start is retried";
     /// The Kubernetes namespace is being deleted, and with it the member, its volume and the record of this site.
-    NamespaceTerminating, None, "at site {site} nothing can be created any more: {place}",
+    NamespaceTerminating, None, "at site {site} no object can be created any more: {place}",
         "delete the FederatedEtcd in every cluster; or, to keep the members of the other clusters, annotate it here with quorate.dev/orphan=true";
-    /// All is as wished.
-    AsWished, None, "the members are as wished",
-        "nothing";
-    /// The spec names a site that the agent's configuration does not.
+    /// The members match the spec.
+    AsWished, None, "up to date: the members match the spec",
+        "none needed";
+    /// The spec names a site that the agent's configuration does not name.
     NoPeer, None, "site {site} is in the spec, but it is no peer of this agent",
         "add it to `peers` in the agent's configuration and exchange trust (quorate mesh invite, accept), or correct the spec";
     /// A member is starting.
     Starting, None, "member {member} at site {site} is starting",
         "wait";
-    /// A plan did not pass the independent check: a bug in quorate; nothing was done.
+    /// The independent check refused a planned step: a bug in quorate. Nothing was changed.
     PlanRejected, None, "the independent check refused the planned step for member {member} at site {site}",
         "please report it with the output of `quorate plan -o json`";
 }
@@ -470,7 +470,7 @@ codes! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reason {
-    /// The word.
+    /// The code.
     pub code: Code,
     /// The member it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -495,7 +495,7 @@ impl Reason {
         Self { code, member: None, site: None, have: 0, need: 0, place: None }
     }
 
-    /// Names the member. No member has the id 0: with it etcd 3.5 says that it does not know which one.
+    /// Names the member. No member has the id 0: etcd 3.5 uses it for an unknown one.
     #[must_use]
     pub fn member(mut self, member: MemberId) -> Self {
         self.member = Some(member).filter(|id| id.0 != 0);
@@ -554,7 +554,7 @@ impl fmt::Display for Reason {
         let text = self.code.template();
         let text = text.replace("{member}", &member).replace("{site}", &site);
         let text = text.replace("{have}", &self.have.to_string()).replace("{need}", &self.need.to_string());
-        // Last: what stands there may hold anything.
+        // Last, since the place may contain any text.
         f.write_str(&text.replace("{place}", self.place.as_deref().unwrap_or("(not known)")))
     }
 }
@@ -564,11 +564,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_says_rule_member_and_site() {
+    fn a_reason_names_rule_member_and_site() {
         let site = SiteName::new("west").unwrap();
         let reason = Reason::new(Code::LostMemberUnconfirmed).member(MemberId(0xab)).site(&site);
         let text = reason.to_string();
-        assert!(text.starts_with("I3 LostMemberUnconfirmed: member ab at site west is silent"), "{text}");
+        assert!(
+            text.starts_with("I3 LostMemberUnconfirmed: member ab at site west is unreachable"),
+            "{text}"
+        );
         let reason = Reason::new(Code::PortInUse).site(&site).place("10.0.0.1:2380");
         assert_eq!(reason.to_string(), "PortInUse: another process listens on 10.0.0.1:2380 at site west");
         let reason = Reason::new(Code::AlarmActive).member(MemberId(0));

@@ -1,7 +1,8 @@
-//! What is lost for good begins anew from a backup (safety.md 8): only a person starts that, and the ballot decides it.
+//! Recovery of a permanently lost etcd cluster (docs/design/agreement.md): the operator starts it, a ballot decides.
 //!
-//! Every site that may still serve the old cluster first stops its members for ever, and then votes for a higher epoch. One seed
-//! begins with the newest backup that is heard of, or with the log of the member that goes furthest; all others join it as learners.
+//! Every site that may still serve the old cluster first stops its members permanently, and then votes for a higher
+//! epoch. One seed starts with the newest reachable backup, with the most recent log of a member, or empty; all others
+//! join it as learners.
 
 use crate::backup::Copies;
 use crate::ballot::{Ballot, BallotMove, HEARD_MS, Joining, Situation, Source, agrees, joinable};
@@ -15,20 +16,20 @@ use crate::intent::record::Record;
 use crate::membership::quorum::quorum;
 use crate::reason::{Code, Reason};
 
-/// The restore that a spec asks for, as long as this site has not risen to its epoch.
+/// The restore that a spec requests, until this site has reached its epoch.
 pub fn wanted<'a>(record: &Record, spec: &'a Spec) -> Option<&'a RestoreSpec> {
     spec.restore.as_ref().filter(|restore| restore.confirm.epoch > record.epoch)
 }
 
-/// What this site does for it.
+/// The next step of this site in a restore.
 pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove, Reason> {
     let Confirmed { uid, epoch } = restore.confirm;
     if s.record.uid.is_some_and(|mine| mine != uid) && in_force() {
         return Err(Reason::new(Code::RestoreOther).site(s.me));
     }
-    // It has begun without this site, which binds to it once nothing of the past runs here.
+    // The restore happened without this site, which binds to the new cluster once none of its old members can run.
     if let Some(joining) = begun(s, restore) {
-        // One that remembers nothing may have a member in it: only a leader's list shows that it has none.
+        // A site without a record may have a member in that cluster: only a leader's list shows that it has none.
         if s.record.uid.is_none() {
             let listed = || Reason::new(Code::WaitingForClusters).site(s.me);
             return joinable(s).map(BallotMove::Join).ok_or_else(listed);
@@ -52,8 +53,8 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     {
         return Err(Reason::new(Code::StillQuorate).site(site));
     }
-    // Nothing is lost where a majority of the members can simply be started (safety.md 8.1). Whoever has nothing left cannot judge that,
-    // and needs the vote of those who can.
+    // Nothing is lost if a majority of the members can simply be started. A site without data cannot judge that, and
+    // needs the votes of those that can.
     if !fenced(s.record) {
         let have: usize = heard().map(|(_, heard)| survivors(&heard.observation)).sum();
         let before = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
@@ -62,7 +63,7 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
     }
-    // What is left of members is known once they are fenced, and that takes nothing away: their data are kept.
+    // What members have left is known once they are fenced. Fencing deletes nothing: their data are kept.
     let awaited = restore.mode == RestoreMode::Survivors && !fenced(s.record);
     if !awaited {
         source(s, restore.mode)?;
@@ -76,8 +77,8 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     }
 }
 
-/// Two etcds of one federation that both serve, because a site that was called lost was not, or because two recoveries did not know of
-/// each other (safety.md 8.6). No step is safe then, and no machine can say which of them people want.
+/// Two etcd clusters of one federation that both serve, because a site that was declared lost was not, or because two
+/// recoveries did not know of each other. No step is safe then, and only the operator can decide which one to keep.
 pub fn conflict(view: &View) -> Option<Reason> {
     let born = |site: &SiteView| {
         let record = &site.observation.as_ref()?.record;
@@ -90,7 +91,7 @@ pub fn conflict(view: &View) -> Option<Reason> {
         born(site).is_some_and(|theirs| match theirs {
             (other, ..) if other != uid => false,
             (_, same, other) if same == epoch => other != cluster,
-            // The lower one is fenced by whoever takes part in the restore; the higher one is where everybody goes.
+            // Sites that take part in the restore fence the lower one; all sites move to the higher one.
             (_, lower, _) if lower < epoch => serves(site),
             _ => serves(me),
         })
@@ -99,7 +100,7 @@ pub fn conflict(view: &View) -> Option<Reason> {
     Some(Reason::new(Code::EpochConflict).site(&other.name).numbers(theirs.0, epoch.0))
 }
 
-/// The restored cluster, told by a site that is in it and holds the very spec of this one.
+/// The restored cluster, as reported by a site that belongs to it and holds exactly the local spec.
 fn begun(s: Situation<'_>, restore: &RestoreSpec) -> Option<Joining> {
     let Confirmed { uid, epoch } = restore.confirm;
     s.heard.iter().map(|(_, heard)| &heard.observation.record).find_map(|told| {
@@ -109,7 +110,7 @@ fn begun(s: Situation<'_>, restore: &RestoreSpec) -> Option<Joining> {
     })
 }
 
-/// The voters of a site whose data are there.
+/// The number of a site's voters that still have their data.
 fn survivors(observation: &SiteObservation) -> usize {
     let votes = |member: &&LocalMember| match member.state {
         IncarnationState::Voter => true,
@@ -119,8 +120,8 @@ fn survivors(observation: &SiteObservation) -> usize {
     observation.members.iter().filter(votes).count()
 }
 
-/// Nothing of an earlier epoch can run here any more: every directory is in the archive. An interrupted seeding has served nobody, and
-/// whoever votes looks at it for itself.
+/// Nothing of an earlier epoch can run here any more: every directory is archived. An interrupted seeding has served no
+/// client, and a site checks it separately when it votes.
 pub fn fenced(record: &Record) -> bool {
     let over = |i: &Incarnation| match i.state {
         IncarnationState::Planned => true,
@@ -130,11 +131,11 @@ pub fn fenced(record: &Record) -> bool {
     record.incarnations.iter().all(over)
 }
 
-/// The data that members of this site have left, once none of them runs again. None as long as a supervisor has not said what it has: it
-/// may be the one that goes furthest.
+/// The data that members of this site have left, once none of them can run again. None until every supervisor has
+/// reported: a missing one may have the most recent data.
 pub fn left(record: &Record, reports: &[MemberReport]) -> Option<Vec<Left>> {
-    // Who was removed while the etcd lived has missed what came after that, and its slot may have no supervisor any more. The same is
-    // true of the slots of an earlier epoch.
+    // A member that was removed while etcd was running lacks all later changes, and its slot may have no supervisor any
+    // more. The same is true of the slots of an earlier epoch.
     let counts = |member: &MemberId| !record.removed.contains(member);
     let awaited = |i: &&Incarnation| i.epoch == record.epoch && i.member.as_ref().is_none_or(counts);
     let told = |i: &Incarnation| reports.iter().any(|report| report.slot == i.slot);
@@ -144,7 +145,7 @@ pub fn left(record: &Record, reports: &[MemberReport]) -> Option<Vec<Left>> {
     (fenced(record) && known).then(|| left().collect())
 }
 
-/// With what the restored cluster begins, and at which slot.
+/// The data that the restored cluster starts with, and the slot where it starts.
 pub(crate) fn source(s: Situation<'_>, mode: RestoreMode) -> Result<(Slot, Source), Reason> {
     match mode {
         RestoreMode::Snapshot => snapshot(s).ok_or_else(|| Code::BackupMissing.into()),
@@ -153,7 +154,7 @@ pub(crate) fn source(s: Situation<'_>, mode: RestoreMode) -> Result<(Slot, Sourc
     }
 }
 
-/// The newest backup at a site that is to have a member, and the slot that begins with it.
+/// The newest backup at a site that the spec assigns a member to, and the slot that starts with it.
 fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
     let held = s.layout.slots.iter().filter_map(|slot| {
         let heard = s.heard.iter().find(|(site, heard)| *site == slot.site && heard.age_ms < HEARD_MS);
@@ -161,13 +162,13 @@ fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
         let source = Source::Snapshot { chain: chain.clone()?, revision: *last };
         Some(((*epoch, *last), slot, source))
     });
-    // Of several with the same the first one counts.
+    // Of several equal ones the first is used.
     let newest = held.reduce(|best, next| if next.0 > best.0 { next } else { best });
     newest.map(|(_, slot, source)| (slot.clone(), source))
 }
 
-/// The data that go furthest of those that members have left. Every site that votes has to have said what there is: one that is missing
-/// may have more.
+/// The most recent of the data that members have left. Every voting site must have reported its data: a missing one may
+/// have more recent ones.
 fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
     let mut left = Vec::new();
     for site in s.voting_sites() {
@@ -177,18 +178,19 @@ fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
     }
     left.sort_by_key(|left| left.reach());
     let furthest = left.pop().ok_or(Code::NothingSurvives)?;
-    // Its volume is the only place where they are.
+    // Only its volume has these data.
     if !s.layout.slots.contains(&furthest.slot) && in_force() {
         return Err(Reason::new(Code::SurvivorLeftOut).site(&furthest.slot.site));
     }
     Ok((furthest.slot.clone(), Source::Survivor(furthest.clone())))
 }
 
-/// Whether a site may vote for a ballot as far as restores go; see [`crate::ballot::vote`] for the rest.
+/// Whether a site may vote for a ballot as far as restores are concerned; see [`crate::ballot::vote`] for the rest.
 pub(crate) fn permits(record: &Record, ballot: &Ballot, me: &SiteName) -> Result<(), Reason> {
     let refused = |site: &SiteName| Err(Reason::new(Code::VoteRefused).site(site));
     if ballot.restore.is_none() {
-        // What was to be restored must not begin empty, because a line was taken out of a file or the backup is not heard of.
+        // A requested restore must not end in an empty cluster because a line was removed from a file or the backup is
+        // unreachable.
         let unfinished = ballot.spec.restore.is_some()
             || record.seeded.is_none() && record.vote.as_ref().is_some_and(|vote| vote.restore.is_some());
         return if unfinished && in_force() {

@@ -1,5 +1,5 @@
-//! What an agent tells the command line beyond the status: for people and for questions such as "what if", never for
-//! decisions of another agent.
+//! What an agent reports to the command line beyond the status: for users and for questions such as "what if", never
+//! for decisions of another agent.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
 use crate::id::{Digest, Revision};
 
-/// The answer to who wants a backup now.
+/// The answer to a request for a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveReport {
-    /// Everything up to this revision is going to be saved.
+    /// Everything up to this revision will be backed up.
     pub revision: Revision,
 }
 
-/// What an agent says of itself and of the mesh: `/v1/site`.
+/// What an agent reports about itself and the mesh: `/v1/site`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SiteReport {
@@ -28,7 +28,7 @@ pub struct SiteReport {
     pub mesh: String,
     /// Its version.
     pub version: String,
-    /// The highest protocol between agents that it speaks.
+    /// The highest protocol version between agents that it supports.
     pub protocol: u32,
     /// Its state folder.
     pub state_dir: PathBuf,
@@ -36,54 +36,54 @@ pub struct SiteReport {
     pub manifests: PathBuf,
     /// The other agents that it is configured with.
     pub peers: Vec<PeerReport>,
-    /// Its own certificate and the roots that it trusts.
+    /// Its own certificate and the root certificates that it trusts.
     pub certificates: Vec<CertificateReport>,
     /// What is wrong with manifests and certificates.
     pub problems: Vec<String>,
 }
 
-/// One other agent, as the own one knows it.
+/// One other agent, as the local one sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PeerReport {
     /// Its site.
     pub name: String,
-    /// Where it is dialled.
+    /// The address that the local agent connects to.
     pub endpoint: String,
-    /// A root of its site is trusted here.
+    /// A root certificate of its site is trusted here.
     pub trusted: bool,
-    /// Milliseconds since it was heard last; none if never.
+    /// Milliseconds since its last message; none if there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
-    /// Round-trip time of the greeting of the present connection, microseconds.
+    /// Round-trip time of the pings of the last minute, microseconds; none until it is reliable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rtt_us: Option<u64>,
     /// Its version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The highest protocol that it ever spoke.
+    /// The highest protocol version that it ever used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<u32>,
-    /// Its wall clock minus ours, milliseconds. Information only: nothing is decided by it (safety.md 2.4).
+    /// Its wall clock minus the local one, milliseconds. Information only: no decision depends on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_skew_ms: Option<i64>,
-    /// When the certificate that it presented last ends, seconds since 1970.
+    /// When the certificate that it presented last expires, seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<u64>,
-    /// Why our connection to it failed last; none while it stands.
+    /// Why the last connection to it failed; none while it is connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Whom it hears, by its own word.
+    /// The agents from which it receives messages, as it reports.
     pub hears: Vec<Hears>,
 }
 
-/// One link between two agents, by the word of the one that hears.
+/// One link between two agents, as the receiving one reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Hears {
-    /// The site that is heard.
+    /// The sending site.
     pub site: String,
-    /// Milliseconds since it was heard last; none if never.
+    /// Milliseconds since its last message; none if there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
     /// Round-trip time, microseconds.
@@ -91,7 +91,7 @@ pub struct Hears {
     pub rtt_us: Option<u64>,
 }
 
-/// When a certificate ends.
+/// When a certificate expires.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CertificateReport {
@@ -107,16 +107,16 @@ pub struct CertificateReport {
 pub struct FederationReport {
     /// The status.
     pub status: Status,
-    /// The view that the last decision was made from, with ages; none before birth.
+    /// The view behind the last decision, with ages; none before the bootstrap.
     pub view: Option<View>,
-    /// What is wished; none before birth.
+    /// The desired state; none before the bootstrap.
     pub wish: Option<Wish>,
     /// The effective spec.
     pub effective: Option<Arc<Spec>>,
-    /// The digest of the own file.
+    /// The digest of the local file.
     pub own_digest: Option<Digest>,
-    /// The spec of the own file.
+    /// The spec of the local file.
     pub own: Option<Arc<Spec>>,
-    /// The own file.
+    /// The local file.
     pub file: Option<PathBuf>,
 }

@@ -1,18 +1,18 @@
-//! etcd's timers from the measured round-trip time (networking.md 7): one value for the whole federation, written down
-//! with the ballot or with an activation, so that every site renders the same.
+//! etcd's timers from the measured round-trip time (docs/concepts/distance.md): one value for the whole federation,
+//! recorded with the ballot or with an activation, so that every site uses the same.
 
 use serde::{Deserialize, Serialize};
 
 use crate::federation::distance::Worst;
 use crate::federation::spec::Spec;
 
-/// With more than this between two voters no election ends in reasonable time: such a site may only have learners.
+/// If the round-trip time between two voters is longer, elections take too long: such a site may only have learners.
 pub const MAX_VOTER_RTT_MS: u32 = 400;
 
 /// Kubernetes' controllers give up their leases after ten seconds without a renewal.
 pub const LEASE_RENEWAL_MS: u32 = 10_000;
 
-/// What a federation agreed on.
+/// The timers that a federation agreed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Timing {
@@ -25,7 +25,7 @@ pub struct Timing {
 }
 
 impl Default for Timing {
-    /// etcd's own defaults, which are those of near sites.
+    /// etcd's own defaults, which suit sites that are close to each other.
     fn default() -> Self {
         Self::from_rtt_us(0)
     }
@@ -36,25 +36,25 @@ impl Timing {
     /// 500 ms from 1 000 to 10 000. etcd asks for E of at least 10 R; the rest is room for jitter.
     pub const fn from_rtt_us(rtt_us: u32) -> Self {
         let whole = rtt_us / 1_000;
-        // So large a time is far beyond both upper bounds.
+        // Both upper bounds are reached long before this.
         let bounded = if whole > 60_000 { 60_000 } else { whole };
         let heartbeat_ms = clamp((12 * bounded).div_ceil(10 * 50) * 50, 100, 500);
         let election_ms = clamp((20 * bounded).div_ceil(500) * 500, 1_000, 10_000);
         Self { rtt_ms: whole, heartbeat_ms, election_ms }
     }
 
-    /// Whether both give the same timers, however the measurement trembled.
+    /// Whether both give the same timers, despite jitter in the measurement.
     pub const fn same_class(&self, other: &Self) -> bool {
         self.heartbeat_ms == other.heartbeat_ms && self.election_ms == other.election_ms
     }
 
-    /// Whether voters are worth a restart because of timers that are too short for a way. An election timeout of 20 R leaves
-    /// much room above the 10 R that etcd asks for; while half of that is left nothing is gained.
+    /// Whether the timers are too short for a distance, and enough so to be worth a restart of the voters. An election
+    /// timeout of 20 R is far above the 10 R that etcd asks for; while half of that reserve is left, nothing is gained.
     const fn too_short_for(&self, way: &Self) -> bool {
         self.election_ms < 15 * way.rtt_ms || 2 * self.heartbeat_ms < way.rtt_ms
     }
 
-    /// The same because of timers that are too long: they only make the search for another leader slow.
+    /// The same for timers that are too long: they only delay the election of another leader.
     const fn too_long_for(&self, way: &Self) -> bool {
         self.election_ms > 2 * way.election_ms
     }
@@ -84,7 +84,7 @@ const fn clamp(value: u32, low: u32, high: u32) -> u32 {
     }
 }
 
-/// Heartbeat and election timeout in ms: what a person wrote wins over what was measured; without either etcd's defaults.
+/// Heartbeat and election timeout in ms: from the spec, else measured; without either, etcd's defaults.
 pub fn timers(spec: &Spec, measured: Option<Timing>) -> (u32, u32) {
     let auto = measured.unwrap_or_default();
     let etcd = spec.etcd.as_ref();
@@ -105,8 +105,8 @@ pub fn is_auto(spec: &Spec) -> bool {
     spec.etcd.as_ref().is_none_or(|etcd| etcd.heartbeat_ms.is_none() || etcd.election_ms.is_none())
 }
 
-/// The timing for a measured distance beside the effective one, which stays while it suits: each other one restarts every
-/// voter. Longer timers have to be due without the pauses of busy machines too.
+/// The timing for a measured distance. The effective timing stays while it suits, since every change restarts all
+/// voters. Longer timers must be due even without the pauses of busy machines.
 pub fn measured(effective: Option<Timing>, worst: &Worst) -> Timing {
     let (seen, likely) = (Timing::from_rtt_us(worst.rtt_us), Timing::from_rtt_us(worst.likely_us));
     match effective {
@@ -116,8 +116,8 @@ pub fn measured(effective: Option<Timing>, worst: &Worst) -> Timing {
     }
 }
 
-/// The timing that a newly activated spec gets. Longer timers are taken at once, so that a far site that joins is born
-/// with them; shorter ones wait until they have proven steady.
+/// The timing of a newly activated spec. Longer timers apply immediately, so that the member of a distant new site
+/// starts with them; shorter ones wait until the measurement has been steady.
 pub fn at_activation(effective: Option<Timing>, measured: Option<Timing>) -> Option<Timing> {
     match (effective, measured) {
         (Some(effective), Some(measured)) => Some(effective.longer(measured)),
@@ -125,12 +125,12 @@ pub fn at_activation(effective: Option<Timing>, measured: Option<Timing>) -> Opt
     }
 }
 
-/// Deadline of one call of etcd and of the rules' "one request timeout" (rule I14), ms.
+/// Deadline of one call to etcd, and the "request timeout" of the rules (rule I14), ms.
 pub const fn deadline_ms(election_ms: u32, rtt_ms: u64) -> u64 {
     5_000 + 2 * election_ms as u64 + 4 * rtt_ms
 }
 
-/// A leader that is lost is replaced within three election timeouts; longer than Kubernetes' controllers wait.
+/// Whether a failover (up to three election timeouts) may take longer than Kubernetes' controllers wait.
 pub const fn slow_failover(election_ms: u32) -> bool {
     election_ms.saturating_mul(3) > LEASE_RENEWAL_MS
 }
@@ -145,13 +145,13 @@ pub struct Steady {
 struct Since {
     at_ms: u64,
     rises: bool,
-    /// The longest that was measured meanwhile: it suits all of them.
+    /// The longest timing that was measured in that time: it suits all measurements.
     longest: Timing,
 }
 
 impl Steady {
-    /// Takes note of a measurement; the timing to activate once every one of the last `after_ms` was longer than the
-    /// effective one, or every one was shorter. No measurement proves nothing and begins anew.
+    /// Records a measurement. Returns the timing to activate once all those of the last `after_ms` were longer than the
+    /// effective one, or all were shorter. A missing measurement proves nothing and restarts the wait.
     pub fn note(
         &mut self,
         now_ms: u64,
@@ -185,7 +185,7 @@ mod tests {
         serde_json::from_str(&format!(r#"{{"clusters": [{{"name": "a"}}], "etcd": {etcd}}}"#)).unwrap()
     }
 
-    /// The table of networking.md 7.
+    /// The table of docs/concepts/distance.md.
     #[test]
     fn the_table() {
         let rows = [
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(measured(Some(far), &worst(40, 40)), timing(40));
     }
 
-    /// A machine that gets busier would otherwise have its voters restarted again and again.
+    /// Otherwise the voters on a machine with growing load would be restarted again and again.
     #[test]
     fn timers_that_suit_stay() {
         let way = |rtt_ms: u32| Worst { rtt_us: rtt_ms * 1_000, likely_us: rtt_ms * 1_000, unknown: None };
@@ -268,13 +268,13 @@ mod tests {
         let mut steady = Steady::default();
         assert_eq!(steady.note(0, 600, near, Some(far)), None);
         assert_eq!(steady.note(500, 600, near, Some(farther)), None);
-        // One look that agrees with what is effective, or none at all, and it begins anew.
+        // A measurement that agrees with the effective timing, or a missing one, restarts the wait.
         assert_eq!(steady.note(550, 600, near, Some(timing(20))), None);
         assert_eq!(steady.note(600, 600, near, Some(far)), None);
         assert_eq!(steady.note(700, 600, near, None), None);
         assert_eq!(steady.note(1_000, 600, near, Some(far)), None);
         assert_eq!(steady.note(1_300, 600, near, Some(farther)), None);
-        // The longest of all suits each.
+        // The longest timing suits all measurements.
         assert_eq!(steady.note(1_600, 600, near, Some(far)), Some(farther));
         // Above and below are not one steady difference.
         let mut steady = Steady::default();

@@ -1,4 +1,4 @@
-//! Why something failed, for people.
+//! Error messages with their causes.
 
 use std::error::Error;
 

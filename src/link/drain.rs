@@ -1,4 +1,4 @@
-//! The way to spawn, and the way to stop: one signal that every task hears, and one tracker that waits for all of them.
+//! Spawns tasks and stops them: one shutdown signal for all tasks, and one tracker that waits for them.
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The shutdown signal together with the tasks that have to hear it; cheap to clone.
+/// The shutdown signal, and the tasks that have to stop after it; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
     token: CancellationToken,
@@ -16,12 +16,12 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// A signal that has not been given yet.
+    /// The signal is not sent yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Spawns a task that shutdown waits for. It has to end when the signal is given.
+    /// Spawns a task that shutdown waits for. The task has to end after the shutdown signal.
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -30,49 +30,49 @@ impl Drain {
         self.tasks.spawn(task)
     }
 
-    /// Spawns a task that is dropped, wherever it waits, when the signal is given.
+    /// Spawns a task that the shutdown signal cancels at its current await point.
     pub fn spawn_until<F>(&self, task: F) -> JoinHandle<Option<F::Output>>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
         let token = self.token.clone();
-        // In a box: each layer around a future keeps room for it twice, and many tasks only wait.
+        // Boxed, because each layer around a future reserves room for it twice, and many tasks only wait.
         let task = Box::pin(task);
         self.tasks.spawn(async move { token.run_until_cancelled_owned(task).await })
     }
 
-    /// A part that can be stopped alone, and stops with the whole. Shutdown of the whole waits for its tasks too.
+    /// A child that can be stopped alone, and stops with its parent. Shutdown of the parent waits for its tasks too.
     #[must_use]
     pub fn child(&self) -> Self {
         Self { token: self.token.child_token(), tasks: self.tasks.clone() }
     }
 
-    /// Gives the signal.
+    /// Sends the shutdown signal.
     pub fn start(&self) {
         self.token.cancel();
     }
 
-    /// Whether the signal was given.
+    /// Whether the shutdown signal was sent.
     pub fn started(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// Waits for the signal.
+    /// Waits for the shutdown signal.
     pub async fn signalled(&self) {
         self.token.cancelled().await;
     }
 
-    /// Gives the signal and waits for all tasks, but not longer than `patience`; returns how many are left.
+    /// Sends the shutdown signal and waits for all tasks, at most for `patience`; returns how many still run.
     pub async fn finish(&self, patience: Duration) -> usize {
         self.token.cancel();
         self.tasks.close();
-        // Running out of patience is told by the number.
+        // The returned number shows a timeout.
         let _ = tokio::time::timeout(patience, self.tasks.wait()).await;
         self.tasks.len()
     }
 
-    /// Gives the signal when the process gets SIGTERM or SIGINT.
+    /// Sends the shutdown signal when the process receives SIGTERM or SIGINT.
     pub fn on_signals(&self) -> std::io::Result<()> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;

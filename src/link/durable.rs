@@ -1,8 +1,8 @@
 //! Documents that survive a crash.
 //!
-//! A document is JSON `{format, checksum, body}`. It is written as a temporary file, synced, renamed over the old one,
-//! and the folder is synced: after a crash there is either the old document or the new one. A document that cannot be
-//! read is an error, never a default: what an agent promised must not be forgotten silently.
+//! A document is JSON `{format, checksum, body}`. It is written to a temporary file, which is synced and renamed over
+//! the old one, and then the folder is synced: after a crash there is either the old document or the new one. An
+//! unreadable document is an error, never a default: an agent must not silently forget what it has promised.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -17,23 +17,23 @@ use serde_json::Value;
 /// Why a document could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
-    /// The file is not a document of ours.
-    #[error("{} is not a document of quorate; restore the file or move it away after checking what it held", path.display())]
+    /// The file is not a document of quorate.
+    #[error("{} is not a document of quorate; restore it, or check its content and move it away", path.display())]
     Unreadable {
         /// Which file.
         path: PathBuf,
-        /// What the parser said.
+        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -48,9 +48,9 @@ pub enum Error {
     Format {
         /// Which file.
         path: PathBuf,
-        /// What the file says.
+        /// The format in the file.
         found: String,
-        /// What the reader asked for.
+        /// The format that the reader expects.
         expected: String,
     },
     /// The value cannot be expressed as JSON.
@@ -58,7 +58,7 @@ pub enum Error {
     Encode {
         /// Which file.
         path: PathBuf,
-        /// What the encoder said.
+        /// The error of the encoder.
         #[source]
         source: serde_json::Error,
     },
@@ -93,7 +93,7 @@ pub fn read<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Option<T>,
     }
 }
 
-/// The text of a document, for a store that holds no files; errors name `place`.
+/// Encodes a document for a store without files; errors name `place`.
 pub fn encode<T: Serialize>(place: &Path, format: &str, body: &T) -> Result<Vec<u8>, Error> {
     let encode = |source| Error::Encode { path: place.to_owned(), source };
     let body = serde_json::to_value(body).map_err(encode)?;
@@ -103,7 +103,7 @@ pub fn encode<T: Serialize>(place: &Path, format: &str, body: &T) -> Result<Vec<
     Ok(text)
 }
 
-/// What [`encode`] was given.
+/// Decodes what [`encode`] returned.
 pub fn decode<T: DeserializeOwned>(place: &Path, format: &str, text: &[u8]) -> Result<T, Error> {
     let unreadable = |source| Error::Unreadable { path: place.to_owned(), source };
     let document: Envelope = serde_json::from_slice(text).map_err(unreadable)?;
@@ -186,7 +186,7 @@ fn write_new(path: &Path, content: &[u8], mode: u32) -> Result<(), Error> {
         .mode(mode)
         .open(path)
         .map_err(Error::io("create", path))?;
-    // The umask may have taken bits from the mode above.
+    // The umask may have removed bits from the mode above.
     file.set_permissions(fs::Permissions::from_mode(mode)).map_err(Error::io("protect", path))?;
     file.write_all(content).map_err(Error::io("write", path))?;
     file.sync_all().map_err(Error::io("sync", path))

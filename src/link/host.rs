@@ -1,4 +1,4 @@
-//! What the refusals of an operating system mean for a person: a reason that names the place.
+//! Translates errors of the operating system into reasons that name the path or address.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -10,7 +10,7 @@ use quorate_core::reason::{Code, Reason};
 
 use crate::causes::chain;
 
-/// The trouble of the host behind an error; none if the operating system has no part in it.
+/// The host fault behind an error; none if the operating system did not cause it.
 pub fn trouble(error: &(dyn Error + 'static)) -> Option<Reason> {
     let mut cause = Some(error);
     while let Some(this) = cause {
@@ -22,7 +22,7 @@ pub fn trouble(error: &(dyn Error + 'static)) -> Option<Reason> {
     None
 }
 
-/// The trouble of the host behind a refusal of the operating system; `what` says what was tried, and on which path.
+/// The host fault behind an I/O error; `what` describes the failed operation and its path.
 pub fn refused(what: impl Display, error: &io::Error) -> Reason {
     Reason::new(code(error)).place(format!("{what}: {error}"))
 }
@@ -36,7 +36,7 @@ fn code(error: &io::Error) -> Code {
     }
 }
 
-/// Whether a process of ours could listen here now, or why not.
+/// Whether a process can listen on this address now, or why not.
 pub fn listens(address: SocketAddr) -> Result<(), Reason> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
@@ -47,9 +47,9 @@ pub fn listens(address: SocketAddr) -> Result<(), Reason> {
     }
 }
 
-/// Whether the disk below a path has no room left.
+/// Whether the disk below a path is full.
 pub fn full(path: &Path) -> Option<Reason> {
-    /// Less than this is nothing: one page of etcd's database, some lines of its log.
+    /// Less free space than this counts as none: it holds one page of etcd's database, or some lines of its log.
     const ROOM: u64 = 64 * 1024;
     let disk = rustix::fs::statvfs(path).ok()?;
     let room = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -58,7 +58,7 @@ pub fn full(path: &Path) -> Option<Reason> {
     full.then(|| Reason::new(Code::DiskFull).place(path.display().to_string()))
 }
 
-/// The trouble that the last words of a process tell of, if they do; `place` is where it writes.
+/// The host fault that the last log lines of a process report, if any; `place` is where the process writes.
 pub fn last_words(words: &str, place: &str) -> Option<Reason> {
     let code = match words.to_lowercase() {
         words if words.contains("no space left on device") => Code::DiskFull,

@@ -1,6 +1,6 @@
-//! The plain HTTP port inside the cluster: is the process alive, what does it wait for, what does it count.
+//! The plain HTTP port inside the Kubernetes cluster: liveness, readiness and metrics.
 //!
-//! `/livez` depends on nothing but the process: an outage of peers or of quorum must not restart anybody.
+//! `/livez` depends only on the process itself: an outage of peers or a loss of quorum must not restart any process.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,26 +16,26 @@ use tokio::net::TcpListener;
 use crate::drain::Drain;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
-/// What has to be there before the process counts as ready; cheap to clone.
+/// The tasks that must be ready before the process counts as ready; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
     tasks: Arc<Mutex<BTreeMap<String, bool>>>,
 }
 
 impl Readiness {
-    /// Nothing is awaited yet.
+    /// Without any task yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Something more to wait for. It is awaited until its guard says that it is ready.
+    /// Adds a task. It counts as not ready until [`Task::ready`] is called.
     pub fn register(&self, name: impl Into<String>) -> Task {
         let task = Task { name: name.into(), readiness: self.clone() };
         task.set(false);
         task
     }
 
-    /// What is still awaited, sorted.
+    /// The tasks that are not ready yet, sorted.
     pub fn awaited(&self) -> Vec<String> {
         let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.iter().filter(|(_, ready)| !**ready).map(|(name, _)| name.clone()).collect()
@@ -52,7 +52,7 @@ impl Readiness {
     }
 }
 
-/// One thing that is waited for. Dropping it changes nothing: a task that died stays what it was.
+/// A task that readiness depends on. Dropping it changes nothing: a task that has ended keeps its last state.
 #[derive(Debug)]
 pub struct Task {
     name: String,
@@ -60,26 +60,26 @@ pub struct Task {
 }
 
 impl Task {
-    /// It is there.
+    /// Marks the task as ready.
     pub fn ready(&self) {
         if !self.set(true) {
             let awaited = self.readiness.awaited();
             if awaited.is_empty() {
                 tracing::info!(task = self.name, "ready");
             } else {
-                tracing::info!(task = self.name, ?awaited, "one more part is ready");
+                tracing::info!(task = self.name, ?awaited, "ready; still waiting for others");
             }
         }
     }
 
-    /// It is no longer there.
+    /// Marks the task as not ready.
     pub fn not_ready(&self) {
         if self.set(false) {
             tracing::warn!(task = self.name, "no longer ready");
         }
     }
 
-    /// Returns what it was before.
+    /// Returns the previous state.
     fn set(&self, ready: bool) -> bool {
         let mut tasks = self.readiness.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.insert(self.name.clone(), ready).unwrap_or(false)
@@ -92,7 +92,7 @@ struct Parts {
     metrics: Metrics,
 }
 
-/// `/livez`, `/readyz` and `/metrics`, with `extra` beside them.
+/// `/livez`, `/readyz` and `/metrics`, together with the routes of `extra`.
 pub fn router(readiness: Readiness, metrics: Metrics, extra: Router) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
@@ -108,7 +108,7 @@ async fn readyz(State(parts): State<Parts>, RawQuery(query): RawQuery) -> impl I
     let verbose = query
         .is_some_and(|query| query.split('&').any(|part| part == "verbose" || part.starts_with("verbose=")));
     let verdict = if ready { "ok\n" } else { "not ready\n" };
-    // What is missing is told without being asked.
+    // A failed check includes the report even without `verbose`.
     let text = if verbose || !ready { format!("{report}{verdict}") } else { verdict.to_owned() };
     (status, text)
 }
@@ -117,7 +117,7 @@ async fn render(State(parts): State<Parts>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], parts.metrics.render())
 }
 
-/// Serves `router` without TLS until the end.
+/// Serves `router` without TLS until shutdown.
 pub async fn serve(listener: TcpListener, router: Router, drain: Drain) -> std::io::Result<()> {
     axum::serve(listener, router).with_graceful_shutdown(async move { drain.signalled().await }).await
 }

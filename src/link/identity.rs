@@ -1,7 +1,7 @@
-//! Who speaks: SPIFFE ids in the URI SAN of a certificate.
+//! Identities: SPIFFE ids in the URI SAN of a certificate.
 //!
-//! An identity is read strictly: exactly one URI SAN, the trust domain that was asked for, no extra path parts, and never
-//! the common name instead. Whether the certificate may be believed is decided in `tls::verify`.
+//! Parsing is strict: exactly one URI SAN, the expected trust domain, no extra path parts, and never the common name
+//! instead. `tls::verify` decides whether the certificate is trusted.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ pub enum Error {
     /// No URI SAN, or several.
     #[error("the certificate has {0} URI names, exactly one is needed")]
     UriNames(usize),
-    /// Not one of our ids.
+    /// Not an id of quorate.
     #[error("{uri:?} is not a quorate identity: {reason}")]
     Uri {
         /// The URI as it was found.
@@ -27,27 +27,27 @@ pub enum Error {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// An id of somebody else.
+    /// An id of another trust domain.
     #[error("{uri:?} belongs to another trust domain than {expected:?}")]
     TrustDomain {
         /// The URI as it was found.
         uri: String,
-        /// Our trust domain.
+        /// The expected trust domain.
         expected: String,
     },
-    /// A name that may not stand in an id.
+    /// A name that is not allowed in an id.
     #[error(
         "{name:?} is not a valid {what}: lower-case letters, digits and hyphens, at most 63, beginning and ending with a letter or digit"
     )]
     Name {
         /// The name as it was given.
         name: String,
-        /// What it should name.
+        /// What the name is for.
         what: &'static str,
     },
 }
 
-/// Who a certificate speaks for.
+/// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Identity {
     /// The agent of a site.
@@ -64,7 +64,7 @@ pub enum Identity {
         /// The slot that it fills.
         slot: String,
     },
-    /// The agent of a site, looking at peer ports; good for nothing else.
+    /// The agent of a site as a prober of peer ports; not valid for anything else.
     Probe {
         /// Its site.
         site: String,
@@ -87,14 +87,14 @@ impl Identity {
         Self::Probe { site: site.into() }
     }
 
-    /// The site whose root has to vouch for it.
+    /// The site whose root must have signed the certificate.
     pub fn site(&self) -> &str {
         match self {
             Self::Agent { site } | Self::Probe { site } | Self::Member { site, .. } => site,
         }
     }
 
-    /// The URI of this identity in a trust domain, as it stands in a certificate.
+    /// The URI of this identity in a trust domain, as it is in a certificate.
     pub fn uri(&self, trust_domain: &str) -> String {
         match self {
             Self::Agent { site } => format!("spiffe://{trust_domain}/quorate/agent/{site}"),
@@ -154,7 +154,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// From when and until when a certificate is valid.
+/// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
     /// The first moment.
@@ -178,7 +178,7 @@ impl Validity {
         })
     }
 
-    /// When two thirds of the life are over: the time to renew.
+    /// When to renew: after two thirds of the validity period.
     pub fn renewal(&self) -> SystemTime {
         let life = self.not_after.duration_since(self.not_before).unwrap_or_default();
         self.not_before + life * 2 / 3

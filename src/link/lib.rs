@@ -1,7 +1,7 @@
 //! What agent and member share: identity, mTLS, transport, the etcd client, stores for backups and telemetry.
 //!
-//! One folder per adapter, each with its own `Error`. Nothing here decides anything: no loop over federations, no
-//! membership rule. Site names are `&str` and member ids `u64`, as etcd and the certificates have them.
+//! One module per adapter, each with its own `Error`. This crate decides nothing: it has no reconcile loop and no
+//! membership rules. Site names are `&str` and member ids `u64`, as in etcd and in the certificates.
 
 pub mod backup;
 pub mod causes;

@@ -10,7 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 /// Why the folder could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Somebody else holds it.
+    /// Another process holds the lock.
     #[error("{} is locked by {holder}; stop that process first, or use another folder", path.display())]
     Held {
         /// The lock file.
@@ -18,12 +18,12 @@ pub enum Error {
         /// What the holder wrote into the lock file.
         holder: String,
     },
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("cannot lock {}", path.display())]
     Io {
         /// The lock file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -32,7 +32,7 @@ pub enum Error {
 /// The lock on a folder; dropping it unlocks.
 #[derive(Debug)]
 pub struct Lock {
-    // Closed on exec, so that children which outlive us do not keep the lock.
+    // Closed on exec, so that child processes that outlive this one do not keep the lock.
     file: File,
     path: PathBuf,
 }
@@ -54,7 +54,7 @@ impl Lock {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => {
                 let mut holder = String::new();
-                // The content is only a hint for people.
+                // The content is only a hint for the operator.
                 let _ = file.take(200).read_to_string(&mut holder);
                 let holder = match holder.trim() {
                     "" => "another process".to_owned(),
@@ -71,7 +71,7 @@ impl Lock {
         Ok(Self { file, path })
     }
 
-    /// The process that holds the lock on `folder`, as it says itself; none if nobody holds it.
+    /// The process that holds the lock on `folder`, according to the lock file; none if it is not locked.
     pub fn holder(folder: &Path) -> Option<u32> {
         match Self::acquire(folder) {
             Err(Error::Held { holder, .. }) => holder.strip_prefix("process ")?.parse().ok(),
@@ -87,7 +87,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing the file unlocks anyway; only the hint for people has to go.
+        // Closing the file unlocks anyway; only the process id in it has to be removed.
         let _ = self.file.set_len(0);
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics: one registry with the prefix `quorate`, and what this crate itself has to show.
+//! Metrics: one registry with the prefix `quorate`, and the metrics of this crate.
 //!
 //! Labels are bounded: sites, outcomes, reasons; never names of users' objects.
 
@@ -19,7 +19,7 @@ use crate::clock::{self, Clock};
 use crate::tls::TlsStore;
 use crate::transport::serve::Counters;
 
-/// The type of the text that [`Metrics::render`] gives.
+/// The content type of [`Metrics::render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// All metrics of the process; cheap to clone.
@@ -39,22 +39,22 @@ impl Metrics {
         register(&mut self.registry.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// When each certificate of a store ends, and whether its files have problems.
+    /// Registers when each certificate of a store expires, and how many of its files are unusable.
     pub fn certificates(&self, store: TlsStore) {
         self.register(|registry| registry.register_collector(Box::new(Certificates { store })));
     }
 
-    /// What became of the connections of a listener.
+    /// Registers the connections of a listener, by outcome.
     pub fn listener(&self, name: &'static str, counters: Arc<Counters>) {
         self.register(|registry| registry.register_collector(Box::new(Listener { name, counters })));
     }
 
-    /// Everything as text.
+    /// Renders all metrics as text.
     pub fn render(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.read().unwrap_or_else(PoisonError::into_inner);
         if prometheus_client::encoding::text::encode(&mut text, &registry).is_err() {
-            // A half of it would look like the whole.
+            // An incomplete text would look complete.
             text.clear();
         }
         text
@@ -73,7 +73,7 @@ impl fmt::Debug for Metrics {
     }
 }
 
-/// Records into a histogram, when dropped, how long it lived: also on the ways out that nobody thought of.
+/// Records its lifetime into a histogram when it is dropped, so that no return path is missed.
 #[derive(Debug)]
 pub struct Timer {
     histogram: Histogram,
@@ -81,12 +81,12 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// Begins now.
+    /// Starts now.
     pub fn start(histogram: Histogram) -> Self {
         Self { histogram, clock: Clock::start() }
     }
 
-    /// How long it has lived so far.
+    /// The time since the start.
     pub fn elapsed(&self) -> Duration {
         self.clock.elapsed()
     }

@@ -1,5 +1,5 @@
-//! What is said again and again, said once in a while: a peer with a bad certificate calls every few seconds, and a
-//! hostile one as often as it likes.
+//! Limits repeated log messages: a peer with a bad certificate connects every few seconds, and a hostile one as often
+//! as it likes.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 
-/// The same is said again after this time.
+/// The same message is logged again after this time.
 const AGAIN: Duration = Duration::from_mins(10);
-/// So much is remembered; beyond that nothing new is said until something old is forgotten.
+/// The number of messages that are remembered. Beyond it no new message is logged until an old one expires.
 const MOST: usize = 256;
 
-/// Remembers what was said.
+/// Remembers which messages were logged.
 #[derive(Debug)]
 pub struct Repeats {
     clock: Clock,
@@ -26,7 +26,7 @@ impl Default for Repeats {
 }
 
 impl Repeats {
-    /// Whether this has not been said for a while. It counts as said now.
+    /// Whether this message is to be logged. If so, it counts as logged now.
     pub fn is_new(&self, what: String) -> bool {
         let now = self.clock.elapsed();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,8 +39,8 @@ impl Repeats {
     }
 }
 
-/// One operation that is retried until it succeeds: its failure is logged once, again when the reason changes or after
-/// [`AGAIN`], and so is its end.
+/// One operation that is retried until it succeeds. Its failure is logged once, and again when the reason changes or
+/// after [`AGAIN`]; the next success is logged too.
 #[derive(Debug, Default)]
 pub struct Failing(Mutex<Option<(String, Clock)>>);
 
@@ -59,7 +59,7 @@ impl Failing {
         !known
     }
 
-    /// The operation has succeeded; whether that is to be logged, since a failure was.
+    /// The operation has succeeded. Returns whether to log that, because a failure was logged before.
     pub fn is_over(&self) -> bool {
         self.lock().take().is_some()
     }

@@ -1,7 +1,7 @@
-//! A place for backups: a bucket of S3, Google or Azure, or a folder.
+//! Object stores for backups: a bucket of S3, Google or Azure, or a folder.
 //!
-//! Where credentials are needed they come from the environment, as the tools of each provider have them
-//! (`AWS_ACCESS_KEY_ID`, `GOOGLE_SERVICE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_KEY` and so on), or from the machine itself.
+//! Credentials come from the environment, in the variables of each provider's own tools (`AWS_ACCESS_KEY_ID`,
+//! `GOOGLE_SERVICE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_KEY` and so on), or from the identity of the machine.
 
 mod environment;
 mod gently;
@@ -25,40 +25,40 @@ use url::Url;
 pub use environment::is_meant;
 use gently::Gently;
 
-/// The size of the parts of a large object. Every provider takes at least 5 MiB, and 10,000 parts at most: this is enough for
-/// 48 GiB.
+/// The size of the parts of a large object. Providers accept parts from 5 MiB on, and at most 10,000 of them, which is
+/// enough for 48 GiB.
 const PART: usize = 5 << 20;
-/// How many parts may be under way.
+/// How many parts are uploaded at the same time.
 const PARALLEL: usize = 4;
 
-/// Why a store did not do what it should. The name of the store is in it, credentials never are.
+/// Why an operation on a store failed. The text contains the URL of the store, but never credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The URL leads nowhere.
-    #[error("{url:?} is no place for backups: s3://bucket/path, gs://, az://, file:///path or a folder")]
+    /// The URL does not name a store.
+    #[error("{url:?} is not a backup location: use s3://bucket/path, gs://, az://, file:///path or a folder")]
     Url {
         /// As it was given.
         url: String,
     },
-    /// A file is the database of an etcd that runs.
+    /// The file is the database of a running etcd.
     #[error(
-        "an etcd has {} open and writes to it: save from that etcd with `quorate snapshot save --endpoint URL`",
+        "{} is the database of a running etcd; back it up with `quorate snapshot save --endpoint URL`",
         path.display()
     )]
     InUse {
         /// Which file.
         path: PathBuf,
     },
-    /// The store refuses or cannot be reached.
-    #[error("{url} did not {action} {key:?}")]
+    /// The store is unreachable or refuses the operation.
+    #[error("{url}: cannot {action} {key:?}")]
     Failed {
         /// Which store.
         url: String,
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which object.
+        /// The key of the object.
         key: String,
-        /// What it said.
+        /// The error of the store.
         #[source]
         source: Box<object_store::Error>,
     },
@@ -68,13 +68,13 @@ fn on_disk(error: std::io::Error) -> object_store::Error {
     object_store::Error::Generic { store: "disk", source: error.into() }
 }
 
-/// Whether a store answers a conditional write with 501, as Backblaze B2 does. `object_store` has no error of its own for that.
+/// Whether a store rejects conditional writes with 501, as Backblaze B2 does. `object_store` has no error for that.
 fn knows_no_conditions(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotImplemented { .. })
         || error.to_string().contains("501 Not Implemented")
 }
 
-/// The folder without links and without `..`, also if only what is above it exists.
+/// The absolute path of a folder without links and `..`, even if only some of its parents exist.
 fn folder(place: &str) -> Option<PathBuf> {
     let whole = std::path::absolute(place).ok()?;
     whole.ancestors().find_map(|above| Some(above.canonicalize().ok()?.join(whole.strip_prefix(above).ok()?)))
@@ -97,13 +97,13 @@ pub struct Store {
     url: String,
     prefix: Path,
     inner: Arc<dyn ObjectStore>,
-    /// The same, if it is a folder.
+    /// The same store, if it is a folder.
     disk: Option<Arc<LocalFileSystem>>,
-    /// Nobody else writes here: see [`Store::of_one_writer`].
+    /// There is only one writer: see [`Store::of_one_writer`].
     one_writer: bool,
 }
 
-/// An object that is being written; it appears when it is finished. Dropped before, it leaves nothing behind.
+/// An object that is being uploaded. It becomes visible when it is finished; dropped before, it is aborted.
 pub struct Upload {
     store: Store,
     key: String,
@@ -117,12 +117,12 @@ enum Parts {
 }
 
 impl Store {
-    /// The store at a URL or in a folder, with the credentials of the environment. Nothing is asked yet.
+    /// Opens the store at a URL or in a folder, with the credentials of the environment. Sends no request yet.
     pub fn open(place: &str) -> Result<Self, Error> {
         Self::open_with(place, std::env::vars_os())
     }
 
-    /// The same with the credentials in these variables, and no others.
+    /// The same with the credentials in these variables instead.
     pub fn open_with(
         place: &str,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
@@ -135,7 +135,7 @@ impl Store {
         };
         if url.scheme() == "file" {
             let prefix = Path::from_url_path(url.path()).map_err(|_| bad())?;
-            // What was acknowledged must be there after a loss of power, too.
+            // Acknowledged writes must survive a power failure.
             let disk = Arc::new(LocalFileSystem::new().with_fsync(true));
             let (inner, disk) = (Arc::clone(&disk) as Arc<dyn ObjectStore>, Some(disk));
             let url = place.trim_end_matches('/').to_owned();
@@ -149,7 +149,7 @@ impl Store {
         Ok(Self { url, prefix, inner: inner.into(), disk: None, one_writer: false })
     }
 
-    /// The same for a place with one writer, in a store that does not know "only if it is not there": see [`Store::excludes`].
+    /// The same store for a location with one writer. It needs no conditional writes: see [`Store::excludes`].
     #[must_use]
     pub fn of_one_writer(self) -> Self {
         Self { one_writer: true, ..self }
@@ -174,7 +174,7 @@ impl Store {
         let prefix = self.path(folder);
         let listed = self.inner.list(Some(&prefix)).try_collect::<Vec<_>>().await;
         let listed = match listed {
-            // A folder that nobody made yet is empty.
+            // A folder that does not exist yet is empty.
             Err(object_store::Error::NotFound { .. }) => Vec::new(),
             listed => listed.map_err(self.failed("list", folder))?,
         };
@@ -187,7 +187,7 @@ impl Store {
         Ok(objects)
     }
 
-    /// The object as an open file, if it is one.
+    /// Opens the object as a file, if the store is a folder.
     pub async fn file(&self, key: &str) -> Result<Option<(File, PathBuf)>, Error> {
         if !self.url.starts_with("file:") && self.url.contains("://") {
             return Ok(None);
@@ -198,18 +198,18 @@ impl Store {
         }
     }
 
-    /// A part of an object.
+    /// Reads a part of an object.
     pub async fn range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Error> {
         self.inner.get_range(&self.path(key), range).await.map_err(self.failed("read", key))
     }
 
-    /// A small object.
+    /// Reads a small object.
     pub async fn read(&self, key: &str) -> Result<Bytes, Error> {
         let found = self.inner.get(&self.path(key)).await.map_err(self.failed("read", key))?;
         found.bytes().await.map_err(self.failed("read", key))
     }
 
-    /// Writes a small object that must not be there yet; false if it is.
+    /// Creates a small object; false if it exists already.
     pub async fn create(&self, key: &str, content: Bytes) -> Result<bool, Error> {
         let path = self.path(key);
         if self.one_writer {
@@ -231,29 +231,29 @@ impl Store {
         }
     }
 
-    /// Whether this store keeps two writers apart: an object that is there must not be created again. Not every one does. The key
-    /// must be a new one.
+    /// Whether this store keeps two writers apart by conditional writes: creating an object that exists must fail. Not
+    /// every store supports that. The key must be new.
     pub async fn excludes(&self, key: &str) -> Result<bool, Error> {
         let probe = || self.create(key, Bytes::from_static(b"probe"));
         match probe().await {
             Err(Error::Failed { source, .. }) if knows_no_conditions(&source) => return Ok(false),
-            // That it finds an object means nothing: it may be its own, whose answer was lost.
+            // An existing object proves nothing: it may come from a first attempt whose response was lost.
             first => first?,
         };
         let again = probe().await?;
-        // A store that keeps everything for a time keeps this as well.
+        // A store with a retention period keeps this object too.
         let _ = self.remove(key).await;
         Ok(!again)
     }
 
-    /// Begins a large object.
+    /// Starts the upload of a large object.
     pub async fn upload(&self, key: &str) -> Result<Upload, Error> {
         let upload = self.inner.put_multipart(&self.path(key)).await.map_err(self.failed("create", key))?;
         let parts = Parts::Several(WriteMultipart::new_with_chunk_size(upload, PART));
         Ok(Upload { store: self.clone(), key: key.to_owned(), parts: Some(parts) })
     }
 
-    /// The same where an etcd may write to the disk that it comes to: it takes its time.
+    /// Like [`Store::upload`], but a folder is written slowly, because an etcd may use the same disk.
     pub async fn upload_gently(&self, key: &str) -> Result<Upload, Error> {
         let Some(disk) = &self.disk else { return self.upload(key).await };
         let place = disk.path_to_filesystem(&self.path(key)).map_err(self.failed("create", key))?;
@@ -261,7 +261,7 @@ impl Store {
         Ok(Upload { store: self.clone(), key: key.to_owned(), parts: Some(Parts::File(file, place)) })
     }
 
-    /// Removes an object; one that is not there is removed.
+    /// Removes an object. A missing object is not an error.
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
         match self.inner.delete(&self.path(key)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -271,7 +271,7 @@ impl Store {
 }
 
 impl Upload {
-    /// Adds bytes, and waits while too many are under way.
+    /// Adds bytes, and waits while too many parts are being uploaded.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let failed = self.store.failed("write", &self.key);
         match &mut self.parts {
@@ -285,10 +285,10 @@ impl Upload {
         }
     }
 
-    /// Makes the object appear.
+    /// Completes the object, which makes it visible.
     pub async fn finish(mut self) -> Result<(), Error> {
         let finished = match self.parts.take() {
-            // It takes its parts away itself if it cannot be finished.
+            // If this fails, it removes the uploaded parts itself.
             Some(Parts::Several(parts)) => parts.finish().await.map(drop),
             Some(Parts::File(file, place)) => file.finish(place).await.map_err(on_disk),
             None => Ok(()),
@@ -299,16 +299,16 @@ impl Upload {
 
 /// Uploads that are being aborted.
 static ABORTED: LazyLock<TaskTracker> = LazyLock::new(TaskTracker::new);
-/// The longest that a program waits for them before it ends.
+/// The longest time that a program waits for them before it exits.
 const ENDING: Duration = Duration::from_secs(10);
 
-/// Waits until nothing is left of uploads that failed. For programs that end right after that.
+/// Waits until failed uploads are aborted. For programs that exit right after a failure.
 pub async fn settled() {
     ABORTED.close();
     let _ = tokio::time::timeout(ENDING, ABORTED.wait()).await;
 }
 
-/// Parts of an object that never appears are in no list, and are paid for all the same.
+/// Aborts an unfinished upload: its parts are in no listing, but the provider charges for them.
 impl Drop for Upload {
     fn drop(&mut self) {
         let (Some(Parts::Several(parts)), Ok(runtime)) = (self.parts.take(), Handle::try_current()) else {
@@ -317,7 +317,7 @@ impl Drop for Upload {
         let place = format!("{}/{}", self.store.url, self.key);
         let aborted = async move {
             if let Err(error) = parts.abort().await {
-                tracing::warn!(place, %error, "parts of an object that was not finished stay in the store");
+                tracing::warn!(place, %error, "cannot remove the parts of an aborted upload; they stay in the store");
             }
         };
         ABORTED.spawn_on(aborted, &runtime);

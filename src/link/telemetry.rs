@@ -1,4 +1,4 @@
-//! Logs: JSON in a cluster, text for people, and a level that can be changed while the process runs.
+//! Logs: JSON in a Kubernetes cluster, text for terminals, and a level that can be changed at run time.
 
 use std::collections::VecDeque;
 use std::str::FromStr;
@@ -16,14 +16,14 @@ use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 pub enum Error {
     /// Not a level.
     #[error(
-        "{level:?} is no log level; use error, warn, info, debug, trace, or for single parts info,quorate_agent=debug"
+        "{level:?} is not a log level; use error, warn, info, debug, trace, or per module: info,quorate_agent=debug"
     )]
     Level {
         /// The level as it was given.
         level: String,
     },
     /// Neither json nor text.
-    #[error("{0:?} is no log format; use json or text")]
+    #[error("{0:?} is not a log format; use json or text")]
     Format(String),
     /// Set up twice.
     #[error("logging is set up already")]
@@ -33,12 +33,12 @@ pub enum Error {
     Gone,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// One JSON object per line.
     Json,
-    /// For people.
+    /// Plain text for terminals.
     Text,
 }
 
@@ -85,7 +85,7 @@ pub fn init(format: Format, level: &str) -> Result<Level, Error> {
     Ok(handle)
 }
 
-/// The same, and keeps the last lines: wherever stderr went, they can be asked for.
+/// Like [`init`], and keeps the last lines in memory, so that they can be read wherever stderr goes.
 pub fn init_kept(format: Format, level: &str) -> Result<(Level, Recent), Error> {
     let recent = Recent::default();
     let kept = recent.clone();
@@ -94,7 +94,7 @@ pub fn init_kept(format: Format, level: &str) -> Result<(Level, Recent), Error> 
     Ok((handle, recent))
 }
 
-/// As many lines of the log as are kept, and as many bytes of them.
+/// The maximum number of log lines that are kept, and of bytes in them.
 const KEPT: (usize, usize) = (2_000, 1024 * 1024);
 
 /// The last lines of the log; cheap to clone.
@@ -110,7 +110,7 @@ struct Kept {
 }
 
 impl Recent {
-    /// Oldest first.
+    /// The lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).lines.iter().cloned().collect()
     }

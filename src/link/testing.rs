@@ -53,7 +53,7 @@ impl Site {
         TlsStore::load(self.source()).unwrap()
     }
 
-    /// The store of a member: its own leaf, and the agent root of its site alone.
+    /// The store of a member: the leaf of the member, and only the agent root of its site.
     pub(crate) fn member_store(&self, slot: &str) -> TlsStore {
         let pair = Pair::at(&self.folder().join(slot), "api");
         self.pki.ensure(&Leaf::MemberApi { uid: UID.into(), slot: slot.into() }, &pair).unwrap();

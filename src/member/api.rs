@@ -1,6 +1,6 @@
-//! The member API: what the agent of the own site may ask for, over mTLS.
+//! The member API: gRPC server for the local agent, over mTLS.
 //!
-//! Who may come in is settled by the transport; here the words on the wire are read and the answers are told.
+//! The transport authenticates the caller. This module decodes requests and encodes answers.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(crate) fn router(
 
 impl Api {
     async fn ask<T>(&self, request: impl FnOnce(Answer<T>) -> Request) -> Result<T, Status> {
-        let ending = || Status::unavailable("the supervisor is stopping; ask again when it is back");
+        let ending = || Status::unavailable("the supervisor is stopping; retry when it is back");
         let (answer, answered) = oneshot::channel();
         self.requests.send(request(answer)).await.map_err(|_| ending())?;
         answered.await.map_err(|_| ending())?.map_err(|refusal| status(&refusal))

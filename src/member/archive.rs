@@ -1,4 +1,5 @@
-//! Moves a data directory out of the way. Nothing is ever deleted: the archive is emptied by people.
+//! Moves a data directory to the archive of its volume. quorate never deletes anything there; that is left to the
+//! operator.
 
 use std::fs;
 use std::io;
@@ -18,20 +19,21 @@ pub enum Error {
     /// A folder cannot be made or synced.
     #[error(transparent)]
     Durable(#[from] durable::Error),
-    /// The operating system refused.
+    /// The directory cannot be renamed.
     #[error("cannot move {} to {}; the directory stays where it is", from.display(), to.display())]
     Move {
         /// The data directory.
         from: PathBuf,
-        /// Where it should go.
+        /// The destination.
         to: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Moves `data/` to `archive/<reason>-<member id>-<incarnation>/`; the name, or none if there was no directory.
+/// Moves `data/` to `archive/<reason>-<member id>-<incarnation>/`. Returns the name, or `None` if there was no
+/// directory.
 pub fn archive(
     volume: &Volume,
     reason: &str,
@@ -40,7 +42,7 @@ pub fn archive(
 ) -> Result<Option<String>, Error> {
     check_reason(reason)?;
     let from = volume.data();
-    // Not `exists`: that one answers "no" to an error, too.
+    // Not `exists`, which also returns false on errors.
     let fail = |to: PathBuf| {
         let from = from.clone();
         move |source| Error::Move { from, to, source }
@@ -55,7 +57,7 @@ pub fn archive(
     let base = format!("{reason}-{member}-{incarnation}");
     let mut name = base.clone();
     let mut number = 2;
-    // Only this process writes here, so the look before the move is enough.
+    // Only this process writes here, so checking before the move is sufficient.
     while fs::symlink_metadata(volume.archive().join(&name)).is_ok() {
         name = format!("{base}-{number}");
         number += 1;

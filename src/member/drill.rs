@@ -1,4 +1,5 @@
-//! Whether etcd starts on what a restore has made, and has the same data there. Nobody else reaches it: what it serves are secrets.
+//! Restore test: whether etcd starts on restored data and has the same content. Only this process can connect to that
+//! etcd, since its data may contain secrets.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +16,7 @@ use quorate_link::tls::{EtcdTls, store};
 use crate::process::child::{Child, Stuck};
 use crate::rescue::free;
 
-/// Written in the end: an etcd that only reads is no etcd.
+/// Written at the end, to test that etcd accepts writes.
 const KEY: &str = "quorate.dev/drill";
 
 /// A drill.
@@ -25,43 +26,43 @@ pub struct Drill<'a> {
     pub etcd: &'a Path,
     /// The data directory of a cluster with one member. It is written to.
     pub data: &'a Path,
-    /// A folder of this user alone, for keys and the log.
+    /// A folder that only this user can access, for keys and the log.
     pub scratch: &'a Path,
-    /// The revision to ask for the hash of.
+    /// The revision at which the hash is read.
     pub revision: i64,
 }
 
-/// What etcd had to say.
+/// The result of a drill.
 #[derive(Debug)]
 pub struct Answer {
     /// Its version.
     pub version: String,
     /// Its hash.
     pub hash: HashKv,
-    /// From its start to its first answer.
+    /// The time from its start until it had a leader.
     pub took: Duration,
 }
 
-/// Why there is no answer.
+/// Why a drill failed.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages say it")]
 pub enum Error {
     #[error("cannot start {program}")]
     Start { program: PathBuf, source: io::Error },
-    #[error("etcd does not start on it: {last}")]
+    #[error("etcd does not start on the restored data: {last}")]
     Stuck { last: String, source: Stuck },
     #[error("cannot make certificates")]
     Keys(#[from] pki::Error),
     #[error("the certificates cannot be used")]
     Tls(#[from] store::Error),
-    #[error("etcd started and did not do what it was asked")]
+    #[error("etcd started, but a request failed")]
     Asked(#[from] etcd::Error),
-    #[error("cannot end etcd")]
+    #[error("cannot stop etcd")]
     Stop(#[source] io::Error),
 }
 
 impl Drill<'_> {
-    /// Starts etcd, asks for its hash, writes a key, and ends it.
+    /// Starts etcd, reads its hash, writes a key, and stops it.
     pub async fn run(&self) -> Result<Answer, Error> {
         let start = |source| Error::Start { program: self.etcd.to_owned(), source };
         let (client, peer) = (free().map_err(start)?, free().map_err(start)?);
@@ -69,7 +70,7 @@ impl Drill<'_> {
         let [server, user] = ["server", "user"].map(|name| Pair::at(self.scratch, name));
         let addresses = vec![IpAddr::V4(Ipv4Addr::LOCALHOST)];
         pki.ensure(&Leaf::EtcdServer { hosts: vec!["localhost".to_owned()], addresses }, &server)?;
-        // If the backup has users, this is the one who may do everything.
+        // If the backup has users, `root` has all permissions.
         pki.ensure(&Leaf::User { name: ETCD_ROOT.to_owned() }, &user)?;
         let roots = pki.root_path(Root::Client);
         let log = self.scratch.join("etcd.log");
@@ -94,7 +95,7 @@ impl Drill<'_> {
             format!("--listen-client-urls=https://{client}"),
             format!("--advertise-client-urls=https://{client}"),
             format!("--listen-peer-urls=https://{peer}"),
-            // The database may be as large as its own etcd permitted.
+            // The database may be larger than the default quota.
             "--quota-backend-bytes=-1".to_owned(),
             "--log-level=warn".to_owned(),
         ];
@@ -113,5 +114,5 @@ impl Drill<'_> {
 /// The last line of a log.
 fn last(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
-    text.lines().last().unwrap_or("it said nothing").to_owned()
+    text.lines().last().unwrap_or("its log is empty").to_owned()
 }

@@ -1,7 +1,7 @@
-//! Which grants a supervisor takes, and what it writes for them. Pure: the caller reads and writes the files.
+//! Decides which grants a supervisor accepts, and what it writes for them. Pure: the caller reads and writes the files.
 //!
-//! A grant is for one incarnation and used once. The record is written before the grant, so that a grant without its
-//! record shows that the volume is not the one that it was.
+//! A grant is valid for one incarnation and is used once. The record is written before the grant, so a grant without
+//! its record shows that files of the volume are missing.
 
 use quorate_core::federation::member::{DirFacts, Grant, GrantKind, Incarnation, IncarnationState};
 use quorate_core::id::IncarnationId;
@@ -12,46 +12,46 @@ use crate::options::Options;
 /// Why a grant is refused; nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It is meant for somebody else.
+    /// It is for another member.
     #[error(
         "the grant is for another {what} ({theirs}, this supervisor serves {ours}); send it to the right member"
     )]
     NotOurs {
         /// Federation, uid, slot or peer URL.
         what: &'static str,
-        /// What the grant says.
+        /// The value in the grant.
         theirs: String,
-        /// What the options say.
+        /// The value in the options.
         ours: String,
     },
-    /// Another incarnation lives here.
+    /// Another incarnation uses this volume.
     #[error(
         "incarnation {here} ({state:?}) is here, the grant is for {granted}; stop and archive that one first"
     )]
     OtherIncarnation {
         /// The one in the record.
         here: IncarnationId,
-        /// How far it is.
+        /// Its state.
         state: IncarnationState,
         /// The one in the grant.
         granted: IncarnationId,
     },
-    /// This incarnation is over.
-    #[error("incarnation {0} is over ({1:?}) and can never run again; grant a new one")]
+    /// This incarnation has ended.
+    #[error("incarnation {0} has ended ({1:?}) and can never run again; grant a new one")]
     Over(IncarnationId, IncarnationState),
-    /// This incarnation is barred.
+    /// This incarnation is fenced.
     #[error("incarnation {0} is fenced and can never run again; grant a new one")]
     Fenced(IncarnationId),
     /// The cluster exists.
     #[error("the seed grant of incarnation {0} is void: its cluster exists; resume it instead")]
     Seeded(IncarnationId),
     /// The grant was used.
-    #[error("the grant of incarnation {0} was used and this one says something else; resume it instead")]
+    #[error("the grant of incarnation {0} was used and this one differs from it; resume it instead")]
     Used(IncarnationId),
     /// There is nothing to resume.
     #[error("incarnation {0} was never started here, so there is nothing to resume")]
     NothingToResume(IncarnationId),
-    /// The directory of an earlier life is still there.
+    /// The directory of an earlier incarnation is still there.
     #[error("the data directory is not empty; stop and archive it before a new incarnation")]
     NotArchived,
     /// The grant contradicts itself.
@@ -59,7 +59,7 @@ pub enum Refusal {
     Contradiction(&'static str),
 }
 
-/// What stands on the volume.
+/// The current state of the volume.
 #[derive(Debug, Clone, Copy)]
 pub struct Present<'a> {
     /// `incarnation.json`.
@@ -68,11 +68,11 @@ pub struct Present<'a> {
     pub grant: Option<&'a Grant>,
     /// The directory.
     pub dir: &'a DirFacts,
-    /// The granted incarnation is barred.
+    /// Whether the granted incarnation is fenced.
     pub fenced: bool,
 }
 
-/// What has to be written, in this order.
+/// The files to write, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accepted {
     /// The record, if it is a new one.
@@ -81,7 +81,7 @@ pub struct Accepted {
     pub grant: Grant,
 }
 
-/// Judges a grant.
+/// Checks a grant.
 pub fn accept(options: &Options, present: Present<'_>, grant: Grant) -> Result<Accepted, Refusal> {
     ours(options, &grant)?;
     consistent(&grant)?;
@@ -100,7 +100,7 @@ pub fn accept(options: &Options, present: Present<'_>, grant: Grant) -> Result<A
     }
 }
 
-/// A grant for the incarnation that is here.
+/// Checks a grant for the incarnation that uses this volume.
 fn again(here: &Incarnation, old: Option<&Grant>, grant: Grant) -> Result<Accepted, Refusal> {
     if here.state >= IncarnationState::Removing {
         return Err(Refusal::Over(here.id, here.state));
@@ -122,13 +122,13 @@ fn again(here: &Incarnation, old: Option<&Grant>, grant: Grant) -> Result<Accept
         GrantKind::Seed | GrantKind::Join if !started => {
             Ok(Accepted { incarnation: Some(guard::planned(&grant)), grant })
         }
-        // Sent again because the answer was lost.
+        // The agent sends it again because the answer was lost.
         GrantKind::Seed | GrantKind::Join if old == Some(&grant) => Ok(Accepted { incarnation: None, grant }),
         GrantKind::Seed | GrantKind::Join => Err(Refusal::Used(here.id)),
     }
 }
 
-/// Resuming changes settings and raises the mark; what the incarnation was born with stays.
+/// Resuming changes the settings and raises the mark; everything else stays as in the first grant.
 fn resumed(old: Option<&Grant>, new: Grant) -> Grant {
     let Some(old) = old.filter(|old| old.incarnation == new.incarnation) else {
         return new;
@@ -138,7 +138,7 @@ fn resumed(old: Option<&Grant>, new: Grant) -> Grant {
         member: old.member.or(new.member),
         mark: old.mark.max(new.mark),
         settings: new.settings,
-        // What etcd lists counts; this follows it.
+        // The URL that etcd lists is authoritative; the grant follows it.
         peer_url: new.peer_url,
         ..old.clone()
     }
@@ -172,9 +172,9 @@ fn consistent(grant: &Grant) -> Result<(), Refusal> {
             wrong("the initial cluster of a seed is the seed alone")
         }
         GrantKind::Join if grant.cluster.is_none() || grant.member.is_none() => {
-            wrong("a joiner needs the ids of its cluster and of itself")
+            wrong("a joiner needs a cluster id and a member id")
         }
-        GrantKind::Join if own != 1 => wrong("the initial cluster does not hold the joiner itself, once"),
+        GrantKind::Join if own != 1 => wrong("the initial cluster does not contain the joiner exactly once"),
         GrantKind::Seed | GrantKind::Join | GrantKind::Resume => Ok(()),
     }
 }

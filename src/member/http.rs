@@ -1,7 +1,8 @@
 //! `/livez`, `/readyz` and `/metrics` of the supervisor.
 //!
-//! Alive is a supervisor that serves, whatever etcd does: a restart of the supervisor would take etcd down with it.
-//! Ready is an etcd that says so itself.
+//! `/livez` succeeds while the supervisor serves, whatever the state of etcd: a restart of the supervisor would stop
+//! etcd too.
+//! `/readyz` succeeds if etcd itself reports that it is ready.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -28,7 +29,7 @@ struct Http {
     report: watch::Receiver<MemberReport>,
 }
 
-/// Serves until the end.
+/// Serves until the supervisor stops.
 pub(crate) async fn serve(
     listener: TcpListener,
     options: Arc<Options>,
@@ -42,11 +43,11 @@ pub(crate) async fn serve(
         .with_state(Http { options, report });
     let served = axum::serve(listener, router).with_graceful_shutdown(async move { drain.signalled().await });
     if let Err(error) = served.await {
-        tracing::error!(%error, "the health port ended");
+        tracing::error!(%error, "the HTTP server for health and metrics failed");
     }
 }
 
-/// What is awaited, if anything is.
+/// Reports that etcd is ready, or what it waits for.
 async fn ready(State(Http { options, report }): State<Http>) -> (StatusCode, String) {
     let (process, last_words) = {
         let report = report.borrow();
@@ -57,12 +58,12 @@ async fn ready(State(Http { options, report }): State<Http>) -> (StatusCode, Str
             Ok(_) => return (StatusCode::OK, "ok\n".to_owned()),
             Err(error) => format!("etcd runs and is not ready: {error}"),
         },
-        Process::Unknown => "the data directory is being looked at".to_owned(),
-        Process::AwaitingGrant => "waiting for a grant of the agent".to_owned(),
+        Process::Unknown => "the data directory is being checked".to_owned(),
+        Process::AwaitingGrant => "waiting for a grant from the agent".to_owned(),
         Process::Starting => "etcd does not answer yet".to_owned(),
         Process::Exited => format!("etcd does not run: {last_words}"),
         Process::Stopped => "etcd was stopped on purpose".to_owned(),
-        Process::Fenced => "this incarnation is barred for ever".to_owned(),
+        Process::Fenced => "this incarnation is permanently fenced".to_owned(),
         Process::Quarantined(reason) => format!("{reason}; remedy: {}", reason.code.remedy()),
     };
     (StatusCode::SERVICE_UNAVAILABLE, format!("{waits}\n"))
@@ -78,7 +79,7 @@ async fn metrics(State(Http { options: _, report }): State<Http>) -> Response {
     }
 }
 
-/// Made for each scrape: every value is in the report.
+/// Created for each scrape: every value is in the report.
 fn registry(report: &MemberReport) -> Registry {
     let mut registry = Registry::with_prefix("quorate_member");
     let mut gauge = |name: &str, help: &str, value: u64| {

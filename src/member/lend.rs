@@ -1,5 +1,5 @@
-//! A port that the agent of the site borrows: clients of the etcd ask there for backups, of which the agent knows and the member does
-//! not.
+//! A port of the member that is served by the local agent: clients of etcd request backups there. Only the agent knows
+//! the backups, so the member forwards the requests to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,10 +20,10 @@ use tonic::{Status, Streaming};
 
 use crate::options::Options;
 
-/// Questions that the agent has not taken yet.
+/// Requests that the agent has not received yet.
 const QUEUE: usize = 16;
 
-/// Who asks, and who answers.
+/// Forwards the requests of clients to the agent, and its replies to the clients.
 struct Counter {
     questions: mpsc::Sender<Result<Question, Status>>,
     open: Mutex<Open>,
@@ -52,7 +52,7 @@ impl Counter {
     }
 }
 
-/// Opens the port that the first reply names; the agent's end of the call closes it.
+/// Opens the port that the first reply names. The port is closed when the agent ends the call.
 pub(crate) async fn lend(
     options: &Options,
     mut replies: Streaming<Reply>,
@@ -74,7 +74,7 @@ pub(crate) async fn lend(
         let answers = async {
             while let Ok(Some(reply)) = replies.message().await {
                 if let Some(client) = counter.open(|open| open.clients.remove(&reply.number)) {
-                    // It may have gone.
+                    // The client may have disconnected.
                     let _ = client.send(reply);
                 }
             }
@@ -90,7 +90,7 @@ pub(crate) async fn lend(
 async fn ask(State(counter): State<Arc<Counter>>, uri: Uri) -> Response {
     let path = uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     let Some(Reply { status, body, .. }) = counter.ask(path).await else {
-        return (StatusCode::SERVICE_UNAVAILABLE, "the agent is not there\n").into_response();
+        return (StatusCode::SERVICE_UNAVAILABLE, "the agent is not connected\n").into_response();
     };
     let status = u16::try_from(status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     (status.unwrap_or(StatusCode::BAD_GATEWAY), [(CONTENT_TYPE, "application/json")], body).into_response()

@@ -1,8 +1,9 @@
 //! The supervisor of one etcd process: `quorate member`.
 //!
-//! It owns the volume of one slot. Before every start the [`guard`] gathers what stands beside and in the data
-//! directory and lets `quorate-core` decide; [`process`] runs what was permitted; [`api`] is what the agent of the own
-//! site may ask for; [`segment`] gives what etcd holds to backups. It never decides about membership, and it needs no agent to go on.
+//! It owns the volume of one slot. Before every start the [`guard`] collects the facts about the data directory, and
+//! `quorate-core` decides whether etcd may start. [`process`] runs etcd, [`api`] serves the requests of the local
+//! agent, and [`segment`] creates backup files. The supervisor never decides about membership, and it keeps etcd
+//! running without an agent.
 
 pub mod api;
 pub mod archive;

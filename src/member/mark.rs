@@ -1,12 +1,12 @@
-//! The high-water mark in `incarnation.json`: what may be written, and when (decisions.md 2).
+//! The high-water mark in `incarnation.json`: which mark is written, and when (docs/design/agreement.md).
 
 use quorate_core::federation::member::Mark;
 
-/// At most this often while only the index moves.
+/// Shortest interval between two writes while the term stays the same.
 const PERIOD_MS: u64 = 10 * 60 * 1000;
 
-/// The mark of a running etcd. An index counts only once a higher one was seen after it, since etcd may show an index
-/// before its own fsync of it; the term is proven together with the index.
+/// The mark of a running etcd. An index counts only after a higher one was read, since etcd may report an index before
+/// its own fsync of it. The term is confirmed together with the index.
 #[derive(Debug)]
 pub(crate) struct Watermark {
     written: Mark,
@@ -15,25 +15,25 @@ pub(crate) struct Watermark {
 }
 
 impl Watermark {
-    /// Begins with what stands in the record.
+    /// Starts from the mark in the record.
     pub(crate) fn new(written: Mark, now_ms: u64) -> Self {
         Self { written, written_ms: now_ms, unproven: None }
     }
 
-    /// Whether a look at the log could lead to a write.
+    /// Whether reading the log could lead to a write.
     pub(crate) fn due(&self, now_ms: u64) -> bool {
         self.unproven.is_none_or(|mark| mark.term > self.written.term)
             || now_ms.saturating_sub(self.written_ms) >= PERIOD_MS
     }
 
-    /// Takes what was seen; gives the mark that has to be written now.
+    /// Processes a mark that was read from the log. Returns the mark to write, if one is due.
     pub(crate) fn observe(&mut self, seen: Mark, now_ms: u64) -> Option<Mark> {
         let proven = match self.unproven {
             None => {
                 self.unproven = Some(seen);
                 return None;
             }
-            // Nothing new, or an old directory: that is the guard's business.
+            // No progress, or an older directory, which the guard detects.
             Some(before) if seen.index <= before.index => return None,
             Some(before) => before,
         };

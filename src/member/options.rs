@@ -1,4 +1,4 @@
-//! What a supervisor has to know: `member.json`, written by the agent (process runtime) or by the chart (Kubernetes).
+//! The options of a supervisor: `member.json`, written by the agent. On Kubernetes it is in the Secret of the member.
 
 use std::fs;
 use std::io;
@@ -24,16 +24,16 @@ pub enum Error {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The file holds something else.
+    /// The file is not a valid member configuration.
     #[error("{} is no member configuration; let the agent write it again", path.display())]
     Parse {
         /// The file.
         path: PathBuf,
-        /// What the parser said.
+        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -42,7 +42,7 @@ pub enum Error {
     Format {
         /// The file.
         path: PathBuf,
-        /// What it says.
+        /// The format in the file.
         found: String,
     },
 }
@@ -51,7 +51,7 @@ pub enum Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ports {
-    /// The member API (mTLS, own agent only).
+    /// The member API (mTLS, local agent only).
     pub member: u16,
     /// `/livez`, `/readyz` and `/metrics` of the supervisor.
     pub http: u16,
@@ -63,8 +63,8 @@ pub struct Ports {
     pub metrics: u16,
 }
 
-/// The certificates of one member. They are made after the ballot, so they may appear after the supervisor has started;
-/// the member API needs its own from the beginning.
+/// The certificates of one member. Most are created after the ballot, so they may appear after the supervisor has
+/// started. The member API needs its own certificate from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Certificates {
@@ -72,23 +72,23 @@ pub struct Certificates {
     pub api_cert: PathBuf,
     /// Leaf of the member API: key.
     pub api_key: PathBuf,
-    /// The agent root of the own site: the only one that the member API believes.
+    /// The agent root of the local site, the only one that the member API trusts.
     pub agent_roots: PathBuf,
     /// etcd's client port: certificate.
     pub client_cert: PathBuf,
     /// etcd's client port: key.
     pub client_key: PathBuf,
-    /// Whom etcd's client port trusts.
+    /// The roots that etcd's client port trusts.
     pub client_roots: PathBuf,
     /// etcd's peer port: certificate.
     pub peer_cert: PathBuf,
     /// etcd's peer port: key.
     pub peer_key: PathBuf,
-    /// What etcd shows to the peer ports of others: certificate.
+    /// etcd's client certificate for the peer ports of other members.
     pub peer_client_cert: PathBuf,
-    /// What etcd shows to the peer ports of others: key.
+    /// The key of that certificate.
     pub peer_client_key: PathBuf,
-    /// Whom etcd's peer port trusts.
+    /// The roots that etcd's peer port trusts.
     pub peer_roots: PathBuf,
 }
 
@@ -126,13 +126,13 @@ impl Certificates {
         Pair { cert: self.peer_cert.clone(), key: self.peer_key.clone() }
     }
 
-    /// The leaf that etcd shows to the peer ports of others.
+    /// etcd's client certificate for the peer ports of other members.
     pub fn peer_client(&self) -> Pair {
         Pair { cert: self.peer_client_cert.clone(), key: self.peer_client_key.clone() }
     }
 }
 
-/// What a supervisor has to know.
+/// The options of a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
@@ -148,17 +148,17 @@ pub struct Options {
     pub volume: PathBuf,
     /// A folder with `etcd-<minor>/etcd` or `etcd`.
     pub etcd_dir: PathBuf,
-    /// Where everything binds.
+    /// The address on which all ports listen.
     pub bind: IpAddr,
-    /// On which ports.
+    /// The ports.
     pub ports: Ports,
     /// The one peer URL of the slot.
     pub peer_url: PeerUrl,
-    /// The client URLs that etcd tells its clients.
+    /// The client URLs that etcd advertises.
     pub client_urls: Vec<SmolStr>,
     /// The certificates.
     pub certificates: Certificates,
-    /// Peers of a foreign etcd are let in: their certificates carry other common names than ours.
+    /// Whether to accept peers of an external etcd, whose certificates have other common names than those of quorate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub foreign_peers: bool,
     /// The trust domain of the mesh.
@@ -169,13 +169,14 @@ pub struct Options {
     pub log_level: String,
 }
 
-/// How the clients of a member find the next one. It comes with the command line of the pod, so it is as new as the program.
+/// How clients of a member move to another one. These options are flags on the command line of the pod, so they always
+/// match the version of the program.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HandOver {
-    /// The port at which applications of other sites are let in; none = they are not.
+    /// The port for applications of other sites; none = they cannot connect.
     pub remote_clients: Option<u16>,
-    /// How long etcd goes on after its end was asked for, while `/readyz` says already that it is not ready: who leads clients
-    /// here needs that time to lead them elsewhere.
+    /// How long etcd keeps running after its stop was requested, while `/readyz` already fails. Load balancers and
+    /// Services need this time to direct clients to other members.
     pub after: Duration,
 }
 
@@ -185,7 +186,7 @@ impl Options {
         let text = fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
         let parse = |source| Error::Parse { path: path.to_owned(), source };
         let value: serde_json::Value = serde_json::from_slice(&text).map_err(parse)?;
-        // The format first: a newer file has fields that would only be called unknown.
+        // The format is checked first: a newer file would otherwise only fail with an unknown field.
         let found = value.get("format").and_then(serde_json::Value::as_str).unwrap_or_default();
         if found != FORMAT {
             return Err(Error::Format { path: path.to_owned(), found: found.to_owned() });
@@ -198,7 +199,7 @@ impl Options {
         self.slot.name(&self.federation.name)
     }
 
-    /// A port of this member on the address that everything binds.
+    /// A port of this member, with the address on which it listens.
     pub fn address(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.bind, port)
     }

@@ -1,8 +1,9 @@
-//! A port for applications of other sites: it leads to etcd's client port, with the application's own TLS from end to end.
+//! A TCP proxy for applications of other sites: it forwards to etcd's client port. TLS is end to end between
+//! application and etcd.
 //!
-//! A connection stays where it was made, also after the application has a member at its own site again. Only whoever holds the
-//! connection can end it, and etcd has no way to be told. So these connections pass through here, and are ended at a moment when
-//! nothing is underway on them: the application dials anew and finds the nearest member.
+//! An application keeps its connection to a remote member even when it has a local member again, and etcd cannot be
+//! told to close it. So these connections go through this proxy, which closes them at a moment without a pending
+//! request: the application reconnects and finds the nearest member.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,23 +17,23 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// Connections at the same time: an API server has some dozens, and a site may have many of them.
+/// Maximum number of concurrent connections: an API server has some dozens, and a site may have many API servers.
 const MOST: usize = 4_096;
-/// So long nothing has come after an answer of etcd when a connection is ended. An application that writes one thing after the
-/// other sends the next request soon: the moment after the answer is the best one.
+/// How long a connection must be quiet after an answer of etcd before it is closed. An application that writes
+/// sequentially sends its next request soon, so the moment right after an answer is the best one.
 const QUIET_MS: u64 = 3;
-/// What is shorter is housekeeping of HTTP/2 in a record of TLS, such as a ping: neither a request nor an answer.
+/// Shorter reads are control frames of HTTP/2 in a TLS record, such as a ping: neither a request nor an answer.
 const CONTENT: usize = 66;
-/// A connection that is never quiet is ended after this.
+/// A connection that is never quiet is closed after this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(1);
 const BUFFER: usize = 32 << 10;
 
-/// Ends all connections that are open when its number rises.
+/// Closes all open connections when its number rises.
 pub(crate) type Release = watch::Sender<u64>;
 
-/// Leads connections at `listener` to etcd at `client` while that runs. `after` its stop was asked for, when no new ones are led here
-/// any more, those that are open are ended in order.
+/// Forwards connections from `listener` to etcd at `client` while etcd serves clients. When the stop is requested, new
+/// connections are no longer directed here; after `after` the open ones are closed gracefully.
 pub(crate) async fn serve(
     listener: TcpListener,
     client: SocketAddr,
@@ -55,7 +56,7 @@ pub(crate) async fn serve(
         };
         match accepted {
             Ok((stream, source)) => {
-                // A seed that is not recorded yet listens elsewhere, and nobody is to write into it.
+                // A seed that is not recorded yet listens elsewhere, and no client may write to it.
                 let open = report.borrow().process == Process::Running;
                 let Ok(place) = std::sync::Arc::clone(&places).try_acquire_owned() else { continue };
                 if !open {
@@ -77,10 +78,10 @@ pub(crate) async fn serve(
     }
 }
 
-/// What went over a connection last.
+/// The last request or answer on a connection.
 struct Last {
     clock: Clock,
-    /// When, in ms, times two; odd if it was a request.
+    /// Its time in ms, times two; odd if it was a request.
     moved: AtomicU64,
 }
 
@@ -89,7 +90,7 @@ impl Last {
         self.moved.store(self.clock.now_ms() << 1 | u64::from(request), Ordering::Relaxed);
     }
 
-    /// Whether the last thing was an answer, and nothing came since.
+    /// Whether the last transfer was an answer, and the connection is quiet since.
     fn quiet(&self) -> bool {
         let moved = self.moved.load(Ordering::Relaxed);
         moved & 1 == 0 && self.clock.now_ms().saturating_sub(moved >> 1) >= QUIET_MS
@@ -113,13 +114,13 @@ async fn lead(
     let both = async {
         let requests = carry(from_application, to_etcd, || last.note(true));
         let answers = carry(from_etcd, to_application, || last.note(false));
-        // Each side ends alone: what is on its way to the other one still arrives.
+        // Each direction is closed separately, so that data in flight still arrives.
         futures::future::try_join(requests, answers).await.map(drop)
     };
     let ended = async {
         tokio::select! {
             () = end.signalled() => {}
-            // The sender lives as long as the supervisor.
+            // The sender exists as long as the supervisor.
             _ = release.changed() => {}
         }
         let clock = Clock::start();
@@ -191,11 +192,11 @@ mod tests {
         let mut text = [0; 100];
         application.write_all(&[1; 100]).await.unwrap();
         etcd.read_exact(&mut text).await.unwrap();
-        // It is taken note of, and nothing more.
+        // A control frame of HTTP/2, not an answer.
         etcd.write_all(&[2; 30]).await.unwrap();
         application.read_exact(&mut text[..30]).await.unwrap();
         bed.release.send_modify(|count| *count += 1);
-        // The request is underway for much longer than the quiet moment.
+        // The request is pending for much longer than the quiet period.
         let early =
             tokio::time::timeout(Duration::from_millis(QUIET_MS * 50), application.read(&mut text)).await;
         assert!(early.is_err(), "ended without the answer");
@@ -204,7 +205,7 @@ mod tests {
         assert_eq!(text, [3; 100]);
         let end = tokio::time::timeout(Duration::from_secs(5), application.read(&mut text)).await;
         assert_eq!(end.unwrap().unwrap(), 0);
-        // Whoever comes after that stays.
+        // A later connection stays open.
         let mut next = TcpStream::connect(bed.address).await.unwrap();
         let (mut etcd, _) = bed.etcd.accept().await.unwrap();
         etcd.write_all(&[4; 100]).await.unwrap();

@@ -1,5 +1,5 @@
-//! What a member that is left still has (safety.md 8.4). Its log is replayed to the last entry by an etcd that nobody reaches, on a copy;
-//! the database that this leaves is what a new cluster begins with.
+//! Recovers the data of a surviving member (docs/design/agreement.md). An isolated etcd replays the member's log to the
+//! last entry, on a copy of its archived directory. The resulting database is the initial data of a new cluster.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,7 +26,7 @@ impl Replayed {
         self.0.data().join("member/snap/db")
     }
 
-    /// Its database, sealed as a snapshot is.
+    /// The path of its database, which ends with a checksum like a snapshot.
     pub(crate) fn database(&self) -> String {
         self.file().display().to_string()
     }
@@ -34,7 +34,7 @@ impl Replayed {
     /// Removes the copy.
     pub(crate) fn clear(&self) {
         if let Err(error) = remove(self.0.root()) {
-            tracing::warn!(%error, "{} is not needed any more and cannot be removed", self.0.root().display());
+            tracing::warn!(%error, "cannot remove {}, which is no longer needed", self.0.root().display());
         }
     }
 }
@@ -60,7 +60,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replays a log from the archive of a volume in a copy.
+/// Copies a data directory from the archive of a volume, and replays its log there.
 pub(crate) async fn replayed(
     options: &Options,
     volume: &Volume,
@@ -73,7 +73,7 @@ pub(crate) async fn replayed(
         Reason::new(Code::HostFault).place(format!("cannot replay the log of {}: {why}", from.display()))
     };
     if !volume.archived().unwrap_or_default().iter().any(|known| known == folder) {
-        return Err(failed("it is not there".to_owned()));
+        return Err(failed("it does not exist".to_owned()));
     }
     let scratch = Replayed(Volume::new(volume.root().join("rescue"), PathBuf::new()));
     let (begin, end) = (from.join("member"), scratch.0.data().join("member"));
@@ -83,7 +83,7 @@ pub(crate) async fn replayed(
         wal::commit_all(&end.join("wal")).map_err(|error| chain(&error))
     });
     let facts = copied.await.map_err(|error| error.to_string()).flatten().map_err(&failed)?;
-    let last = facts.ok_or_else(|| failed("it has none".to_owned()))?.index;
+    let last = facts.ok_or_else(|| failed("it has no log".to_owned()))?.index;
     let (etcd, minor) = command::find(&options.etcd_dir, &permit.grant.settings.version)
         .await
         .map_err(|error| error.trouble())?;
@@ -103,12 +103,13 @@ pub(crate) async fn replayed(
     Ok(scratch)
 }
 
-/// An address that nobody knows.
+/// A free port on the loopback address.
 pub(crate) fn free() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }
 
-/// The same etcd, reached by nobody and without the other members of its past, whom it would ask for their data.
+/// Arguments for the same etcd in isolation: on random loopback ports, and without the other members of its old
+/// cluster, from which it would request data.
 fn alone(args: Vec<String>, client: SocketAddr, peer: SocketAddr) -> Vec<String> {
     let ours = ["listen-", "feature-gates", "experimental-", "corrupt-check", "compact-hash"];
     let stays = |arg: &String| !ours.iter().any(|flag| arg.trim_start_matches("--").starts_with(flag));
@@ -120,7 +121,8 @@ fn alone(args: Vec<String>, client: SocketAddr, peer: SocketAddr) -> Vec<String>
     args.into_iter().filter(stays).chain(own).collect()
 }
 
-/// Waits until everything up to an index is in the database, and ends etcd in order, so that all of it is in the file.
+/// Waits until etcd has applied everything up to an index, and stops it gracefully, so that the file contains all of
+/// it.
 async fn applied(options: &Options, at: SocketAddr, index: u64, mut child: Child) -> Result<String, String> {
     let client =
         sample::client_at(options, at).await.ok_or("the certificates of the member cannot be used")?;

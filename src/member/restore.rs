@@ -1,4 +1,4 @@
-//! The data directory of a seed that begins with a backup (safety.md 8.4), made by a process of its own.
+//! Creates the data directory of a seed from a backup (docs/design/agreement.md), in a separate process.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ use tonic::Status;
 use crate::itself;
 use crate::volume::Volume;
 
-/// Makes it: the new cluster has this one member, and an id that no old member knows. It is there as a whole or not at all.
+/// Restores the backup. The new cluster has this single member, and an id that no old member has. The data directory is
+/// created completely or not at all.
 pub(crate) async fn restored(volume: &Volume, grant: &Grant, place: &str) -> Result<(), Reason> {
     let failed = |why: String| Reason::new(Code::HostFault).place(format!("cannot restore {place}: {why}"));
     let run = itself::command()
@@ -39,19 +40,19 @@ pub(crate) async fn restored(volume: &Volume, grant: &Grant, place: &str) -> Res
     if Path::new(place) == brought
         && let Err(error) = std::fs::remove_file(&brought)
     {
-        tracing::warn!(%error, "{place} is not needed any more and cannot be removed");
+        tracing::warn!(%error, "cannot remove {place}, which is no longer needed");
     }
     Ok(())
 }
 
-/// Takes a file to restore. What was brought before is replaced once this one is whole.
+/// Receives a backup file for a restore. It replaces an earlier one once it is complete.
 pub(crate) async fn brought(
     volume: &Volume,
     mut parts: impl Stream<Item = Result<SegmentPart, Status>> + Unpin,
 ) -> Result<PathBuf, Status> {
     let path = volume.brought();
     let failed = |error: io::Error| Status::internal(format!("cannot write {}: {error}", path.display()));
-    // Whoever calls again while the last call is still ending writes another file; one that is cut off goes by itself.
+    // Concurrent calls write separate files, and an incomplete file is removed automatically.
     let file = NamedTempFile::new_in(volume.root()).map_err(failed)?;
     let mut out = tokio::fs::File::from_std(file.reopen().map_err(failed)?);
     while let Some(part) = parts.next().await.transpose()? {

@@ -1,5 +1,5 @@
-//! The supervisor as the user `root` of its own etcd, which backups and a rescue need as soon as etcd has users. The root certificate
-//! that vouches for it never leaves the volume: no other etcd lets it in.
+//! Client certificate of the supervisor for the user `root` of its own etcd. Backups and recovery need it as soon as
+//! etcd has users. The CA that signs it never leaves the volume, so no other etcd accepts it.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -14,7 +14,7 @@ fn folder(options: &Options) -> PathBuf {
     options.volume.join("root")
 }
 
-/// What the supervisor shows to its etcd.
+/// The client certificate that the supervisor uses for its etcd.
 pub(crate) fn pair(options: &Options) -> Pair {
     let made = || -> Result<Pair, pki::Error> {
         let pki = SitePki::open(&folder(options), options.slot.site.as_str(), &options.trust_domain)?;
@@ -23,19 +23,20 @@ pub(crate) fn pair(options: &Options) -> Pair {
         Ok(pair)
     };
     made().unwrap_or_else(|error| {
-        tracing::warn!(error = chain(&error), "etcd is asked without a user");
+        tracing::warn!(error = chain(&error), "accessing etcd without its user root");
         options.certificates.client()
     })
 }
 
-/// Whom etcd's client port is to believe from its next start on: whomever the agent names, and this. etcd starts in any case: without
-/// this there are only no backups once it has users.
+/// The CA bundle that etcd's client port trusts from its next start on: the roots that the agent provides, and the
+/// supervisor's own CA. If that CA cannot be created, etcd starts without it; then there are no backups once etcd has
+/// users.
 pub(crate) fn believed(options: &Options) -> PathBuf {
     let (folder, given) = (folder(options), &options.certificates.client_roots);
     let open = || SitePki::init(&folder, options.slot.site.as_str(), &options.trust_domain);
     let made = || -> io::Result<PathBuf> {
         let pki = open().or_else(|error| {
-            tracing::warn!(error = chain(&error), "{} is made anew", folder.display());
+            tracing::warn!(error = chain(&error), "recreating {}", folder.display());
             fs::remove_dir_all(&folder).ok();
             open()
         });
@@ -46,7 +47,7 @@ pub(crate) fn believed(options: &Options) -> PathBuf {
         Ok(path)
     };
     made().unwrap_or_else(|error| {
-        tracing::warn!(error = chain(&error), "etcd will not know its supervisor");
+        tracing::warn!(error = chain(&error), "etcd will not trust the client certificate of its supervisor");
         given.clone()
     })
 }

@@ -1,5 +1,5 @@
-//! Tells whoever listens what the running etcd says of itself, so that an agent need not keep a connection to each etcd and
-//! ask again and again.
+//! Streams samples of the running etcd's status, so that an agent does not have to keep a connection to each etcd and
+//! poll it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::options::Options;
 use crate::process::command;
 use crate::root;
 
-/// Between two looks. Together with the two seconds between the agents' pings this stays well below the 5 s after which an
-/// agent counts as silent (safety.md 2.2).
+/// Interval between two samples. Together with the two seconds between the agents' pings this stays well below the 5 s
+/// after which an agent counts as unreachable (docs/design/rules.md).
 pub const PERIOD: Duration = Duration::from_millis(1_500);
 
-/// A sample and how long ago the look began, ms.
+/// A sample, and the time since its measurement began, ms.
 pub type Aged = (Sample, u64);
 
-/// The samples as they are told: one that says the same as the last one is not told again, only that it is still so.
+/// Encodes samples as reports. A sample that equals the previous one is sent with an empty body.
 pub fn tell(samples: impl Stream<Item = Aged>) -> impl Stream<Item = Result<Report, Status>> {
     let mut last = Vec::new();
     samples.map(move |(sample, age_ms)| {
@@ -48,12 +48,12 @@ struct Listener {
     options: Arc<Options>,
     report: watch::Receiver<MemberReport>,
     beat: Interval,
-    /// Made when it is needed.
+    /// Created when it is needed.
     sampler: Option<Sampler>,
 }
 
-/// Samples of the etcd for as long as the stream is kept. While etcd does not serve clients, or does not answer the supervisor,
-/// there are none: the agent asks for itself then.
+/// Samples of the etcd for as long as the stream exists. While etcd does not serve clients, or does not answer the
+/// supervisor, there are none: then the agent polls etcd itself.
 pub(crate) fn samples(
     options: Arc<Options>,
     report: watch::Receiver<MemberReport>,
@@ -83,17 +83,17 @@ async fn sampler(options: &Options) -> Option<Sampler> {
     Some(Sampler::new(client(options).await?, command::metrics(options)))
 }
 
-/// A client of the own etcd that may ask for everything, also if etcd has users.
+/// A client of the local etcd with all permissions, even if etcd has users.
 pub(crate) async fn client(options: &Options) -> Option<EtcdClient> {
     client_at(options, options.address(options.ports.client)).await
 }
 
-/// The same where it listens elsewhere.
+/// The same for an etcd that listens on another address.
 pub(crate) async fn client_at(options: &Options, address: SocketAddr) -> Option<EtcdClient> {
     let url = options.client_urls.first()?;
     let address = address.to_string();
     let tls = EtcdTls::load(options.certificates.client_roots.clone(), root::pair(options));
-    let tls = tls.inspect_err(|error| tracing::warn!(error = chain(error), "etcd cannot be looked at"));
+    let tls = tls.inspect_err(|error| tracing::warn!(error = chain(error), "cannot load certificates"));
     let client = EtcdClient::connect_at(url, Some(&address), &tls.ok()?).await;
-    client.inspect_err(|error| tracing::warn!(error = chain(error), "etcd cannot be looked at")).ok()
+    client.inspect_err(|error| tracing::warn!(error = chain(error), "cannot connect to etcd")).ok()
 }

@@ -1,4 +1,5 @@
-//! Segments for backups (backup.md 2.4), made by a process of its own: whatever that needs, etcd and its supervisor stay as they are.
+//! Backup files (docs/design/backup.md), created by a separate process: its memory and CPU use do not affect etcd and
+//! the supervisor.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -26,14 +27,14 @@ use crate::volume::Volume;
 
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "__segment";
-/// The process ends with this if the changes cannot be had any more.
+/// Exit code if etcd cannot provide the changes any more and a full backup is needed.
 const GAP: u8 = 3;
-/// Sent at once.
+/// Size of one part of the stream.
 const PART: usize = 256 << 10;
-/// What the process may allocate: the largest answer of etcd (256 MiB), and as much again while it is taken apart.
+/// Memory limit of the process: the largest response of etcd (256 MiB), and as much again while it is decoded.
 const MEMORY: u64 = 640 << 20;
 
-/// What the process is told on its standard input.
+/// The input of the process: JSON on its standard input.
 #[derive(Serialize, Deserialize)]
 struct Order {
     options: Options,
@@ -41,13 +42,13 @@ struct Order {
     after: Option<u64>,
 }
 
-/// Starts the process, and gives what it writes.
+/// Starts the process and returns its output as a stream.
 pub(crate) async fn made(
     options: &Arc<Options>,
     epoch: u32,
     after: Option<u64>,
 ) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
-    let failed = |error: io::Error| Status::internal(format!("cannot make a segment: {error}"));
+    let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
     let order = Order { options: Options::clone(options), epoch, after };
     let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
     let mut child = itself::command()
@@ -81,11 +82,11 @@ async fn part(output: &mut ChildStdout) -> io::Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Whether it came to its end, or what it said instead.
+/// Waits for the process to exit. If it failed, the error contains what it wrote to standard error.
 async fn ended(child: &mut Child) -> Result<(), Status> {
     let mut said = String::new();
     if let Some(mut errors) = child.stderr.take() {
-        // What cannot be read says nothing.
+        // If standard error cannot be read, only the exit status is reported.
         let _ = errors.read_to_string(&mut said).await;
     }
     let status = child.wait().await.map_err(|error| Status::internal(error.to_string()))?;
@@ -93,11 +94,11 @@ async fn ended(child: &mut Child) -> Result<(), Status> {
     match status.code() {
         Some(0) => Ok(()),
         Some(code) if code == i32::from(GAP) => Err(Status::out_of_range(said)),
-        _ => Err(Status::unavailable(format!("no segment was made ({status}): {said}"))),
+        _ => Err(Status::unavailable(format!("the backup process failed ({status}): {said}"))),
     }
 }
 
-/// Is that process.
+/// Entry point of the process.
 pub async fn run() -> ExitCode {
     let failed = match make().await {
         Ok(()) => return ExitCode::SUCCESS,
@@ -112,7 +113,7 @@ async fn make() -> Result<(), Error> {
         let name = name.to_owned();
         move |source| Error::Io { name, source }
     };
-    step_back().map_err(io("/proc/self"))?;
+    limit().map_err(io("/proc/self"))?;
     let mut order = Vec::new();
     io::stdin().read_to_end(&mut order).map_err(io("standard input"))?;
     let Order { options, epoch, after } =
@@ -121,20 +122,24 @@ async fn make() -> Result<(), Error> {
         let source = io::Error::other("the certificates of the member cannot be used");
         Error::Io { name: options.certificates.client_cert.display().to_string(), source }
     })?;
+    // The connection first: its handshake has a time limit that a busy machine can exceed at a low priority. If it fails,
+    // the backup reports it.
+    let _ = client.status().await;
+    nice(10).map_err(|error| io("/proc/self")(error.into()))?;
     let volume = Volume::new(options.volume.clone(), options.outside_mark.clone());
-    // Its file lies here: etcd need not send it.
+    // etcd's database file is on this volume: it is read directly instead of through etcd.
     let client = client.with_data(&volume.data());
     let identity = Identity {
         federation: uuid::Uuid::from_u128(options.uid.0),
         epoch,
         ..Identity::of(0, options.slot.site.to_string())
     };
-    // Not through the buffer of lines that the standard output has.
+    // Bypasses the line buffer of the standard output.
     let out = io::stdout().as_fd().try_clone_to_owned().map_err(io("standard output"))?;
     let out = File::from(out);
     match after {
         None => segment(&client, &identity, ("standard output".to_owned(), out), &|_, _| {}).await.map(drop),
-        // Nothing else goes on here: the pipe may hold it up.
+        // This process has no other work, so a full pipe may block it.
         Some(after) => {
             let path = volume.root().join("leases.json");
             let before = Leases::read(&path);
@@ -143,18 +148,17 @@ async fn make() -> Result<(), Error> {
             if known != before
                 && let Err(error) = known.write(&path)
             {
-                // They are asked for again.
-                tracing::debug!(%error, "{} is not written", path.display());
+                // The next run asks etcd for the leases again.
+                tracing::debug!(%error, "cannot write {}", path.display());
             }
             Ok(())
         }
     }
 }
 
-/// The first one to go when memory is short, and the last one to get a processor.
-fn step_back() -> io::Result<()> {
+/// Makes this process the first candidate of the OOM killer, and limits its memory.
+fn limit() -> io::Result<()> {
     std::fs::write("/proc/self/oom_score_adj", "1000")?;
-    nice(10)?;
     let before = getrlimit(Resource::Data);
     setrlimit(Resource::Data, Rlimit { current: Some(MEMORY), ..before })?;
     Ok(())

@@ -1,7 +1,7 @@
 //! The files of a member volume: `{incarnation.json, desired.json, fence.json, data/, archive/, etcd.log}`.
 //!
-//! Only reading and writing; what they mean is decided in the guard. A file that cannot be read is an error and never a
-//! default: what was promised must not be forgotten silently.
+//! This module only reads and writes them; the guard interprets them. A file that cannot be read is an error and never
+//! replaced by a default, so that no persisted promise is lost silently.
 
 use std::fs;
 use std::io;
@@ -24,13 +24,13 @@ pub const OUTSIDE_MARK: &str = "quorate.highwater/1";
 /// Format of `left.json`.
 pub const LEFT: &str = "quorate.left/1";
 
-/// One incarnation that is barred for ever.
+/// An incarnation that is permanently fenced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fenced {
-    /// Which one.
+    /// Its id.
     pub incarnation: IncarnationId,
-    /// Why, for people.
+    /// The reason, for the operator.
     pub reason: String,
 }
 
@@ -62,17 +62,17 @@ impl Volume {
         self.data().join("member").join("wal")
     }
 
-    /// Where data directories go that are no longer used.
+    /// The archive of data directories that are no longer used.
     pub fn archive(&self) -> PathBuf {
         self.root.join("archive")
     }
 
-    /// A backup to begin with that was brought here; it goes when that is done.
+    /// A backup file that the agent has sent for a restore. It is removed after the restore.
     pub fn brought(&self) -> PathBuf {
         self.root.join("backup.qseg")
     }
 
-    /// What etcd prints.
+    /// etcd's log output.
     pub fn etcd_log(&self) -> PathBuf {
         self.root.join("etcd.log")
     }
@@ -106,12 +106,12 @@ impl Volume {
         durable::read(&self.outside, OUTSIDE_MARK)
     }
 
-    /// The incarnations that are barred.
+    /// The fenced incarnations.
     pub fn fenced(&self) -> Result<Vec<Fenced>, durable::Error> {
         Ok(durable::read(&self.file("fence.json"), FENCE)?.unwrap_or_default())
     }
 
-    /// Bars an incarnation for ever.
+    /// Fences an incarnation permanently.
     pub fn fence(&self, fenced: Fenced) -> Result<(), durable::Error> {
         let mut all = self.fenced()?;
         if all.iter().any(|old| old.incarnation == fenced.incarnation) {
@@ -121,12 +121,12 @@ impl Volume {
         durable::write(&self.file("fence.json"), FENCE, &all).map(drop)
     }
 
-    /// Writes beside the data how far they go, before they are moved to the archive.
+    /// Records the last entry of the log beside the data, before they are moved to the archive.
     pub fn write_left(&self, left: &Left) -> Result<bool, durable::Error> {
         durable::write(&self.data().join("left.json"), LEFT, left)
     }
 
-    /// Of the data in the archive those that go furthest. What does not say how far it goes is not among them.
+    /// The most recent data in the archive. Directories without a readable `left.json` are ignored.
     pub fn left(&self) -> Option<Left> {
         let named = self.archived().unwrap_or_default().into_iter().filter_map(|folder| {
             let file = self.archive().join(&folder).join("left.json");

@@ -1,12 +1,12 @@
-//! Work for two processors: while one part is used, the next one is made.
+//! A pipeline for two processors: the next part is produced while the current one is consumed.
 
 use std::sync::mpsc::{channel, sync_channel};
 use std::{io, panic, thread};
 
-/// Takes what is made, and gives back a part that was used, to fill it again.
+/// Takes a produced part and returns a consumed one, whose memory can be reused.
 pub(crate) type Give<'a, T, E> = &'a mut dyn FnMut(T) -> Result<T, E>;
 
-/// Uses each part that `make` gives, in order. There are never more than three of them, so memory does not grow.
+/// Passes each part that `make` produces to `take`, in order. At most three parts exist, so memory use is bounded.
 pub(crate) fn ahead<T: Default + Send, Made: From<io::Error> + Send, E: From<Made>>(
     make: impl FnOnce(Give<'_, T, Made>) -> Result<(), Made> + Send,
     mut take: impl FnMut(&T) -> Result<(), E>,
@@ -18,10 +18,10 @@ pub(crate) fn ahead<T: Default + Send, Made: From<io::Error> + Send, E: From<Mad
         let making = scope.spawn(move || {
             make(&mut |part| sender.send(part).map(|()| used.try_recv().unwrap_or_default()).map_err(ended))
         });
-        // Where this ends with an error, the other side has nobody left to give to.
+        // An error here drops the receiver, which also ends the producer.
         let taken = receiver.into_iter().try_for_each(|part| {
             take(&part)?;
-            // At the end nobody needs it any more.
+            // The producer may have finished and need no more parts.
             let _ = back.send(part);
             Ok(())
         });

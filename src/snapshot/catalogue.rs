@@ -1,40 +1,40 @@
-//! Which files of a place make the backup that somebody wants.
+//! Selects the backup files for a restore.
 
 use std::collections::BTreeSet;
 
 use crate::inspect::Glance;
 use crate::mvcc::HashKv;
 
-/// A file of a backup, as its name or its manifest entry says.
+/// A backup file as described by its name or its manifest entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Where it lies.
+    /// Its key in the store.
     pub key: String,
-    /// A whole database, or else changes.
+    /// A full snapshot; otherwise an incremental backup.
     pub full: bool,
-    /// Rises with each restore: revisions compare only within one.
+    /// Incremented by each restore. Revisions are comparable only within one epoch.
     pub epoch: u64,
-    /// The first revision of changes.
+    /// The first revision of an incremental backup.
     pub first: u64,
-    /// The last revision. A full snapshot of another tool may hold more.
+    /// The last revision. A full snapshot of another tool may contain more.
     pub last: u64,
-    /// When it was made, in seconds since 1970.
+    /// Time of creation in seconds since 1970.
     pub created: i64,
     /// Its size in bytes.
     pub size: u64,
-    /// What the living etcd gave for the data up to here.
+    /// HashKV of the live etcd for the data up to here.
     pub hash: Option<HashKv>,
 }
 
-/// How far a restore is wanted.
+/// The point to restore to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Wish {
-    /// All that there is.
+    /// The most recent data.
     #[default]
     Latest,
-    /// Up to a revision.
+    /// A revision.
     Revision(u64),
-    /// What was there at a time, in seconds since 1970; as exact as the files are.
+    /// The state at a time in seconds since 1970, as exactly as the times of the files allow.
     Time(i64),
 }
 
@@ -48,16 +48,16 @@ impl Wish {
     }
 }
 
-/// A full snapshot and the changes after it that lead where somebody wants to go.
+/// A full snapshot and the incremental backups that lead to the requested point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan<'a> {
-    /// Where it begins.
+    /// The full snapshot.
     pub full: &'a Listed,
-    /// What follows.
+    /// The incremental backups, in order.
     pub deltas: Vec<&'a Listed>,
 }
 
-/// All ways there, the shortest one first. A longer one helps when a snapshot turns out to be damaged.
+/// All backup sets that lead to the requested point, the shortest first. A longer one helps if a snapshot is damaged.
 pub fn plans(files: &[Listed], wish: Wish) -> Vec<Plan<'_>> {
     let epoch = files.iter().map(|file| file.epoch).max();
     let mut files: Vec<_> = files
@@ -70,7 +70,7 @@ pub fn plans(files: &[Listed], wish: Wish) -> Vec<Plan<'_>> {
     let fulls = fulls.filter(|file| wish.until().is_none_or(|until| file.last <= until));
     let deltas = |full: &Listed| {
         let after = files.iter().filter(|file| !file.full && file.last > full.last);
-        // Where one ends at the wished revision or behind it, no later one is needed.
+        // No file is needed after the one that reaches the requested revision.
         let mut reached = false;
         let needed = after.take_while(|file| {
             let needed = !reached;
@@ -82,13 +82,13 @@ pub fn plans(files: &[Listed], wish: Wish) -> Vec<Plan<'_>> {
     fulls.map(|full| Plan { full, deltas: deltas(full) }).collect()
 }
 
-/// Puts together what is of the same etcd. Revisions compare only there: the highest one of a folder with the snapshots of several
-/// etcds is just that of the busiest.
+/// Groups files by etcd cluster, because revisions are comparable only within one: across clusters, the highest one
+/// only shows which cluster had the most writes.
 pub fn by_etcd(mut files: Vec<(Listed, Glance)>) -> Vec<Vec<Listed>> {
     files.sort_by_key(|(file, _)| (file.last, file.created));
     let mut etcds: Vec<(BTreeSet<u64>, Vec<Listed>)> = Vec::new();
     for (file, Glance { members, .. }) in files {
-        // Members come and go, one after the other.
+        // Members are replaced one at a time, so successive snapshots of a cluster share some.
         match etcds.iter_mut().find(|(known, _)| !known.is_disjoint(&members) || *known == members) {
             Some((known, of)) => {
                 known.extend(members);

@@ -1,7 +1,7 @@
-//! A full snapshot and the changes after it become one database again (backup.md 3.2).
+//! Merges a full snapshot and its incremental backups into one database (docs/design/backup.md).
 //!
-//! Changes are newer than everything in the snapshot, so they are appended to the tree of the keyspace: no etcd replays them, and
-//! every row is what it was, its revision, its version and its lease included.
+//! Incremental backups are newer than everything in the snapshot, so their rows are appended to the tree of the
+//! keyspace. No etcd replays them, and every row keeps its revision, version and lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -15,46 +15,46 @@ use crate::mvcc::{self, Compaction, Contents, HashKv, Hashing, Revision, Row, na
 use crate::proto::Message;
 use crate::segment::{Lease, Sidecar};
 
-/// For how many seconds a lease is granted of which only the id is known. Most leases of Kubernetes are those of events, which
-/// live for an hour; too long a life is repaired by whoever renews or revokes it, too short a one loses keys.
+/// TTL in seconds of a lease of which only the id is known. Most leases in Kubernetes belong to events, which live for
+/// an hour. A client that renews or revokes the lease corrects a long TTL; a short one deletes keys too early.
 const LEASE_TTL: i64 = 3_600;
 
-/// A full snapshot and the changes after it, in order.
+/// A backup set: a full snapshot and its incremental backups, in order.
 pub struct Chain {
-    /// Where it begins.
+    /// The full snapshot.
     pub full: Artefact,
-    /// What came then. They may overlap.
+    /// The incremental backups. They may overlap.
     pub deltas: Vec<Artefact>,
-    /// What the living etcd gave at some revision of these.
+    /// HashKV of the live etcd at a revision of this backup set.
     pub hash: Option<HashKv>,
 }
 
-/// What a database was built to.
+/// How a database was built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Built {
     /// Its last revision.
     pub revision: u64,
-    /// Rows that came from changes.
+    /// Rows from incremental backups.
     pub changes: u64,
-    /// It has the hash of the living etcd at this revision.
+    /// The revision at which its HashKV equals that of the live etcd.
     pub proven: Option<u64>,
-    /// The full snapshot had a checksum, which fits.
+    /// The full snapshot has a checksum, and it matches.
     pub sealed: bool,
 }
 
-/// A database of which every page was read.
+/// A built database after a read of every page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Whole {
-    /// What it was built to.
+    /// How it was built.
     pub built: Built,
-    /// What clients find in it.
+    /// A summary of its data.
     pub contents: Contents,
-    /// The members that had it.
+    /// The members that are stored in it.
     pub members: Vec<Member>,
 }
 
 impl Chain {
-    /// Bytes of the database in the full snapshot, if it says so.
+    /// Size of the database in the full snapshot in bytes, if known without unpacking it.
     pub fn size(&self) -> Option<u64> {
         match (self.full.database(), self.full.segment()) {
             (Some(file), _) => file.size().ok(),
@@ -63,12 +63,12 @@ impl Chain {
         }
     }
 
-    /// Builds the database in an empty file, to the end or to a revision, and proves it.
+    /// Builds the database in an empty file, up to `until` or to the end, and verifies its HashKV if one is known.
     pub fn build(&self, file: &File, until: Option<u64>) -> Result<Built, Error> {
         Ok(self.whole(file, until)?.built)
     }
 
-    /// The same, with what was found on the way: every page is read, for what is made of it has to be as whole as it looks.
+    /// Like [`Self::build`], and also returns what was read. Reads every page, so that no damage gets into a restore.
     pub fn whole(&self, file: &File, until: Option<u64>) -> Result<Whole, Error> {
         let (built, live) = self.merge(file, until)?;
         let read = || {
@@ -84,7 +84,7 @@ impl Chain {
         Ok(Whole { built: Built { proven, ..built }, contents, members })
     }
 
-    /// The same without the proof; with the hash that the database has to have, if one is known.
+    /// Builds the database without verifying it. Also returns the HashKV that it must have, if one is known.
     pub(crate) fn merge(&self, file: &File, until: Option<u64>) -> Result<(Built, Option<HashKv>), Error> {
         let begun = self.full.copy(file).and_then(|sealed| Ok((sealed, Merge::begin(file, until)?)));
         let (sealed, mut merge) = begun.map_err(|error| error.of(&self.full.name))?;
@@ -101,12 +101,12 @@ impl Chain {
     }
 }
 
-/// How far the living etcd was compacted when it gave a hash.
+/// The compaction state of the live etcd when it computed a hash.
 pub(crate) fn compacted(live: HashKv) -> Compaction {
     u64::try_from(live.compact_revision).map(Compaction::at).unwrap_or_default()
 }
 
-/// Whether a database has the hash that the living etcd had; then at which revision.
+/// Compares the HashKV of a database with that of the live etcd. Returns the revision of both.
 pub(crate) fn prove(live: HashKv, found: HashKv) -> Result<u64, Error> {
     if found.hash != live.hash {
         return Err(Error::Hash { revision: live.revision, expected: live.hash, found: found.hash });
@@ -114,7 +114,7 @@ pub(crate) fn prove(live: HashKv, found: HashKv) -> Result<u64, Error> {
     Ok(live.revision)
 }
 
-/// Changes on their way into a database.
+/// Incremental backups that are being merged into a database.
 struct Merge<'a> {
     edit: Edit<BufWriter<Behind<'a>>>,
     tail: Tail,
@@ -122,16 +122,16 @@ struct Merge<'a> {
     until: Option<u64>,
     /// The last revision so far.
     last: u64,
-    /// The ordinal of its last row, while one artefact is read.
+    /// Ordinal of its last row; `None` until an artefact has contributed a row.
     open: Option<u64>,
     changes: u64,
-    /// How far the source was compacted when the last change came.
+    /// Compact revision of the source as of the last incremental backup.
     compacted: Option<u64>,
-    /// How far rows are gone from the snapshot.
+    /// Compact revision of the full snapshot: older rows may be missing.
     released: i64,
-    /// For how long each lease was granted.
+    /// The TTL of each lease.
     leases: BTreeMap<i64, i64>,
-    /// Leases of which rows tell.
+    /// Leases that rows refer to.
     seen: BTreeSet<i64>,
 }
 
@@ -168,11 +168,12 @@ impl<'a> Merge<'a> {
         delta.rows(&mut |key, value| self.row(key, value))?;
         if let Some(segment) = delta.segment() {
             let compacted = u64::try_from(segment.footer().compact_revision).ok();
-            // Where the restore ends before the compaction, it had not happened yet.
+            // A compaction after the last restored revision has not happened yet.
             self.compacted = self.compacted.max(compacted.filter(|compacted| *compacted <= self.last));
         }
         if let Some(Sidecar { rev, leases, .. }) = delta.sidecar()? {
-            // Of the time between two of them nothing is known: then a lease too many is better than one too few.
+            // The list of leases is exact only at its own revision. Otherwise keep the known ones: an extra lease does
+            // less harm than a missing one.
             if rev == self.last {
                 self.leases.clear();
                 self.seen.clear();
@@ -194,7 +195,7 @@ impl<'a> Merge<'a> {
                 return Err(Error::Damaged("a change inside a revision is missing"));
             }
         } else if main <= self.last {
-            // Another artefact had it.
+            // An earlier artefact contained it.
             return Ok(());
         } else if main != self.last + 1 || sub != 0 {
             return Err(Error::Gap { after: self.last, found: main });
@@ -223,7 +224,7 @@ impl<'a> Merge<'a> {
                 (id.to_be_bytes().to_vec(), value.0)
             });
             self.edit.replace(name::LEASE, &leases.collect())?;
-            // The snapshot may have been compacted further already: its old rows do not come back.
+            // The snapshot may already be compacted further. Its removed rows cannot come back.
             let further = |compacted: &u64| i64::try_from(*compacted).is_ok_and(|at| at > self.released);
             if let Some(compacted) = self.compacted.filter(further) {
                 Compaction::at(compacted).write(&mut self.meta);

@@ -1,4 +1,4 @@
-//! A smaller database with the same data: what etcd itself would keep after a compaction and a defragmentation (backup.md 3.3).
+//! Compacts and defragments a backup like etcd itself (docs/design/backup.md).
 
 use std::fs::File;
 use std::io::Write;
@@ -9,36 +9,36 @@ use crate::chain::{Chain, compacted, prove};
 use crate::mvcc::newest::Superseded;
 use crate::mvcc::{self, Compaction, HashKv, Hashing, Row, bucket, damaged, name};
 
-/// A database without the rows that nobody can ask for any more.
+/// A database without the rows that clients can no longer read.
 pub struct Compacted<'a> {
     db: Db<&'a File>,
     buckets: Vec<Bucket>,
-    /// What is older than this revision and was overwritten is gone; 0 keeps everything.
+    /// The compact revision: superseded rows up to it are removed. 0 keeps everything.
     at: u64,
     superseded: Superseded,
-    /// The keyspace without it.
+    /// The planned leaves of the compacted keyspace.
     leaves: Leaves,
-    /// What the database has to have before anything of it is left out.
+    /// HashKV that the database must have before rows are removed.
     live: Option<HashKv>,
     /// Its last revision.
     pub revision: u64,
 }
 
-/// Whether a row goes with a compaction at a revision; `newer` says that its key has a later one up to there.
+/// Whether a compaction at a revision removes a row. `newer`: the key has a later row up to that revision.
 const fn gone(row: &Row<'_>, at: u64, newer: bool) -> bool {
-    // A deletion at the very revision stays, for those who watch from there.
+    // A deletion at exactly this revision stays, for clients that watch from there.
     newer && row.revision.main <= at || row.tombstone && row.revision.main < at
 }
 
 impl<'a> Compacted<'a> {
-    /// Builds all of a backup in an empty file, and finds what stays after a compaction at a revision, or at the last one if that comes
-    /// first. Without one, only what the source has released already goes.
+    /// Merges a backup set in an empty file and finds the rows that remain after a compaction at `at`, or at the last
+    /// revision if that is lower. Without `at`, only rows that the source has already compacted are removed.
     pub fn new(chain: &Chain, file: &'a File, until: Option<u64>, at: Option<u64>) -> Result<Self, Error> {
         let (built, live) = chain.merge(file, until)?;
         Self::of(file, (built.revision, live), at)
     }
 
-    /// The same of a database that is built already, to its last revision and with the hash that it has to have.
+    /// The same for a merged database, given its last revision and the HashKV that it must have.
     pub(crate) fn of(
         file: &'a File,
         (revision, live): (u64, Option<HashKv>),
@@ -62,13 +62,13 @@ impl<'a> Compacted<'a> {
         Ok(Self { db, buckets, at, superseded, leaves, live, revision })
     }
 
-    /// Bytes of a page.
+    /// Page size in bytes.
     pub const fn page_size(&self) -> u32 {
         self.db.meta().page_size
     }
 
-    /// Writes it, without a seal. The meta pages come first and say where the rest ends: all of it was planned before. Only at the end
-    /// it is proven to be what the living etcd had: after an error nothing of it may be kept.
+    /// Writes the database without its checksum. The meta pages come first and state where the rest ends, so all pages
+    /// are planned before. HashKV is compared only at the end: after an error the output must be discarded.
     pub fn write(&self, mut out: impl Write) -> Result<(), Error> {
         let planned =
             self.rest(Edit::plan(self.page_size()), |edit, tail, _| Ok(edit.leaves(tail, &self.leaves)?))?;
@@ -78,7 +78,7 @@ impl<'a> Compacted<'a> {
         if written == planned { Ok(()) } else { Err(Error::Damaged("it changed while it was read")) }
     }
 
-    /// Writes what follows the meta pages.
+    /// Writes the pages after the meta pages.
     fn rest<W: Write>(
         &self,
         mut edit: Edit<W>,
@@ -106,7 +106,7 @@ impl<'a> Compacted<'a> {
         Ok(edit.finish()?.0)
     }
 
-    /// Writes the rows that stay, and looks at all of them.
+    /// Writes the remaining rows, and computes HashKV over all rows.
     fn keyspace(&self, edit: &mut Edit<impl Write>, tail: &mut Tail, keys: &Bucket) -> Result<(), Error> {
         let hashing = |live| Hashing::new(&self.db, &self.buckets, compacted(live), live.revision);
         let mut hashing = self.live.map(hashing).transpose()?;

@@ -1,69 +1,70 @@
-//! Why work on a backup ends.
+//! The errors of this crate.
 
 use std::io;
 
 use crate::bolt;
 
-/// Why something cannot be read, restored or written. Each says what is wrong with which part; the file is named by the caller.
+/// Why something cannot be read, restored or written. Each text states what is wrong with which part; the caller adds
+/// the name of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The database in it is damaged.
+    /// The database cannot be read or is damaged.
     #[error(transparent)]
     Database(#[from] bolt::Error),
-    /// It is not what was written.
-    #[error("its checksum does not fit: it was damaged or cut off after it was written; take another copy")]
+    /// The content changed after it was written.
+    #[error("its checksum does not match: it was damaged or cut off after it was written; take another copy")]
     Checksum,
-    /// It is no artefact of a known kind, or a damaged one.
-    #[error("it is damaged or no backup: {0}")]
+    /// It is not a backup of a known format, or it is damaged.
+    #[error("it is damaged or not a backup: {0}")]
     Damaged(&'static str),
-    /// It is whole, and no snapshot.
+    /// It is readable, but not a snapshot.
     #[error("{0}")]
     Other(String),
     /// A newer version wrote it.
     #[error("a newer version of quorate wrote it: {0}")]
     Newer(&'static str),
-    /// Changes are missing.
-    #[error("after revision {after} comes {found}: what lies between is missing in this backup")]
+    /// An incremental backup is missing.
+    #[error("revision {after} is followed by {found}: this backup lacks the revisions in between")]
     Gap {
-        /// The last revision before.
+        /// The last revision before the gap.
         after: u64,
-        /// The next one that is there.
+        /// The first revision after it.
         found: u64,
     },
-    /// The wished revision is before the full snapshot.
+    /// The requested revision is before the full snapshot.
     #[error("revision {wished} is before the full snapshot, which is at {first}: take an older one")]
     Before {
-        /// What was asked for.
+        /// The requested revision.
         wished: u64,
-        /// Where the full snapshot stands.
+        /// The revision of the full snapshot.
         first: u64,
     },
-    /// The wished revision never came.
+    /// The requested revision is after the end of the backup.
     #[error("revision {wished} is not in this backup, which ends at {last}")]
     Beyond {
-        /// What was asked for.
+        /// The requested revision.
         wished: u64,
-        /// The last revision that it has.
+        /// The last revision of the backup.
         last: u64,
     },
-    /// One file of several.
+    /// An error in one of several files.
     #[error("{name}: {error}")]
     In {
-        /// Which one.
+        /// The name of the file.
         name: String,
         /// What is wrong with it.
         error: Box<Error>,
     },
-    /// The result is not what the living etcd had.
+    /// The result differs from the data of the live etcd.
     #[error(
-        "the data are not those of the living etcd: at revision {revision} its HashKV was {expected}, here it is {found}"
+        "the data differ from those of the live etcd: at revision {revision} its HashKV was {expected}, here it is {found}"
     )]
     Hash {
-        /// Where both were taken.
+        /// The revision of both hashes.
         revision: u64,
-        /// What the living etcd said.
+        /// HashKV of the live etcd.
         expected: u32,
-        /// What the file gives.
+        /// HashKV of the result.
         found: u32,
     },
 }
@@ -73,7 +74,7 @@ impl Error {
         Self::In { name: name.to_owned(), error: Box::new(self) }
     }
 
-    /// The file that is damaged, if one is: another one of the same data may help.
+    /// The name of the damaged file, if there is one. Another copy of the same data may help.
     pub fn damaged(&self) -> Option<&str> {
         match self {
             Self::In { name, error } => error.damage().then_some(name),
@@ -81,13 +82,13 @@ impl Error {
         }
     }
 
-    /// Whether the data are not what was written once. A disk that takes no more is no damage.
+    /// Whether the data differ from what was written. A disk that rejects writes is not damage.
     pub fn damage(&self) -> bool {
         let damage = matches!(self.cause(), Self::Database(_) | Self::Checksum | Self::Damaged(_));
         damage && self.unwritable().is_none()
     }
 
-    /// What the operating system says if it is the disk that was written to, and no file that was read.
+    /// The error of the operating system if it concerns the disk to write to, not a file to read.
     pub fn unwritable(&self) -> Option<io::ErrorKind> {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         let Self::Database(bolt::Error::Io(error)) = self.cause() else { return None };

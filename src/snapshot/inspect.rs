@@ -1,4 +1,4 @@
-//! What a snapshot is: whether it is whole, of which cluster, how far, and the hash that a live etcd would give.
+//! Reports on a snapshot: its integrity, cluster and revision, and the HashKV that a live etcd would return.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use crate::bolt::{self, Bucket, Db, Source};
 use crate::mvcc::{self, HashKv, name};
 use crate::seal::{self, SEAL};
 
-/// A database ends at a multiple of this, and so a snapshot does not.
+/// The size of a database is a multiple of this, that of a snapshot with its checksum is not.
 pub(crate) const SECTOR: u64 = 512;
 
-/// A member as the snapshot has it.
+/// A member as stored in the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// Its id.
     pub id: u64,
-    /// Its name; empty until it was started for the first time.
+    /// Its name; empty until its first start.
     #[serde(default)]
     pub name: String,
     /// Its peer URLs.
@@ -28,49 +28,49 @@ pub struct Member {
     pub learner: bool,
 }
 
-/// What a snapshot says of itself.
+/// What a snapshot contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// Bytes of the database, without the checksum.
     pub size: u64,
-    /// It ends with a checksum, which fits. A copied database file has none.
+    /// It ends with a checksum that matches. A copied database file has none.
     pub sealed: bool,
-    /// Bytes of a page.
+    /// Page size in bytes.
     pub page_size: u32,
-    /// The revision that an etcd with these data begins with.
+    /// The revision at which an etcd with these data starts.
     pub revision: u64,
-    /// The hash of all data at this revision.
+    /// HashKV at this revision.
     pub hash: HashKv,
-    /// How many revisions of keys it holds, deletions included.
+    /// Number of rows in the keyspace: one for each revision of a key, deletions included.
     pub rows: u64,
-    /// How many leases.
+    /// Number of leases.
     pub leases: u64,
-    /// The members that the cluster had.
+    /// The members of the cluster.
     pub members: Vec<Member>,
-    /// The version of the cluster, from etcd 3.5 on.
+    /// The cluster version, since etcd 3.5.
     pub cluster_version: Option<String>,
-    /// The version of the storage, from etcd 3.6 on; no older one reads it.
+    /// The storage version, since etcd 3.6. An older etcd cannot read such a database.
     pub storage_version: Option<String>,
 }
 
-/// The members of the cluster that a database is from.
+/// The members that are stored in a database.
 pub(crate) fn members<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<Vec<Member>, bolt::Error> {
     let member = |value: &Vec<u8>| {
-        serde_json::from_slice(value).map_err(|_| mvcc::damaged(db, "a member that is no member"))
+        serde_json::from_slice(value).map_err(|_| mvcc::damaged(db, "a member that is not valid JSON"))
     };
     mvcc::rows(db, buckets, name::MEMBERS)?.values().map(member).collect()
 }
 
-/// What a database says without being read as a whole.
+/// What can be read without a full scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glance {
     /// Its last revision.
     pub revision: u64,
-    /// Whose data these are: the ids of all members.
+    /// The ids of all members, which identify the cluster.
     pub members: BTreeSet<u64>,
 }
 
-/// Looks at a database.
+/// Reads the last revision and the members of a database.
 pub fn glance<S: Source>(source: S) -> Result<Glance, Error> {
     let length = source.size()?;
     let db = Db::open(source, length - length % SECTOR)?;
@@ -80,7 +80,7 @@ pub fn glance<S: Source>(source: S) -> Result<Glance, Error> {
     Ok(Glance { revision, members })
 }
 
-/// Reads every page once. Gives the revision that an etcd with these data begins with.
+/// Reads every page once. Returns the revision at which an etcd with these data starts.
 pub fn skim<S: Source>(source: S) -> Result<u64, Error> {
     let whole = source.size()?;
     let db = Db::open(source, whole - whole % SECTOR)?;
@@ -96,7 +96,7 @@ pub fn skim<S: Source>(source: S) -> Result<u64, Error> {
     Ok(mvcc::revision(&db, &buckets, mvcc::compaction(&db, &buckets)?)?)
 }
 
-/// Reads the checksum and every page of every bucket, that of the keys several times.
+/// Verifies the checksum and reads every page of every bucket, those of the keyspace several times.
 pub fn inspect<S: Source>(source: S) -> Result<Facts, Error> {
     let whole = source.size()?;
     let sealed = whole % SECTOR == SEAL;
@@ -121,7 +121,7 @@ pub fn inspect<S: Source>(source: S) -> Result<Facts, Error> {
     let (cluster_version, storage_version) =
         (text(name::CLUSTER, b"clusterVersion")?, text(name::META, b"storageVersion")?);
     let (mut rows, mut leases) = (0, 0);
-    // Whatever else there is has to be whole as well.
+    // This also finds damage in buckets that were not read yet.
     for bucket in &buckets {
         db.rows(bucket, |_, _| {
             rows += u64::from(bucket.name == name::KEY);

@@ -1,14 +1,15 @@
-//! Backups of etcd without an etcd: reading, checking, restoring and compacting the files that it writes.
+//! Reads, verifies, restores and compacts etcd's files without a running etcd.
 //!
-//! - [`bolt`] and [`mvcc`] read and write its database, [`wal`] its log;
-//! - an [`artefact`] is one file of a backup, ours (a [`segment`]) or that of another tool;
-//! - a [`chain`] is a full snapshot with the changes after it, and builds one database of them;
-//! - [`restore`] makes a data directory of it, [`compact`] a smaller snapshot, and [`inspect`] tells what is in it;
-//! - [`retention`] says which old ones may go.
+//! - [`bolt`] and [`mvcc`] read and write the database, [`wal`] the write-ahead log;
+//! - an [`artefact`] is one backup file, written by quorate (a [`segment`]) or by another tool;
+//! - a [`chain`] is a backup set, a full snapshot with its incremental backups, and merges them into one database;
+//! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents;
+//! - [`retention`] selects expired backups.
 //!
-//! There is no network here and no clock; threads only help with the work of one call. Nothing trusts a file: every length is
-//! checked against what is left, memory does not grow with the file, and damage is an error that names the place. All work is driven
-//! by reading from a [`Source`](bolt::Source): whoever wraps it sees how far the work is, and ends it with an error.
+//! The crate uses neither the network nor a clock, and its threads end with the call that started them. No file is
+//! trusted: every length is checked against the bytes that are left, memory does not grow with the file, and an error
+//! names the damaged place. All work reads from a [`Source`](bolt::Source): a caller can wrap it to measure progress,
+//! or to cancel with an error.
 
 mod ahead;
 pub mod artefact;

@@ -1,4 +1,4 @@
-//! The entries that say which segments make a backup, each bound to the one before (backup.md 2.2).
+//! The manifest: entries that list the files of a backup, each linked to the previous one (docs/design/backup.md).
 
 use std::collections::BTreeSet;
 
@@ -6,76 +6,76 @@ use serde::{Deserialize, Serialize};
 
 use crate::mvcc::HashKv;
 
-/// The format that is written.
+/// The format of new entries.
 pub const FORMAT: &str = "quorate.manifest/1";
 
-/// One entry. Nothing that is not named here is lost: entries are never written again.
+/// A manifest entry. Unknown fields are not lost, because entries are never rewritten.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// [`FORMAT`], or a newer one.
     pub format: String,
-    /// Whose backup.
+    /// The federation that is backed up.
     pub federation: String,
-    /// Rises with each restore.
+    /// Incremented by each restore.
     #[serde(with = "decimal")]
     pub epoch: u64,
-    /// Its place in the chain, from 1 on.
+    /// Its sequence number, from 1 on.
     #[serde(with = "decimal")]
     pub seq: u64,
-    /// Whoever does not know its kind must not go on.
+    /// A reader that does not know the kind must stop.
     pub critical: bool,
-    /// The entry before.
+    /// The previous entry.
     pub prev: Option<Prev>,
-    /// What it says.
+    /// What it records.
     pub kind: Kind,
     /// Who wrote it.
     pub writer: Writer,
-    /// When, for people: no decision uses it.
+    /// Time of writing. Restore by time and retention by age use it; the order of entries is that of `seq`.
     pub at: String,
-    /// The etcd that it is about.
+    /// The etcd cluster and member that it describes.
     pub etcd: Etcd,
-    /// A full snapshot or changes.
+    /// A full snapshot or an incremental backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segment: Option<Segment>,
-    /// Why the changes after a segment are missing.
+    /// Why incremental backups after a file are missing.
     #[serde(default, rename = "break", skip_serializing_if = "Option::is_none")]
     pub gap: Option<Break>,
-    /// What came of a verification.
+    /// The result of a verification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<Verify>,
-    /// What nobody may count on any more.
+    /// Backup files that must no longer be used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retire: Option<Retire>,
-    /// Everything that counts here.
+    /// A summary of all entries that still apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// What an entry says.
+/// What an entry records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// There is a full snapshot.
+    /// A full snapshot.
     Full,
-    /// There are changes.
+    /// An incremental backup.
     Delta,
-    /// Changes are missing from here on; a full snapshot follows.
+    /// Incremental backups are missing from here on; a full snapshot follows.
     Break,
-    /// A full snapshot and the changes after it were verified.
+    /// A verification of a full snapshot with its incremental backups.
     Verify,
-    /// Old segments go.
+    /// The deletion of old backup files.
     Retire,
-    /// All that still counts, once more: the entries before need not be read.
+    /// A summary of all entries that still apply: the entries before it need not be read.
     Checkpoint,
-    /// Something else.
+    /// A kind of a newer version.
     #[serde(other)]
     Other,
 }
 
-/// An entry that another one follows.
+/// A reference to the previous entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prev {
-    /// Its place.
+    /// Its sequence number.
     #[serde(with = "decimal")]
     pub seq: u64,
     /// The SHA-256 of its bytes.
@@ -87,9 +87,9 @@ pub struct Prev {
 pub struct Writer {
     /// The site, or the host.
     pub cluster: String,
-    /// One run of the program.
+    /// Identifies one run of the program.
     pub boot: String,
-    /// The member that was asked.
+    /// The member that was backed up.
     #[serde(with = "hex")]
     pub member: u64,
     /// Its raft term.
@@ -97,10 +97,10 @@ pub struct Writer {
     pub raft_term: u64,
 }
 
-/// The etcd of an entry.
+/// The etcd that an entry describes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Etcd {
-    /// Its cluster.
+    /// Its cluster id.
     #[serde(with = "hex")]
     pub cluster_id: u64,
     /// The version of the member.
@@ -109,57 +109,57 @@ pub struct Etcd {
     pub storage_version: String,
 }
 
-/// A segment of a backup.
+/// A backup file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     /// Its id.
     pub id: String,
-    /// Where it lies.
+    /// Its key in the store, below the folder of the federation.
     pub key: String,
-    /// What it holds.
+    /// Full snapshot or incremental backup.
     pub kind: Kind,
-    /// The id of the full snapshot that it follows; its own for a full one.
+    /// The id of the full snapshot that it extends; a full snapshot has its own id here.
     pub chain: String,
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     #[serde(with = "decimal")]
     pub size: u64,
     /// The SHA-256 of the file.
     pub sha256: String,
-    /// Bytes of its content before compression.
+    /// Size of its content before compression in bytes.
     #[serde(with = "decimal")]
     pub content_len: u64,
-    /// The SHA-256 of its content; of a full snapshot the seal of its database.
+    /// The SHA-256 of its content; for a full snapshot the checksum of its database.
     pub content_sha256: String,
-    /// The first revision of changes; 0 for a full snapshot.
+    /// The first revision of an incremental backup; 0 for a full snapshot.
     #[serde(with = "decimal")]
     pub first_rev: u64,
     /// The last revision.
     #[serde(with = "decimal")]
     pub last_rev: u64,
-    /// Bytes of a page of its database; 0 for changes.
+    /// Page size of its database in bytes; 0 for an incremental backup.
     pub page_size: u32,
-    /// How many changes; 0 for a full snapshot.
+    /// Number of rows in an incremental backup; 0 for a full snapshot.
     #[serde(with = "decimal")]
     pub rows: u64,
-    /// The compact revision of etcd at its end, as far as it is known; −1 if nothing was ever compacted.
+    /// The compact revision of etcd at its end, as far as known; −1 if nothing was ever compacted.
     #[serde(with = "decimal")]
     pub compact_rev: i64,
-    /// Rises with each change of users and roles; 0 where nobody asked.
+    /// etcd's auth revision, incremented by each change of users and roles; 0 if unknown.
     #[serde(with = "decimal")]
     pub auth_rev: u64,
-    /// What the living etcd gave for these data.
+    /// HashKV of the live etcd for these data.
     pub hashkv: Option<Hash>,
 }
 
-/// A hash that the living etcd gave.
+/// HashKV of a live etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hash {
-    /// At which revision.
+    /// The revision of the hash.
     #[serde(with = "decimal")]
     pub rev: u64,
     /// The hash.
     pub hash: u32,
-    /// The compact revision then.
+    /// The compact revision at that time.
     #[serde(with = "decimal")]
     pub compact_rev: i64,
 }
@@ -170,22 +170,22 @@ impl From<Hash> for HashKv {
     }
 }
 
-/// Why changes are missing.
+/// Why incremental backups are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Break {
-    /// After which revision.
+    /// The last revision before the gap.
     #[serde(with = "decimal")]
     pub after_rev: u64,
     /// Compacted, AuthChanged, BacklogTooLarge, Gap.
     pub reason: String,
 }
 
-/// What came of a verification.
+/// The result of a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verify {
     /// The full snapshot.
     pub segment: String,
-    /// `hashkv` if its data are those of the living etcd, `pages` if nobody knows what it had.
+    /// `hashkv` if HashKV equals that of the live etcd, `pages` if that one is unknown and only the pages were read.
     pub method: String,
     /// It can be restored.
     pub ok: bool,
@@ -193,36 +193,36 @@ pub struct Verify {
     pub detail: String,
 }
 
-/// Segments that go. They are named here before they are removed.
+/// Backup files to delete. They are recorded here before they are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retire {
     /// Their ids.
     pub segments: Vec<String>,
 }
 
-/// What the entries before a checkpoint say, as far as it still counts.
+/// What the entries before a checkpoint state, as far as it still applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// The segments that are there, in order.
+    /// The existing backup files, in order.
     pub live: Vec<Kept>,
-    /// The full snapshots among them that were verified and found good.
+    /// The ids of the full snapshots among them that passed verification.
     pub verified: Vec<String>,
 }
 
-/// A segment with what its own entry says.
+/// A backup file with the fields of its own entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// Rises with each restore.
+    /// Incremented by each restore.
     #[serde(with = "decimal")]
     pub epoch: u64,
-    /// When it was made.
+    /// Time of writing.
     pub at: String,
-    /// The segment.
+    /// The backup file.
     pub segment: Segment,
 }
 
 impl Checkpoint {
-    /// Of everything so far.
+    /// Summarises all entries.
     pub fn of(entries: &[Entry]) -> Self {
         let kept = |(entry, segment): (&Entry, &Segment)| Kept {
             epoch: entry.epoch,
@@ -236,7 +236,7 @@ impl Checkpoint {
 }
 
 impl Entry {
-    /// What it stands for: itself, or what a checkpoint repeats.
+    /// Expands a checkpoint into the entries that it repeats. Any other entry stays as it is.
     pub fn unfold(self) -> Vec<Self> {
         let Some(Checkpoint { live, verified }) = &self.checkpoint else { return vec![self] };
         let bare = Self { checkpoint: None, ..self.clone() };
@@ -256,13 +256,13 @@ impl Entry {
     }
 }
 
-/// Whether a full snapshot is known to be good: the last word counts.
+/// Whether a full snapshot passed its last verification.
 pub fn verified(entries: &[Entry], full: &str) -> bool {
     let mut said = entries.iter().filter_map(|entry| entry.verify.as_ref());
     said.rfind(|verify| verify.segment == full).is_some_and(|verify| verify.ok)
 }
 
-/// The segments that a backup has, in order: no later entry lets them go.
+/// The existing backup files, in order: those that no later entry deletes.
 pub fn live(entries: &[Entry]) -> Vec<(&Entry, &Segment)> {
     let gone: BTreeSet<_> = entries
         .iter()
@@ -273,7 +273,7 @@ pub fn live(entries: &[Entry]) -> Vec<(&Entry, &Segment)> {
     segments.filter(|(_, segment)| !gone.contains(&segment.id)).collect()
 }
 
-/// Numbers of 64 bits as text: JSON readers round them.
+/// 64-bit numbers as text, because JSON readers round them.
 mod decimal {
     use std::fmt::Display;
     use std::str::FromStr;
@@ -291,7 +291,7 @@ mod decimal {
     }
 }
 
-/// Ids as etcd's tools show them.
+/// Ids in hexadecimal, like in etcd's tools.
 mod hex {
     use serde::{Deserialize, Deserializer, Serializer, de};
 

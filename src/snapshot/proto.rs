@@ -1,12 +1,12 @@
-//! The little of protobuf that etcd's files need: the leading number fields of a message, a field of bytes, and a writer.
+//! The parts of protobuf that etcd's files need: reads numbers and bytes of a message, and writes messages.
 
-/// Why bytes are no message.
+/// Why bytes are not a valid message.
 pub(crate) type Malformed = &'static str;
 
-/// The longest number in protobuf's encoding.
+/// The longest varint in bytes.
 pub(crate) const VARINT_MAX: usize = 10;
 
-/// Adds one byte to a number; true when it was the last one.
+/// Adds one byte to a varint. Returns true after its last byte.
 pub(crate) fn varint_step(value: &mut u64, position: usize, byte: u8) -> Result<bool, Malformed> {
     // The tenth byte has room for one bit.
     if position >= VARINT_MAX || (position == VARINT_MAX - 1 && byte > 1) {
@@ -16,8 +16,8 @@ pub(crate) fn varint_step(value: &mut u64, position: usize, byte: u8) -> Result<
     Ok(byte & 0x80 == 0)
 }
 
-/// The number fields 1..=N of a message; other fields are skipped. `complete` is false if `bytes` is only its
-/// beginning: then it is read as far as it goes.
+/// Reads the number fields 1..=N of a message and skips other fields. If `complete` is false, `bytes` is only the
+/// beginning of a message and is read as far as it goes.
 pub(crate) fn numbers<const N: usize>(bytes: &[u8], complete: bool) -> Result<[Option<u64>; N], Malformed> {
     let mut found = [None; N];
     let mut rest = bytes;
@@ -38,7 +38,7 @@ pub(crate) fn numbers<const N: usize>(bytes: &[u8], complete: bool) -> Result<[O
     Ok(found)
 }
 
-/// A field of bytes, or nothing where it is left out because it is empty.
+/// Reads a field of bytes. An empty one may be missing in the message.
 pub(crate) fn bytes(message: &[u8], number: u64) -> Result<&[u8], Malformed> {
     let mut rest = message;
     while !rest.is_empty() {
@@ -51,24 +51,23 @@ pub(crate) fn bytes(message: &[u8], number: u64) -> Result<&[u8], Malformed> {
     Ok(&[])
 }
 
-/// A message that is being written.
 #[derive(Debug, Default)]
 pub(crate) struct Message(pub(crate) Vec<u8>);
 
 impl Message {
-    /// Adds a number, also a zero: raft's messages have them.
+    /// Adds a number, even a zero: raft's messages contain them.
     pub(crate) fn number(mut self, field: u64, value: u64) -> Self {
         self.varint(field << 3);
         self.varint(value);
         self
     }
 
-    /// Adds a number, unless it is zero: the messages of the keyspace leave those out.
+    /// Adds a number unless it is zero: the messages of the keyspace omit zeros.
     pub(crate) fn some(self, field: u64, value: u64) -> Self {
         if value == 0 { self } else { self.number(field, value) }
     }
 
-    /// Adds bytes, a text or a message.
+    /// Adds bytes, a string or a message.
     pub(crate) fn bytes(mut self, field: u64, value: &[u8]) -> Self {
         self.varint(field << 3 | 2);
         self.varint(value.len() as u64);
@@ -88,7 +87,7 @@ impl Message {
 enum Field<'a> {
     /// A field number with its value.
     Number(u64, u64),
-    /// The same of bytes, a text or a message.
+    /// A field number with bytes, a string or a message.
     Bytes(u64, &'a [u8]),
     /// Any other type.
     Other,
@@ -116,7 +115,7 @@ fn field(bytes: &[u8]) -> Result<Option<(Field<'_>, &[u8])>, Malformed> {
     }))
 }
 
-/// A number and what follows it; `None` if the bytes end inside it.
+/// A varint and what follows it; `None` if the bytes end inside it.
 fn varint(bytes: &[u8]) -> Result<Option<(u64, &[u8])>, Malformed> {
     let mut value = 0;
     for (position, byte) in bytes.iter().enumerate() {

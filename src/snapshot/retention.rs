@@ -1,7 +1,8 @@
-//! Which old backups may go (backup.md 2.6).
+//! Selects expired backups (docs/design/backup.md).
 //!
-//! A chain is a full snapshot with the changes after it. Never to go are the newest one that was verified and all that came after it;
-//! where nothing was ever verified, nothing goes. That rests on the order of the manifest and on no clock.
+//! A backup set is a full snapshot with its incremental backups. The most recent verified set and all later ones are
+//! never deleted; if no set was ever verified, nothing is deleted. This rule depends on the order of the manifest, not
+//! on a clock.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +12,19 @@ const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;
 const WEEK: i64 = 7 * DAY;
 
-/// What is kept of what may go.
+/// Which of the other backup sets are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// So many chains, the newest ones.
+    /// This many of the most recent sets.
     Newest(usize),
-    /// The newest chain of each of the last 24 hours, 7 days and 4 weeks; those older than a day without their changes. Counted from a
-    /// time in seconds since 1970.
+    /// The most recent set of each of the last 24 hours, 7 days and 4 weeks. Sets older than a day lose their
+    /// incremental backups. The value is the current time in seconds since 1970.
     Thinning(i64),
-    /// The same, and of these the newest ones that take no more than so many bytes together.
+    /// Like `Thinning`, but only the most recent ones that fit into this number of bytes.
     Within(i64, u64),
 }
 
-/// A full snapshot with the changes after it.
+/// A full snapshot with its incremental backups.
 struct Chain<'a> {
     id: &'a str,
     epoch: u64,
@@ -32,8 +33,8 @@ struct Chain<'a> {
     segments: Vec<&'a Segment>,
 }
 
-/// The segments that may go, in the order in which they were written. `created` says when an entry was written, in seconds since
-/// 1970.
+/// Returns the backup files to delete, in the order in which they were written. `created` returns the time of an entry
+/// in seconds since 1970.
 pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) -> Vec<&Segment> {
     let mut chains = Vec::<Chain<'_>>::new();
     for (entry, segment) in live(entries) {
@@ -57,7 +58,7 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
                 let age = now - chain.created;
                 let span =
                     [(DAY, HOUR), (WEEK, DAY), (4 * WEEK, WEEK)].into_iter().find(|(end, _)| age < *end);
-                // What was there before a restore is not superseded by what came after it.
+                // Backups after a restore do not supersede those before it.
                 let first = span.is_some_and(|(_, span)| {
                     taken.insert((chain.epoch, span, chain.created.div_euclid(span)))
                 });
@@ -70,7 +71,7 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
         }
     }
     if let Keep::Within(_, most) = keep {
-        // From the newest one back: the first that does not fit goes, and all that are older.
+        // From the most recent set backwards: the first one that does not fit is deleted, and so are all older ones.
         let mut size = 0_u64;
         for (number, chain) in chains.iter().enumerate().rev() {
             let stays = chain.segments.iter().filter(|segment| !gone.contains(segment.id.as_str()));
@@ -109,7 +110,7 @@ mod tests {
         }
     }
 
-    /// A full snapshot `f1` at a time, or changes `d1` of it.
+    /// A full snapshot `f1` at a time, or an incremental backup `d1` of it.
     fn segment(id: &str, at: i64) -> Entry {
         let kind = if id.starts_with('f') { Kind::Full } else { Kind::Delta };
         let segment = Segment {
@@ -176,9 +177,9 @@ mod tests {
             ]);
         }
         entries.push(verified("f8", true));
-        // 1 is too old, 3 has a newer one of its day, 6 one of its hour; 2 and 4 lose their changes.
+        // 1 is too old, 3 has a more recent one of its day, 6 one of its hour; 2 and 4 lose their incremental backups.
         assert_eq!(gone(&entries, Keep::Thinning(now)), "f1 d1 d2 f3 d3 d4 f6 d6");
-        // Of 2, 4, 5, 7 and 8 there are eight bytes left: the oldest go first, and the newest verified one never.
+        // Of 2, 4, 5, 7 and 8 there are eight bytes left: the oldest go first, the most recent verified one never.
         assert_eq!(gone(&entries, Keep::Within(now, 8)), "f1 d1 d2 f3 d3 d4 f6 d6");
         assert_eq!(gone(&entries, Keep::Within(now, 5)), "f1 d1 f2 d2 f3 d3 f4 d4 f5 d5 f6 d6");
         assert_eq!(gone(&entries, Keep::Within(now, 0)), "f1 d1 f2 d2 f3 d3 f4 d4 f5 d5 f6 d6 f7 d7");

@@ -1,4 +1,4 @@
-//! The seal of a snapshot: etcd ends it with the SHA-256 of everything before.
+//! The seal of a snapshot: etcd appends the SHA-256 of everything before it.
 
 use std::fs::File;
 use std::io;
@@ -9,13 +9,13 @@ use sha2::{Digest as _, Sha256};
 
 use crate::bolt::Source;
 
-/// Bytes of a seal.
+/// Length of a seal in bytes.
 pub const SEAL: u64 = 32;
 const LENGTH: usize = 32;
-/// Read at once.
+/// Bytes to read at once.
 const CHUNK: usize = 1 << 20;
 
-/// Hashes what passes, but never the last 32 bytes so far: they may be the seal.
+/// Hashes a stream, except for its last 32 bytes so far: they may be the seal.
 #[derive(Debug, Clone, Default)]
 pub struct Seal {
     hash: Sha256,
@@ -23,10 +23,10 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// Sees the next bytes.
+    /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         let (now, last) = bytes.split_at(bytes.len().saturating_sub(LENGTH));
-        // What was held moves on by as much as came.
+        // The held bytes move on by as much as arrived.
         let over = (self.held.len() + last.len()).saturating_sub(LENGTH);
         self.hash.update(self.held.get(..over).unwrap_or_default());
         self.held.drain(..over);
@@ -34,26 +34,26 @@ impl Seal {
         self.held.extend(last);
     }
 
-    /// The seal for all that was seen, if it has none.
+    /// The seal for all bytes so far, if they contain none.
     pub fn missing(&self) -> [u8; LENGTH] {
         self.hash.clone().chain_update(&self.held).finalize().into()
     }
 
-    /// The seal, if the last bytes are one.
+    /// The seal, if the last 32 bytes are the correct one.
     pub fn fits(self) -> Option<[u8; LENGTH]> {
         let hash = self.hash.finalize();
         (hash.as_slice() == self.held).then(|| hash.into())
     }
 }
 
-/// A SHA-256 as people see it.
+/// A SHA-256 in hexadecimal.
 pub fn text(hash: &[u8; LENGTH]) -> String {
     let (upper, lower) = hash.split_at(LENGTH / 2);
     let half = |bytes: &[u8]| bytes.iter().fold(0_u128, |all, byte| all << 8 | u128::from(*byte));
     format!("{:032x}{:032x}", half(upper), half(lower))
 }
 
-/// Adds the seal to a database, so that etcd's own tools take it.
+/// Appends the seal to a database, so that etcd's own tools accept it.
 pub fn append(file: &File) -> io::Result<()> {
     let size = file.metadata()?.len();
     file.write_all_at(&sha256(&file, size)?, size)

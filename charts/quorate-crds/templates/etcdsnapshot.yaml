@@ -40,11 +40,13 @@ spec:
         properties:
           spec:
             description: |-
-              Asks for everything that an etcd holds at this moment to be saved. Applied in one cluster; the copies lie in several. It may be
-              deleted at any time: the copies go when they are old.
+              Requests a backup of everything that an etcd holds at this moment. Apply it in one cluster; copies are kept in
+              several. It can be deleted at any time: the copies are pruned when they are old.
             properties:
               federation:
-                description: The `FederatedEtcd` of this namespace. Another moment is another object.
+                description: >-
+                  The name of the `FederatedEtcd`, in the same namespace. Create another
+                  EtcdSnapshot for a later moment.
                 maxLength: 63
                 minLength: 1
                 type: string
@@ -55,7 +57,7 @@ spec:
             - federation
             type: object
           status:
-            description: How far it is.
+            description: The progress of the backup.
             nullable: true
             properties:
               conditions:
@@ -69,15 +71,15 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: The sentence.
+                      description: The explanation.
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it was made from.
+                      description: The generation of the object that it belongs to.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: One word, never empty.
+                      description: The reason code, never empty.
                       type: string
                     status:
                       description: True, False or Unknown.
@@ -96,12 +98,12 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               revision:
-                description: "Everything up to this revision is to be saved: what the etcd had when it was asked for."
+                description: "The revision that the backup must reach: that of the etcd at the time of the request."
                 format: int64
                 nullable: true
                 type: integer
               sites:
-                description: The sites that hold it.
+                description: The sites that hold the backup.
                 items:
                   type: string
                 type: array

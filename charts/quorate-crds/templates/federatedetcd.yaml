@@ -54,16 +54,20 @@ spec:
             properties:
               adopt:
                 description: |-
-                  An etcd that quorate did not create: it becomes this federation, and its members leave one by one. Absent: an
-                  etcd is born. Once no foreign member is left it can be removed. `quorate adopt` writes it.
+                  An external etcd to adopt: it becomes this federation, and its members are replaced one by one. Remove this
+                  section when no external member is left. `quorate adopt` writes it. Absent: a new etcd is bootstrapped.
                 nullable: true
                 properties:
                   cluster:
-                    description: The cluster (site) whose agent reaches the foreign members and speaks for them.
+                    description: >-
+                      The cluster (site) whose agent connects to the external members and acts for
+                      them.
                     maxLength: 63
                     type: string
                   clusterId:
-                    description: "The id of the foreign etcd cluster (hexadecimal, in quotes): an endpoint that leads to another one changes nothing."
+                    description: |-
+                      The id of the external etcd cluster (hexadecimal, in quotes). Nothing is changed if an endpoint leads to another
+                      etcd cluster.
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
@@ -71,7 +75,7 @@ spec:
                       messageExpression: "'\"' + self + '\" is not a hexadecimal id of at most 16 digits'"
                       rule: self.matches('^[0-9a-fA-F]{1,16}$')
                   endpoints:
-                    description: "Client URLs of the foreign members, one for each: `https://host:port`."
+                    description: "Client URLs of the external members, one for each: `https://host:port`."
                     items:
                       maxLength: 256
                       type: string
@@ -79,21 +83,21 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                     x-kubernetes-validations:
-                    - message: must name a client URL of each foreign member
+                    - message: must name a client URL of each external member
                       rule: size(self) > 0
                     - message: is not valid; see `quorate validate`
                       messageExpression: "'\"' + self.filter(e, !e.matches('^https://.+:[0-9]{1,5}$'))[0] + '\" must have the form https://host:port'"
                       rule: self.all(e, e.matches('^https://.+:[0-9]{1,5}$'))
                   peerCA:
                     description: >-
-                      PEM of the roots that vouch for the peer ports of the foreign members.
-                      Certificates only, never a key.
+                      Root certificates (PEM) that sign the peer certificates of the external
+                      members. Never include a key.
                     maxLength: 65536
                     type: string
                     x-kubernetes-validations:
                     - message: holds a private key; it must hold certificates only
                       rule: "!self.contains('PRIVATE KEY')"
-                    - message: must hold the root of the foreign peers as PEM
+                    - message: must contain the root certificate of the external peers as PEM
                       rule: self.contains('-----BEGIN CERTIFICATE-----')
                 required:
                 - cluster
@@ -102,24 +106,27 @@ spec:
                 - peerCA
                 type: object
               allowSingleVoter:
-                description: Permits a layout of one voter, which survives nothing, and the way down to it.
+                description: Permits a single voter, which has no fault tolerance, and scaling down to it.
                 nullable: true
                 type: boolean
               backup:
-                description: Where backups go beside the clusters themselves, which hold copies in any case.
+                description: >-
+                  Intervals of backups, and an additional store. The clusters keep copies in any
+                  case.
                 nullable: true
                 properties:
                   changesIntervalSeconds:
-                    description: "Changes are saved after so many seconds, at least 10. Absent: 60."
+                    description: "Seconds between two incremental backups, at least 10. Absent: 60."
                     format: int32
                     minimum: 10.0
                     nullable: true
                     type: integer
                   credentials:
                     description: |-
-                      The Secret with the credentials for this store, in the namespace of this object and in every cluster, as environment variables such
-                      as AWS_ACCESS_KEY_ID; on machines the file `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure.
-                      Absent: the credentials of the agents.
+                      The name of the Secret with the credentials for this store, as environment variables such as AWS_ACCESS_KEY_ID.
+                      It must exist in the namespace of this object, in every cluster. On machines it is the file
+                      `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure. Absent: the credentials of
+                      the agents.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -128,21 +135,23 @@ spec:
                       messageExpression: "'\"' + self + '\" is no name of a Secret'"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   fullIntervalSeconds:
-                    description: "Seconds from one full snapshot to the next, at least 600. Absent: 43200, twice a day."
+                    description: "Seconds between two full backups, at least 600. Absent: 43200, twice a day."
                     format: int32
                     minimum: 600.0
                     nullable: true
                     type: integer
                   maxAgeSeconds:
-                    description: "No voter is removed while there are changes for longer than so many seconds that no verified backup has. Absent: 900."
+                    description: |-
+                      Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.
+                      Absent: 900.
                     format: int32
                     minimum: 0.0
                     nullable: true
                     type: integer
                   store:
                     description: |-
-                      The URL of a bucket or a folder: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
-                      only the clusters hold copies.
+                      The URL of an additional bucket or folder for backups: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
+                      only the clusters keep copies.
                     maxLength: 512
                     nullable: true
                     type: string
@@ -157,13 +166,13 @@ spec:
                 - message: credentials are for a store; name it too
                   rule: "!has(self.credentials) || has(self.store)"
               bootstrap:
-                description: The first start.
+                description: The first start (bootstrap) of the federation.
                 nullable: true
                 properties:
                   skipClusters:
                     description: |-
-                      Clusters that need not agree before the etcd is born. They cannot vote afterwards either; name one only if it is
-                      not there yet.
+                      Clusters that need not agree to the bootstrap. They cannot vote on it afterwards either, but join later. List a
+                      cluster only if it does not exist yet.
                     items:
                       maxLength: 63
                       type: string
@@ -178,23 +187,25 @@ spec:
                   description: One cluster (site) of a federation.
                   properties:
                     kubernetes:
-                      description: What is different here from `spec.kubernetes`, such as the storage class.
+                      description: >-
+                        Settings for this cluster that replace those of `spec.kubernetes`, such as the
+                        storage class.
                       nullable: true
                       properties:
                         clientService:
-                          description: The Service `<name>-client`.
+                          description: The Service `<name>-client`, for applications.
                           nullable: true
                           properties:
                             annotations:
                               additionalProperties:
                                 type: string
-                              description: Further annotations.
+                              description: Additional annotations.
                               nullable: true
                               type: object
                             labels:
                               additionalProperties:
                                 type: string
-                              description: Further labels.
+                              description: Additional labels.
                               nullable: true
                               type: object
                             loadBalancerClass:
@@ -203,7 +214,9 @@ spec:
                               nullable: true
                               type: string
                             names:
-                              description: "Host names and addresses under which clients reach it besides its own: the certificates of the members name them."
+                              description: |-
+                                Additional host names and IP addresses under which clients reach the Service. The certificates of the members
+                                contain them.
                               items:
                                 maxLength: 253
                                 type: string
@@ -211,7 +224,9 @@ spec:
                               nullable: true
                               type: array
                             type:
-                              description: "How a Service is reached: from within the cluster, at a port of each node, or at a load balancer."
+                              description: |-
+                                The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
+                                `ClusterIP`.
                               enum:
                               - ClusterIP
                               - NodePort
@@ -220,24 +235,24 @@ spec:
                               type: string
                           type: object
                         pods:
-                          description: Their pods. A pod that runs takes it over with its next restart.
+                          description: The pods of the members. A running pod gets changes at its next restart.
                           nullable: true
                           properties:
                             affinity:
-                              description: Affinities. The zone of a member is added to them.
+                              description: Affinity rules. A rule for the zone of the member is added.
                               nullable: true
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                             annotations:
                               additionalProperties:
                                 type: string
-                              description: Further annotations.
+                              description: Additional annotations.
                               nullable: true
                               type: object
                             labels:
                               additionalProperties:
                                 type: string
-                              description: Further labels.
+                              description: Additional labels.
                               nullable: true
                               type: object
                             nodeSelector:
@@ -247,7 +262,9 @@ spec:
                               nullable: true
                               type: object
                             priorityClassName:
-                              description: The priority class. Whoever has more may take a member's place on a full node.
+                              description: >-
+                                The priority class. On a full node, pods with a higher priority can preempt a
+                                member.
                               maxLength: 253
                               nullable: true
                               type: string
@@ -257,7 +274,9 @@ spec:
                               nullable: true
                               type: string
                             serviceAccountName:
-                              description: The ServiceAccount. It gets no token; admission may look at its name.
+                              description: >-
+                                The ServiceAccount. No token is mounted; admission policies may depend on its
+                                name.
                               maxLength: 253
                               nullable: true
                               type: string
@@ -271,8 +290,8 @@ spec:
                               type: array
                             topologySpreadConstraints:
                               description: |-
-                                How members are spread. Without a labelSelector it is about the members of this federation. Absent: over nodes, as far as
-                                there are any.
+                                How members are spread. A constraint without a labelSelector applies to the members of this federation. Absent:
+                                members run on different nodes if possible.
                               items:
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
@@ -287,18 +306,18 @@ spec:
                             limits:
                               additionalProperties:
                                 x-kubernetes-int-or-string: true
-                              description: What is not exceeded.
+                              description: Resource limits, such as `cpu` and `memory`.
                               type: object
                             requests:
                               additionalProperties:
                                 x-kubernetes-int-or-string: true
-                              description: What is asked for.
+                              description: Resource requests, such as `cpu` and `memory`.
                               type: object
                           type: object
                         storage:
                           description: >-
-                            The volumes of the members. A volume that is there grows with its size and
-                            keeps its class.
+                            The volumes of the members. A larger size also expands existing volumes; an
+                            existing volume keeps its class.
                           nullable: true
                           properties:
                             class:
@@ -315,8 +334,8 @@ spec:
                       type: object
                     lostMembers:
                       description: |-
-                        Ids of members (hexadecimal, in quotes) that a person declares lost for ever. Write it only for members whose
-                        disks are gone: such a member can never come back.
+                        Ids of permanently lost members (hexadecimal, in quotes). List only members whose disks are gone: a listed
+                        member can never return.
                       items:
                         maxLength: 16
                         type: string
@@ -328,13 +347,13 @@ spec:
                       - message: an entry is not a hexadecimal id of at most 16 digits
                         rule: self.all(id, id.matches('^[0-9a-fA-F]{1,16}$'))
                     members:
-                      description: "Voters at this cluster. Absent: an even share."
+                      description: "Number of voters in this cluster. Absent: an even share."
                       format: int32
                       minimum: 0.0
                       nullable: true
                       type: integer
                     name:
-                      description: Its name in the mesh.
+                      description: The name of the cluster in the mesh.
                       maxLength: 63
                       type: string
                       x-kubernetes-validations:
@@ -342,7 +361,9 @@ spec:
                         messageExpression: "'\"' + self + '\" is not a DNS label (lower case letters, digits, inner hyphens, at most 63)'"
                         rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
                     preferred:
-                      description: Gets the odd voter, and the seed.
+                      description: |-
+                        Whether this cluster gets the extra voter if the voters cannot be divided evenly, and the first member at
+                        bootstrap.
                       nullable: true
                       type: boolean
                     zones:
@@ -374,21 +395,26 @@ spec:
                 nullable: true
                 properties:
                   autoCompactionMode:
-                    description: What etcd's own compaction counts.
+                    description: |-
+                      How etcd compacts old revisions: by time (periodic) or by their number (revision), together with
+                      autoCompactionRetention. Absent: the clients compact, as Kubernetes does every five minutes. If no client does,
+                      quorate removes revisions older than an hour once the database is half full.
                     enum:
                     - periodic
                     - revision
                     nullable: true
                     type: string
                   autoCompactionRetention:
-                    description: "What is kept: a time such as 30m, or hours, with mode periodic; a number of revisions with mode revision. 0: everything."
+                    description: |-
+                      The history to keep: a duration such as 30m, or a number of hours, with mode periodic; a number of revisions
+                      with mode revision. 0: everything.
                     maxLength: 32
                     nullable: true
                     type: string
                   electionMs:
                     description: |-
-                      Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: from the round-trip times that
-                      the agents measure, 1000 to 10000.
+                      Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: 1000 to 10000, depending on
+                      the measured round-trip times.
                     format: int32
                     minimum: 0.0
                     nullable: true
@@ -397,13 +423,14 @@ spec:
                     additionalProperties:
                       type: string
                     description: |-
-                      Further flags of etcd by name, without `--`, as 3.6 and later call them: auth-token, auth-token-ttl, backend-batch-interval,
-                      backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost, bootstrap-defrag-threshold-megabytes, compaction-batch-limit,
-                      compaction-sleep-interval, cors, distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
-                      distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval, grpc-keepalive-min-time,
-                      grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots, max-wals, memory-mlock, raft-read-timeout,
-                      raft-write-timeout, socket-reuse-address, socket-reuse-port, warning-apply-duration, watch-progress-notify-interval. All others
-                      quorate sets itself.
+                      Additional flags of etcd, without `--`, with their names in 3.6 and later: auth-token, auth-token-ttl,
+                      backend-batch-interval, backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost,
+                      bootstrap-defrag-threshold-megabytes, compaction-batch-limit, compaction-sleep-interval, cors,
+                      distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
+                      distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval,
+                      grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots,
+                      max-wals, memory-mlock, raft-read-timeout, raft-write-timeout, socket-reuse-address, socket-reuse-port,
+                      warning-apply-duration, watch-progress-notify-interval. quorate sets all other flags itself.
                     maxProperties: 32
                     nullable: true
                     type: object
@@ -421,33 +448,35 @@ spec:
                         'raft-write-timeout', 'socket-reuse-address', 'socket-reuse-port', 'warning-apply-duration',
                         'watch-progress-notify-interval'])
                   heartbeatMs:
-                    description: "Heartbeat interval in milliseconds. Absent: from the round-trip times that the agents measure, 100 to 500."
+                    description: "Heartbeat interval in milliseconds. Absent: 100 to 500, depending on the measured round-trip times."
                     format: int32
                     minimum: 0.0
                     nullable: true
                     type: integer
                   maxRequestBytes:
-                    description: "Largest request in bytes, at most 100 MiB. Absent: 1.5 MiB."
+                    description: "Maximum size of a request in bytes, at most 100 MiB. Absent: 1.5 MiB."
                     format: int32
                     maximum: 104857600.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxTxnOps:
-                    description: "Most operations in one transaction. Absent: 128."
+                    description: "Maximum number of operations in a transaction. Absent: 128."
                     format: int32
                     maximum: 100000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   quotaBytes:
-                    description: "Largest size of the database in bytes. Absent: 2 GiB."
+                    description: "Maximum size of the database in bytes. Absent: 2 GiB."
                     format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   snapshotCount:
-                    description: "Writes from one snapshot of raft to the next, at least 1000. Absent: as etcd does, 100000 in 3.5 and 10000 later."
+                    description: |-
+                      Number of raft entries between two raft snapshots, at least 1000. Absent: the default of etcd, 100000 in 3.5 and
+                      10000 later.
                     format: int32
                     maximum: 10000000.0
                     minimum: 1000.0
@@ -459,24 +488,25 @@ spec:
                   rule: "(has(self.heartbeatMs) ? self.heartbeatMs : 100) > 0 && (has(self.electionMs) ? self.electionMs : 1000) >= 5 * (has(self.heartbeatMs) ? self.heartbeatMs : 100) && (has(self.electionMs) ? self.electionMs : 1000) <= 50000"
               kubernetes:
                 description: |-
-                  How the members run in clusters of Kubernetes: sizes, places, the Service for clients. Absent: as the chart of each cluster says.
-                  Each cluster takes it from its own object, so it may be changed in one after the other.
+                  Settings of the members on Kubernetes: resources, scheduling, volumes, and the Service for clients. Absent: the
+                  values of the chart in each cluster. Each cluster reads its own object, so you can change one cluster after the
+                  other.
                 nullable: true
                 properties:
                   clientService:
-                    description: The Service `<name>-client`.
+                    description: The Service `<name>-client`, for applications.
                     nullable: true
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Further annotations.
+                        description: Additional annotations.
                         nullable: true
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Further labels.
+                        description: Additional labels.
                         nullable: true
                         type: object
                       loadBalancerClass:
@@ -485,7 +515,9 @@ spec:
                         nullable: true
                         type: string
                       names:
-                        description: "Host names and addresses under which clients reach it besides its own: the certificates of the members name them."
+                        description: |-
+                          Additional host names and IP addresses under which clients reach the Service. The certificates of the members
+                          contain them.
                         items:
                           maxLength: 253
                           type: string
@@ -493,7 +525,9 @@ spec:
                         nullable: true
                         type: array
                       type:
-                        description: "How a Service is reached: from within the cluster, at a port of each node, or at a load balancer."
+                        description: |-
+                          The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
+                          `ClusterIP`.
                         enum:
                         - ClusterIP
                         - NodePort
@@ -502,24 +536,24 @@ spec:
                         type: string
                     type: object
                   pods:
-                    description: Their pods. A pod that runs takes it over with its next restart.
+                    description: The pods of the members. A running pod gets changes at its next restart.
                     nullable: true
                     properties:
                       affinity:
-                        description: Affinities. The zone of a member is added to them.
+                        description: Affinity rules. A rule for the zone of the member is added.
                         nullable: true
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Further annotations.
+                        description: Additional annotations.
                         nullable: true
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Further labels.
+                        description: Additional labels.
                         nullable: true
                         type: object
                       nodeSelector:
@@ -529,7 +563,9 @@ spec:
                         nullable: true
                         type: object
                       priorityClassName:
-                        description: The priority class. Whoever has more may take a member's place on a full node.
+                        description: >-
+                          The priority class. On a full node, pods with a higher priority can preempt a
+                          member.
                         maxLength: 253
                         nullable: true
                         type: string
@@ -539,7 +575,9 @@ spec:
                         nullable: true
                         type: string
                       serviceAccountName:
-                        description: The ServiceAccount. It gets no token; admission may look at its name.
+                        description: >-
+                          The ServiceAccount. No token is mounted; admission policies may depend on its
+                          name.
                         maxLength: 253
                         nullable: true
                         type: string
@@ -553,8 +591,8 @@ spec:
                         type: array
                       topologySpreadConstraints:
                         description: |-
-                          How members are spread. Without a labelSelector it is about the members of this federation. Absent: over nodes, as far as
-                          there are any.
+                          How members are spread. A constraint without a labelSelector applies to the members of this federation. Absent:
+                          members run on different nodes if possible.
                         items:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
@@ -569,18 +607,18 @@ spec:
                       limits:
                         additionalProperties:
                           x-kubernetes-int-or-string: true
-                        description: What is not exceeded.
+                        description: Resource limits, such as `cpu` and `memory`.
                         type: object
                       requests:
                         additionalProperties:
                           x-kubernetes-int-or-string: true
-                        description: What is asked for.
+                        description: Resource requests, such as `cpu` and `memory`.
                         type: object
                     type: object
                   storage:
                     description: >-
-                      The volumes of the members. A volume that is there grows with its size and
-                      keeps its class.
+                      The volumes of the members. A larger size also expands existing volumes; an
+                      existing volume keeps its class.
                     nullable: true
                     properties:
                       class:
@@ -603,8 +641,8 @@ spec:
                 type: integer
               override:
                 description: |-
-                  One exception from one rule for one operation, decided by a person; it acts without activation and is used once.
-                  `quorate plan` prints the lines to paste.
+                  An exception from one rule for one operation, decided by the operator. It takes effect without activation of the
+                  spec and is used once. `quorate plan` prints the lines to paste.
                 nullable: true
                 properties:
                   by:
@@ -634,12 +672,12 @@ spec:
                   rule: size(self.operation) > 0 && size(self.by) > 0
               restore:
                 description: |-
-                  After a disaster: the federation begins anew, from what a member has left or from the newest backup. `quorate recover` says what
-                  would be lost and writes it; it is the same in every cluster.
+                  Disaster recovery: restores the federation from the data of a surviving member or from the newest backup.
+                  `quorate recover` shows what would be lost and writes this section. It must be the same in every cluster.
                 nullable: true
                 properties:
                   confirm:
-                    description: The uid of the federation and the epoch that begins, `<uid>/<epoch>`.
+                    description: The uid of the federation and the new epoch, `<uid>/<epoch>`, as a confirmation.
                     maxLength: 64
                     type: string
                     x-kubernetes-validations:
@@ -647,7 +685,9 @@ spec:
                       messageExpression: "'\"' + self + '\" is not <uid>/<epoch> as `quorate plan` prints it'"
                       rule: self.matches('^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}/[0-9]{1,19}$')
                   lostSites:
-                    description: "Clusters that are gone for good, or that cannot be asked and serve nothing: they do not vote, and join if they come back."
+                    description: |-
+                      Clusters that are permanently lost, or that are unreachable and serve no clients. They do not vote on the
+                      restore, and join again if they return.
                     items:
                       maxLength: 63
                       type: string
@@ -656,7 +696,9 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   mode:
-                    description: From what.
+                    description: |-
+                      The source of the data. `Snapshot`: the newest backup. `Survivors`: the most recent data on the remaining disks,
+                      as a rule without any loss. `Empty`: none, all data are given up.
                     enum:
                     - Snapshot
                     - Survivors
@@ -667,7 +709,9 @@ spec:
                 - mode
                 type: object
               survive:
-                description: What must not stop writes when it is lost.
+                description: |-
+                  The failure that must not stop writes: the loss of any one member, zone or cluster. A spec that cannot guarantee
+                  this is refused. Absent: the best that the number of clusters and zones allows.
                 enum:
                 - Member
                 - Zone
@@ -715,14 +759,14 @@ spec:
               messageExpression: self.adopt.cluster + ' is not one of spec.clusters'
               rule: "!has(self.adopt) || self.clusters.exists(c, c.name == self.adopt.cluster)"
             - message: is not valid; see `quorate validate`
-              messageExpression: self.adopt.cluster + ' speaks for the foreign members; it cannot be skipped'
+              messageExpression: self.adopt.cluster + ' manages the external members; it cannot be skipped'
               rule: "!has(self.adopt) || !has(self.bootstrap) || !has(self.bootstrap.skipClusters) || !self.bootstrap.skipClusters.exists(s, s == self.adopt.cluster)"
           status:
             description: The status of a federation.
             nullable: true
             properties:
               arithmetic:
-                description: Room for losses.
+                description: Quorum and fault tolerance.
                 nullable: true
                 properties:
                   alive:
@@ -736,7 +780,7 @@ spec:
                       type: string
                     type: array
                   canLoseMembers:
-                    description: How many more members may be lost.
+                    description: How many more members can fail without stopping writes.
                     format: int32
                     minimum: 0.0
                     type: integer
@@ -746,7 +790,7 @@ spec:
                       type: string
                     type: array
                   margin:
-                    description: "alive - quorum; negative: writes have stopped."
+                    description: "`alive` minus `quorum`. If it is negative, writes have stopped."
                     format: int64
                     type: integer
                   quorum:
@@ -768,13 +812,13 @@ spec:
                     description: Whether backups are made.
                     type: boolean
                   revision:
-                    description: Up to this revision everything is saved at each of the sites.
+                    description: Each of `sites` has a backup up to this revision.
                     format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   savedAt:
-                    description: When it was saved, in seconds since 1970.
+                    description: When it was made, in seconds since 1970.
                     format: int64
                     minimum: 0.0
                     nullable: true
@@ -801,15 +845,15 @@ spec:
                       nullable: true
                       type: string
                     message:
-                      description: The sentence.
+                      description: The explanation.
                       type: string
                     observedGeneration:
-                      description: The generation of the object that it was made from.
+                      description: The generation of the object that it belongs to.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: One word, never empty.
+                      description: The reason code, never empty.
                       type: string
                     status:
                       description: True, False or Unknown.
@@ -828,25 +872,25 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               decision:
-                description: What is decided now, or why nothing happens.
+                description: The current decision, or why quorate waits.
                 type: string
               digest:
                 description: Digest of the effective spec.
                 nullable: true
                 type: string
               endpoints:
-                description: Client endpoints of the voters; those that the spec takes out come last.
+                description: Client endpoints of the voters; those that will be removed come last.
                 items:
                   type: string
                 type: array
                 x-kubernetes-list-type: atomic
               epoch:
-                description: It rises only by restore or forced recovery.
+                description: The epoch. It increases only with a restore or a forced recovery.
                 format: int64
                 minimum: 0.0
                 type: integer
               executor:
-                description: "The site whose agent changes the membership now: the one beside the raft leader."
+                description: "The site whose agent currently changes the membership: the one beside the raft leader."
                 nullable: true
                 type: string
               generation:
@@ -857,11 +901,11 @@ spec:
                 minimum: 0.0
                 type: integer
               intent:
-                description: The intent that is open or was last.
+                description: The pending intent, or the last one.
                 nullable: true
                 type: string
               leader:
-                description: The leading member's id.
+                description: The id of the raft leader.
                 nullable: true
                 type: string
               members:
@@ -878,7 +922,7 @@ spec:
                       description: etcd's id, hexadecimal.
                       type: string
                     leader:
-                      description: It leads.
+                      description: Whether it is the raft leader.
                       type: boolean
                     name:
                       description: The name of its slot.
@@ -915,10 +959,10 @@ spec:
                 description: Namespace of the federation.
                 type: string
               observedFrom:
-                description: The site that says this.
+                description: The site that reports this status.
                 type: string
               observedGeneration:
-                description: The generation of the object that this status was made from.
+                description: The generation of the object that this status belongs to.
                 format: int64
                 nullable: true
                 type: integer
@@ -927,21 +971,21 @@ spec:
                 nullable: true
                 type: string
               plan:
-                description: What will be done, step by step.
+                description: The planned steps.
                 items:
                   description: One line of the plan.
                   properties:
                     after:
-                      description: The arithmetic after.
+                      description: Quorum and fault tolerance after the step.
                       type: string
                     before:
-                      description: The arithmetic before.
+                      description: Quorum and fault tolerance before the step.
                       type: string
                     operation:
                       description: Its operation, as an override names it.
                       type: string
                     remarks:
-                      description: "What to know of the state that it leaves: an even number of voters, sites whose loss would stop writes."
+                      description: "Properties of the state after the step: an even number of voters, sites whose loss would stop writes."
                       items:
                         type: string
                       type: array
@@ -961,41 +1005,41 @@ spec:
                 nullable: true
                 properties:
                   code:
-                    description: The word.
+                    description: The reason code, for `quorate explain`.
                     type: string
                   have:
-                    description: What there is.
+                    description: The current number.
                     format: int64
                     minimum: 0.0
                     type: integer
                   member:
-                    description: The member it is about.
+                    description: The affected member.
                     nullable: true
                     type: string
                   need:
-                    description: What would be needed.
+                    description: The required number.
                     format: int64
                     minimum: 0.0
                     type: integer
                   place:
-                    description: The place on that site's host.
+                    description: The affected place on the host of that site.
                     nullable: true
                     type: string
                   site:
-                    description: The site it is about.
+                    description: The affected site.
                     nullable: true
                     type: string
                 type: object
               sites:
-                description: The sites as seen from here.
+                description: The sites as seen from this cluster.
                 items:
-                  description: One site as seen from here.
+                  description: One site as seen from this cluster.
                   properties:
                     name:
-                      description: The site.
+                      description: The name of the site.
                       type: string
                     reachable:
-                      description: Its agent is heard.
+                      description: Whether its agent is reachable.
                       type: boolean
                     specDigest:
                       description: Digest of the spec that it holds.
@@ -1012,7 +1056,7 @@ spec:
                     description: The clusters by name.
                     type: string
                   leader:
-                    description: The leading member by name.
+                    description: The name of the raft leader.
                     type: string
                   voters:
                     description: Alive voters of all voters.
@@ -1034,15 +1078,15 @@ spec:
                     type: integer
                   rttMs:
                     description: >-
-                      The measured round-trip time that they were chosen for, in milliseconds; absent
-                      if the spec gives both.
+                      The measured round-trip time for which they were chosen, in milliseconds;
+                      absent if the spec sets both.
                     format: int32
                     minimum: 0.0
                     nullable: true
                     type: integer
                 type: object
               uid:
-                description: The federation's uid, minted by the bootstrap ballot.
+                description: The federation's uid, created by the bootstrap ballot.
                 nullable: true
                 type: string
             type: object

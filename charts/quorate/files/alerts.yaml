@@ -1,10 +1,10 @@
-# Rules for Prometheus as they are: promtool check rules charts/quorate/files/alerts.yaml. The chart only fills in where the
-# runbooks are. Every metric is one of docs/reference/metrics.md, and every alert has its page in docs/runbooks.
-# An agent tells what its own cluster sees: one Prometheus for several clusters gets an alert from each of them.
+# Alert rules for Prometheus: promtool check rules charts/quorate/files/alerts.yaml. The chart only inserts the URL of
+# the runbooks. Every metric is in docs/reference/metrics.md, and every alert has a page in docs/runbooks.
+# An agent reports what its own cluster sees: with one Prometheus for several clusters each of them can raise the alert.
 groups:
   - name: quorate
     rules:
-      # A federation that is not born yet, or was deleted, has no voters and no quorum to lose.
+      # A federation that is not bootstrapped yet, or was deleted, has no voters.
       - alert: QuorateQuorumLost
         expr: quorate_margin < 0 and quorate_voters > 0
         for: 1m
@@ -12,17 +12,17 @@ groups:
           severity: critical
         annotations:
           summary: etcd {{ $labels.federation }} has lost its quorum
-          description: Fewer voters of {{ $labels.federation }} are alive than a majority needs. It answers no writes, and quorate changes nothing until members are back.
+          description: Fewer voters of {{ $labels.federation }} are alive than a majority needs. It accepts no writes, and quorate changes no membership until members are back.
           runbook_url: RUNBOOKS/quorum-lost.md
-      # A single voter, and two of two on the way to three, have no margin when all is well.
+      # A single voter, and two voters while scaling up to three, have no fault tolerance even if all are alive.
       - alert: QuorateNoMargin
         expr: quorate_margin == 0 and quorate_voters_alive < quorate_voters
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: etcd {{ $labels.federation }} can lose no further member
-          description: A voter of {{ $labels.federation }} is missing, and without one more writes stop.
+          summary: etcd {{ $labels.federation }} has no fault tolerance left
+          description: A voter of {{ $labels.federation }} is missing. One more failure stops writes.
           runbook_url: RUNBOOKS/no-margin.md
       - alert: QuorateVoterMissing
         expr: quorate_margin > 0 and quorate_voters_alive < quorate_voters
@@ -31,9 +31,9 @@ groups:
           severity: warning
         annotations:
           summary: a voter of etcd {{ $labels.federation }} is missing
-          description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes go on.
+          description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes continue.
           runbook_url: RUNBOOKS/alerts/voter-missing.md
-      # A new one is saved within a minute; an update of the agents takes a few.
+      # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
       - alert: QuorateBackupMissing
         expr: quorate_backup_ready == 0 and quorate_voters > 0
         for: 30m
@@ -41,7 +41,7 @@ groups:
           severity: warning
         annotations:
           summary: etcd {{ $labels.federation }} is not backed up
-          description: For 30 minutes {{ $labels.federation }} has had no new backup, or too few clusters hold a copy. Its condition BackupReady says why.
+          description: For 30 minutes {{ $labels.federation }} has had no new backup, or too few clusters hold a copy. Its condition BackupReady contains the reason.
           runbook_url: RUNBOOKS/alerts/backup-missing.md
       - alert: QuoratePeerSilent
         expr: quorate_peer_age_seconds > 60
@@ -49,10 +49,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: the agent of cluster {{ $labels.peer }} is silent
-          description: Nothing was heard from the agent of cluster {{ $labels.peer }} for {{ $value | humanizeDuration }}. Its etcd may be well; membership waits for it.
+          summary: the agent of cluster {{ $labels.peer }} is unreachable
+          description: No message from the agent of cluster {{ $labels.peer }} for {{ $value | humanizeDuration }}. Its etcd may be healthy; membership changes may wait for it.
           runbook_url: RUNBOOKS/alerts/peer-silent.md
-      # Beyond 400 ms no voters are placed (TooFar).
+      # Above 400 ms quorate places no voters (TooFar).
       - alert: QuoratePeerFar
         expr: quorate_peer_rtt_seconds > 0.4
         for: 10m
@@ -60,17 +60,17 @@ groups:
           severity: warning
         annotations:
           summary: cluster {{ $labels.peer }} is too far away for voters
-          description: The round trip to the agent of cluster {{ $labels.peer }} takes {{ $value | humanizeDuration }}. Elections of an etcd with voters here and there may not end.
+          description: The round trip to the agent of cluster {{ $labels.peer }} takes {{ $value | humanizeDuration }}. Elections of an etcd with voters at both sites may fail.
           runbook_url: RUNBOOKS/alerts/peer-far.md
-      # Leaves live for 90 days and are renewed at two thirds, so a leaf that gets this old could not be renewed.
+      # Leaf certificates are valid for 90 days and renewed after 60: one that gets this old could not be renewed.
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiry_seconds < 14 * 24 * 3600
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: the certificate "{{ $labels.certificate }}" of an agent ends soon
-          description: The certificate "{{ $labels.certificate }}" ends in {{ $value | humanizeDuration }}. Without it the agents do not speak to each other any more.
+          summary: the certificate "{{ $labels.certificate }}" of an agent expires soon
+          description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
           runbook_url: RUNBOOKS/alerts/certificate-expiring.md
       - alert: QuorateBallotConflict
         expr: increase(quorate_refusals_total{reason="BallotConflict"}[15m]) > 0
@@ -78,10 +78,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: clusters do not agree on the birth of an etcd
-          description: This cluster is bound to another etcd of the same name than the one that it is asked to vote for. Nothing is started.
+          summary: clusters disagree about the bootstrap of an etcd
+          description: This cluster belongs to another etcd of the same name than the one that it has to vote for. Nothing is started.
           runbook_url: RUNBOOKS/ballot-conflict.md
-      # A counter that begins with its first event has not increased yet: so ask for new series, too.
+      # A counter that starts with its first event has not increased yet, so new series match too.
       - alert: QuoratePlanRejected
         expr: >-
           increase(quorate_rejected_plans_total[1h]) > 0
@@ -90,9 +90,9 @@ groups:
           severity: warning
         annotations:
           summary: a step {{ $labels.kind }} did not pass the independent check
-          description: The planner wanted a step that the check refused. Nothing was done; this is a bug in quorate.
+          description: The planner chose a step that the check refused. Nothing was changed; this is a bug in quorate.
           runbook_url: RUNBOOKS/alerts/plan-rejected.md
-      # Only the active agent has this metric, so it is there as long as one is.
+      # Only the active agent has this metric.
       - alert: QuorateAgentAbsent
         expr: absent(quorate_loop_seconds_count)
         for: 5m
@@ -100,5 +100,5 @@ groups:
           severity: warning
         annotations:
           summary: no agent is active in this cluster, or none is scraped
-          description: etcd goes on without an agent, but nobody here replaces a lost member, renews certificates or moves the leader.
+          description: etcd keeps running without an agent, but lost members are not replaced, certificates not renewed and the leader not moved.
           runbook_url: RUNBOOKS/alerts/agent-absent.md

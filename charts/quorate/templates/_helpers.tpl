@@ -2,7 +2,7 @@
 {{- default .Chart.Name .Values.nameOverride | trunc 50 | trimSuffix "-" }}
 {{- end }}
 
-{{/* The name of everything in the release's namespace, with room for what is appended (-metrics, -federations). */}}
+{{/* The name of all objects in the release's namespace, with room for suffixes (-metrics, -federations). */}}
 {{- define "quorate.fullname" -}}
 {{- if .Values.fullnameOverride }}
 {{- .Values.fullnameOverride }}
@@ -13,7 +13,7 @@
 {{- end }}
 {{- end }}
 
-{{/* The name of what belongs to no namespace: two releases of one name must not meet there. */}}
+{{/* The name of cluster-scoped objects: unique for each namespace, so that releases of one name do not collide. */}}
 {{- define "quorate.clusterwide" -}}
 {{- printf "%s-%s" .Release.Namespace (include "quorate.fullname" .) }}
 {{- end }}
@@ -60,7 +60,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 
-{{/* Names of Secrets, as a JSON list: those of an umbrella chart too, which has names or objects with a name. */}}
+{{/* Names of pull Secrets, as a JSON list, also from an umbrella chart, which contains names or objects with a name. */}}
 {{- define "quorate.pullSecrets" -}}
 {{- $names := .Values.image.pullSecrets }}
 {{- range (.Values.global).imagePullSecrets }}
@@ -69,7 +69,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $names | uniq | toJson }}
 {{- end }}
 
-{{/* How Prometheus scrapes, for both kinds of monitors. */}}
+{{/* Scrape settings of ServiceMonitor and PodMonitor. */}}
 {{- define "quorate.scraped" -}}
 interval: {{ .interval }}
 {{- with .scrapeTimeout }}
@@ -85,7 +85,7 @@ metricRelabelings:
 {{- end }}
 {{- end }}
 
-{{/* Two volumes besides the first one keep copies of backups where other clusters cannot. */}}
+{{/* With fewer than two other clusters two standby replicas keep copies of backups. */}}
 {{- define "quorate.replicas" -}}
 {{- if kindIs "invalid" .Values.replicas }}
 {{- ternary 2 3 (gt (len .Values.mesh.peers) 1) }}
@@ -105,7 +105,7 @@ metricRelabelings:
 {{- end }}
 {{- end }}
 
-{{/* "true" if `word` is true, or if it is auto and the cluster has the API `kind`. Call it with a dict of word, kind and root. */}}
+{{/* "true" if `word` is true, or if it is auto and the cluster has the API `kind`. The argument is a dict of word, kind and root. */}}
 {{- define "quorate.monitored" -}}
 {{- $found := .root.Capabilities.APIVersions.Has (printf "monitoring.coreos.com/v1/%s" .kind) }}
 {{- if or (eq (toString .word) "true") (and (eq (toString .word) "auto") $found) }}
@@ -126,7 +126,7 @@ mesh: {{ .Values.mesh.id | quote }}
 peers:
   {{- range . }}
   - site: {{ .name | quote }}
-    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` leads there (src/cli/cmd/mesh/address.rs). */}}
+    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/cli/cmd/mesh/address.rs). */}}
     endpoint: {{ .endpoint | default (printf "%s-peer-%s.%s.svc:8443" (include "quorate.fullname" $) .name $.Release.Namespace) | quote }}
   {{- end }}
 {{- end }}
@@ -191,6 +191,9 @@ kubernetes:
       {{- end }}
     {{- end }}
   nodes: {{ include "quorate.nodes" . | default false }}
+  {{- if not .Values.members.autoscaling }}
+  autoscaling: false
+  {{- end }}
   trust: /etc/quorate-trust
   {{- if .Values.mesh.issuerRef.name }}
   roots: /etc/quorate-roots
@@ -203,7 +206,7 @@ kubernetes:
   {{- end }}
 {{- end }}
 
-{{/* What is given of the members' pods, as JSON. */}}
+{{/* The settings of the members' pods that have a value, as JSON. */}}
 {{- define "quorate.pods" -}}
 {{- $given := dict }}
 {{- range $name, $value := pick . "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "runtimeClassName" "serviceAccountName" }}
@@ -214,7 +217,7 @@ kubernetes:
 {{- $given | toJson }}
 {{- end }}
 
-{{/* The same of the Service for clients. */}}
+{{/* The same for the client Service. */}}
 {{- define "quorate.clientService" -}}
 {{- $given := dict }}
 {{- range $name, $value := . }}
@@ -223,7 +226,7 @@ kubernetes:
 {{- $given | toJson }}
 {{- end }}
 
-{{/* "true" if the agent may read nodes: for the addresses of members behind node ports, and to see which node is drained. */}}
+{{/* "true" if the agent may read nodes: for the addresses of members behind node ports, and to detect drained nodes. */}}
 {{- define "quorate.nodes" -}}
 {{- if or (eq .Values.mesh.exposure.mode "NodePort") (ne .Values.scope "Namespace") }}
 {{- "true" }}
@@ -231,8 +234,8 @@ kubernetes:
 {{- end }}
 
 {{/*
-What the agent may do where it serves FederatedEtcds: one list, for a Role in each namespace or for one ClusterRole. No
-wildcards, and nothing that the agent does not use: `make test-rbac` compares both with the API server's audit log.
+The agent's permissions for FederatedEtcds: one list, for a Role in each namespace or for one ClusterRole. No wildcards,
+and nothing that the agent does not use: `make test-rbac` compares both with the API server's audit log.
 */}}
 {{- define "quorate.rules" -}}
 - apiGroups: [quorate.dev]
@@ -249,7 +252,7 @@ wildcards, and nothing that the agent does not use: `make test-rbac` compares bo
   resources: [etcdsnapshots/status]
   verbs: [patch]
 {{- if .Values.openshift }}
-# An owner that blocks its own deletion needs this there (OwnerReferencesPermissionEnforcement).
+# OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
 - apiGroups: [quorate.dev]
   resources: [federatedetcds/finalizers]
   verbs: [update]
@@ -262,15 +265,15 @@ wildcards, and nothing that the agent does not use: `make test-rbac` compares bo
   verbs: [list, watch, create, patch, delete]
 - apiGroups: [""]
   resources: [secrets]
-  # update: records, under the version that was read
+  # update: records, with the resourceVersion that was read
   verbs: [get, list, watch, create, update, patch, delete]
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  # StatefulSets make them, and no agent ever deletes data; patch: a volume grows.
+  # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
   verbs: [get, list, patch]
 - apiGroups: [""]
   resources: [pods]
-  # patch: an annotation that makes kubelet look at a changed Secret at once; delete: another version of etcd
+  # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
   verbs: [list, watch, patch, delete]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
@@ -293,6 +296,6 @@ wildcards, and nothing that the agent does not use: `make test-rbac` compares bo
   verbs: [create, patch]
 - apiGroups: [""]
   resources: [events]
-  # Why a pod is refused stands nowhere else.
+  # Only events contain the reason why a pod is rejected.
   verbs: [list, watch]
 {{- end }}

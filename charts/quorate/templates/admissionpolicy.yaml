@@ -2,8 +2,8 @@
 {{- if or $auto (eq (toString .Values.protection.enabled) "true") }}
 {{- $name := printf "%s-protection" (include "quorate.clusterwide" .) }}
 {{- $agent := printf "system:serviceaccount:%s:%s" .Release.Namespace (include "quorate.serviceAccount" .) }}
-# Keeps what the agent has made from mistakes of people; it is no defence against malice, since whoever may change an object may
-# also release it. What Helm made has another managed-by and is not meant.
+# Protects the agent's objects against mistakes. It does not stop an attacker: a user who may change an object may also release
+# it. Objects of Helm have another managed-by and are not affected.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -23,13 +23,13 @@ spec:
           operator: In
           values: {{ append . $.Release.Namespace | uniq | toJson }}
     {{- end }}
-    # Not pods: to delete one is the ordinary way to restart a member, and evictions are the budget's business.
+    # Not pods: deleting one is the usual way to restart a member, and budgets control evictions.
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [services, configmaps, secrets]
         operations: [UPDATE, DELETE]
-      # Storage drivers and people who need more room do change claims.
+      # Storage drivers change claims, and users who need more space.
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [persistentvolumeclaims]
@@ -50,7 +50,7 @@ spec:
         apiVersions: [v1]
         resources: [networkpolicies]
         operations: [UPDATE, DELETE]
-  # Whoever is excluded here is not asked at all.
+  # The policy does not apply to these users.
   matchConditions:
     - name: not-the-agent
       expression: >-
@@ -74,7 +74,7 @@ spec:
         object != null && has(object.metadata.annotations) && "quorate.dev/unprotected" in object.metadata.annotations
         && object.metadata.annotations["quorate.dev/unprotected"] == "true"
   validations:
-    # Either one, so that the annotation can be put on and taken off again.
+    # Either one, so that the annotation can be added and removed.
     - expression: variables.wasReleased || variables.isReleased
       messageExpression: >-
         "quorate keeps " + request.resource.resource + " " + oldObject.metadata.name

@@ -1,4 +1,4 @@
-# All agents, for Prometheus: each is scraped by itself.
+# All agents, for Prometheus: each is a separate target.
 apiVersion: v1
 kind: Service
 metadata:

@@ -23,7 +23,7 @@ spec:
             cidr: {{ . | quote }}
         {{- end }}
       {{- end }}
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -31,7 +31,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "quorate.selectorLabels" . | nindent 14 }}
-    # Whoever scrapes, from any namespace of this cluster
+    # Monitoring, from any namespace of this cluster
     - ports:
         - port: http
           protocol: TCP
@@ -44,7 +44,7 @@ spec:
         - port: 53
           protocol: TCP
         {{- if .Values.openshift }}
-        # Its DNS pods listen there, behind port 53 of their Service.
+        # OpenShift's DNS pods listen there, behind port 53 of their Service.
         - port: 5353
           protocol: UDP
         - port: 5353
@@ -76,7 +76,7 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/managed-by: quorate
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -84,8 +84,8 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "quorate.selectorLabels" . | nindent 14 }}
-    # Agents and members of other clusters, on whatever ports they are exposed there. Their Services here have no pods behind
-    # them, so for this policy they are addresses outside.
+    # Agents and members of other clusters, on all ports, because each cluster exposes them on its own. Their Services here have
+    # no pods, so this policy treats them as external addresses.
     - ports:
         - protocol: TCP
       {{- with .Values.mesh.peerCIDRs }}

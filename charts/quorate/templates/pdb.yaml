@@ -8,7 +8,7 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
   minAvailable: 1
-  # Agents that do not run protect nobody, and must not hold up a drain.
+  # Agents that are not ready must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

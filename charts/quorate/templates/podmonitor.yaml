@@ -1,5 +1,5 @@
 {{- if include "quorate.monitored" (dict "word" .Values.monitoring.podMonitor.enabled "kind" "PodMonitor" "root" .) }}
-# What each etcd says of itself, wherever federations are served.
+# The metrics of each etcd, in all namespaces with federations.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

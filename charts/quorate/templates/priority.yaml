@@ -1,5 +1,5 @@
 {{- if hasPrefix "system-" .Values.priorityClassName }}
-# Some clusters, GKE among them, permit the classes of the system only in kube-system and where a quota names them.
+# Some clusters, such as GKE, allow the system's priority classes only in kube-system and where a quota names them.
 apiVersion: v1
 kind: ResourceQuota
 metadata:
@@ -9,7 +9,7 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
   hard:
-    # It is there to permit, not to limit.
+    # The quota exists to allow the class, not to limit pods.
     pods: "1000"
   scopeSelector:
     matchExpressions:

@@ -1,6 +1,7 @@
+{{- if .Values.rbac.create }}
 {{- $fullname := include "quorate.fullname" . }}
 {{- $clusterwide := include "quorate.clusterwide" . }}
-# In the release's own namespace, whatever the scope: what the agents need to be one.
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -9,7 +10,7 @@ metadata:
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 rules:
-  # Creation cannot be bound to a name.
+  # A rule for creation cannot be limited to a name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -17,7 +18,7 @@ rules:
     resources: [leases]
     resourceNames: [{{ $fullname }}]
     verbs: [get, update]
-  # The roots of this cluster, with their keys
+  # The CA roots of this cluster, with their keys
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -25,7 +26,7 @@ rules:
     resources: [secrets]
     resourceNames: [{{ $fullname }}-site]
     verbs: [get]
-  # The roots of this cluster for others, and those of others that `kubectl quorate mesh connect` brings
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, create]
@@ -33,11 +34,11 @@ rules:
     resources: [configmaps]
     resourceNames: [{{ $fullname }}-bundle, {{ $fullname }}-client-roots]
     verbs: [patch]
-  # The agents that wait, which keep copies of backups
+  # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # Where the mesh Service leads
+  # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [create]
@@ -66,7 +67,7 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "quorate.serviceAccount" . }}
     namespace: {{ .Release.Namespace }}
-{{- /* The same object for both: `Cluster` before its kind and no namespace, or one for each namespace. */}}
+{{- /* One template for both: a ClusterRole without a namespace, or a Role in each namespace. */}}
 {{- $watch := include "quorate.watch" . | fromJsonArray }}
 {{- $kind := ternary "Role" "ClusterRole" (gt (len $watch) 0) }}
 {{- $name := printf "%s-federations" (ternary $fullname $clusterwide (gt (len $watch) 0)) }}
@@ -104,8 +105,8 @@ subjects:
 {{- end }}
 {{- if include "quorate.nodes" . }}
 ---
-# Which node is drained, and the addresses of members behind node ports. Without it whoever drains a node annotates the pods of
-# its members with quorate.dev/leave=true.
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -131,4 +132,5 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "quorate.serviceAccount" . }}
     namespace: {{ .Release.Namespace }}
+{{- end }}
 {{- end }}

@@ -1,8 +1,8 @@
 {{- if .Values.mesh.issuerRef.name }}
 {{- range list "agent" "peer" "client" }}
 ---
-# A root of this cluster. The agents take it once: a change of roots needs every other cluster, so it is nothing that happens
-# by itself, and the certificate is made for long.
+# A CA root of this cluster. The agents read it once: a changed root needs every other cluster, so it is never replaced
+# automatically, and the certificate is valid for ten years.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

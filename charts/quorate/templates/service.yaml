@@ -1,5 +1,5 @@
-# The way of the other clusters to the active agent. It has no selector: whoever holds the Lease writes its own address into
-# the EndpointSlice of the same name, and an agent that only waits is never called.
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +17,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.mesh.service.type }}
-  # Another cluster may begin with the other family.
+  # Another cluster may prefer the other address family.
   ipFamilyPolicy: {{ .Values.mesh.service.ipFamilyPolicy }}
   {{- if ne .Values.mesh.service.type "ClusterIP" }}
   {{- with .Values.mesh.service.externalTrafficPolicy }}

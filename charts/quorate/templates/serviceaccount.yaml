@@ -10,6 +10,6 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-# The pods of the agent ask for it; whatever else uses this account does not get it by accident.
+# The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
 automountServiceAccountToken: false
 {{- end }}

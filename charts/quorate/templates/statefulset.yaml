@@ -1,4 +1,4 @@
-# Each agent has a volume of its own with copies of backups, which outlives its pod.
+# Each agent has its own volume with copies of backups, which outlives its pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,7 +10,7 @@ metadata:
 spec:
   replicas: {{ include "quorate.replicas" . }}
   revisionHistoryLimit: 3
-  # Nobody asks DNS for one of them.
+  # No client uses the DNS names of single agents.
   serviceName: {{ include "quorate.fullname" . }}
   podManagementPolicy: Parallel
   selector:
@@ -19,7 +19,7 @@ spec:
   template:
     metadata:
       annotations:
-        # The agents read their configuration when they start. The roots of others they read again, so those are left out.
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
         checksum/config: {{ include "quorate.config" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -33,7 +33,7 @@ spec:
     spec:
       serviceAccountName: {{ include "quorate.serviceAccount" . }}
       automountServiceAccountToken: true
-      # Variables such as QUORATE_PORT, which Kubernetes makes of Services, would be taken for configuration.
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
       enableServiceLinks: false
       {{- with include "quorate.pullSecrets" . | fromJsonArray }}
       imagePullSecrets:
@@ -42,15 +42,11 @@ spec:
         {{- end }}
       {{- end }}
       terminationGracePeriodSeconds: 30
+      {{- /* OnRootMismatch avoids a check of all files in a large volume at each start. */}}
+      {{- $ours := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "fsGroupChangePolicy" "OnRootMismatch" }}
+      {{- $_ := set $ours "seccompProfile" (dict "type" "RuntimeDefault") }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A large volume is not walked through at each start.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- mergeOverwrite $ours .Values.podSecurityContext | toYaml | nindent 8 }}
       {{- with .Values.runtimeClassName }}
       runtimeClassName: {{ . }}
       {{- end }}
@@ -66,14 +62,14 @@ spec:
         - name: agent
           image: {{ include "quorate.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          # The entry point of the image is the program, wherever it lies in there.
+          # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Another pod may have the same name.
+            # A later pod can have the same name.
             - name: POD_UID
               valueFrom:
                 fieldRef:
@@ -94,11 +90,11 @@ spec:
               value: $(POD_IP)
             - name: QUORATE_STATE_DIR
               value: /var/lib/quorate
-            # Backups are unpacked to be verified: not in memory.
+            # Backups are unpacked here for verification, not in memory.
             - name: TMPDIR
               value: /var/lib/quorate/backups
             {{- if .Values.backups.authorities }}
-            # With either of them alone the public authorities would not be believed any more.
+            # Both are necessary: with only one of them the public authorities would not be trusted.
             - name: SSL_CERT_FILE
               value: /etc/ssl/certs/ca-certificates.crt
             - name: SSL_CERT_DIR
@@ -117,7 +113,7 @@ spec:
               containerPort: 8443
             - name: http
               containerPort: 8080
-          # None of them depends on a quorum, on members or on other clusters, and an agent that waits for the Lease is ready.
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
           startupProbe:
             httpGet:
               path: /livez
@@ -151,7 +147,7 @@ spec:
             - name: config
               mountPath: /etc/quorate
               readOnly: true
-            # Not below the other one: nothing can be mounted into a folder that cannot be written.
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
@@ -180,7 +176,7 @@ spec:
           configMap:
             name: {{ include "quorate.fullname" . }}-trust
         {{- if .Values.mesh.issuerRef.name }}
-        # The pods wait until cert-manager has filled them.
+        # The pods wait until cert-manager has created these Secrets.
         - name: roots
           projected:
             defaultMode: 0440
@@ -193,7 +189,7 @@ spec:
                     - {key: tls.key, path: {{ . }}-ca.key}
               {{- end }}
         {{- end }}
-        # Keys are in it: never on a disk.
+        # In memory, because it contains private keys.
         - name: state
           emptyDir:
             medium: Memory
@@ -217,7 +213,7 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "quorate.selectorLabels" $ | nindent 14 }}
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
         {{- end }}
         {{- end }}

@@ -4,8 +4,8 @@
 {{- $_ := set $bundles (printf "%s.json" .name) (toJson .bundle) }}
 {{- end }}
 {{- end }}
-# The roots of the other clusters, as far as the values have them. The agents look at these files again and again, so a new
-# root needs no restart. It stays when it is empty: the pods mount it.
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,5 +1,5 @@
 # expected: at '/mesh/peers/0/bundle/agent': '-----BEGIN PRIVATE KEY-----' does not match pattern
-# A key of another cluster has no business here.
+# A private key of another cluster must not be here.
 cluster:
   name: east
   zone: east-a

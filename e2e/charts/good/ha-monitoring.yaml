@@ -1,5 +1,5 @@
 # with: charts/quorate/values-ha.yaml
-# Everything that is seen by Prometheus and Grafana, on nodes of its own.
+# All monitoring for Prometheus and Grafana, on dedicated nodes.
 cluster:
   name: east
   zones: [east-a, east-b, east-c]

@@ -1,4 +1,4 @@
-# Every value that neither of the other files has.
+# Every value that none of the other files sets.
 # with: e2e/charts/good/minimal.yaml
 enabled: true
 openshift: true
@@ -29,6 +29,7 @@ members:
     "3.5": ghcr.io/example/etcd:3.5
     "3.6": ghcr.io/example/etcd:3.6
     "3.7": ghcr.io/example/etcd:3.7
+  autoscaling: false
   nodeSelector: {pool: etcd}
   tolerations: [{key: etcd, operator: Exists}]
   affinity:
@@ -62,6 +63,7 @@ affinity:
       - weight: 1
         preference:
           matchExpressions: [{key: disk, operator: In, values: [nvme]}]
+podSecurityContext: {seLinuxOptions: {level: "s0:c1,c2"}}
 serviceAccount:
   annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::123456789012:role/quorate"}
 stateSize: 128Mi

@@ -1,4 +1,4 @@
-# A mesh of one cluster, with nothing but what is required.
+# A mesh of one cluster, with only the required values.
 cluster:
   name: solo
   zones: [a, b, c]

@@ -1,4 +1,4 @@
-# An agent that sees its own namespace only; members behind node ports.
+# An agent with access to its own namespace only; members behind node ports.
 scope: Namespace
 cluster:
   name: east

@@ -1,4 +1,4 @@
-# Two namespaces, on OpenShift, with policies for the members, roots of cert-manager and somebody else's routing.
+# Two namespaces, on OpenShift, with policies for the members, roots of cert-manager and external routing.
 scope: Namespaces
 namespaces: [etcd, tenants]
 openshift: true

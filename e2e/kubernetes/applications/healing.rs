@@ -12,10 +12,10 @@ use crate::Measured;
 use crate::cluster::{Cluster, NAMESPACE, until};
 use crate::mesh::{self, MAIN};
 
-/// How long an object may be away.
+/// How long an object may be missing.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// What was deleted, and what came back in time.
+/// How many kinds were deleted, and how many were created again in time.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Healing {
     pub(super) kinds: usize,
@@ -24,8 +24,8 @@ pub(super) struct Healing {
     pub(super) slowest_s: f64,
 }
 
-/// Each kind of object: its resource, and the labels that choose it beside that of the federation. `HERE` is the local member,
-/// `THERE` a remote one.
+/// Each kind of object: its resource, and the labels that select it beside that of the federation. `HERE` is the local
+/// member, `THERE` a remote one.
 const KINDS: &[(&str, &str)] = &[
     ("statefulset", "quorate.dev/member=HERE"),
     ("service", "quorate.dev/member=HERE"),
@@ -42,13 +42,13 @@ const KINDS: &[(&str, &str)] = &[
     ("poddisruptionbudget", "quorate.dev/member=HERE"),
 ];
 
-/// Only there if the chart is told so.
+/// Exists only if the chart enables it.
 const POLICY: (&str, &str) = ("networkpolicy", "quorate.dev/federation");
 
 /// The objects of a kind.
 async fn objects(cluster: &Cluster, (kind, labels): (&str, &str)) -> Result<Vec<Value>> {
     let slot = |site: &str| format!("{MAIN}-{site}-0");
-    // The second word is in the first one.
+    // `THERE` contains `HERE`.
     let labels = labels.replace("THERE", &slot("east")).replace("HERE", &slot(&cluster.name));
     let labels = format!("quorate.dev/federation={MAIN},{labels}");
     let list = cluster.kubectl(&["get", kind, "-n", NAMESPACE, "-l", &labels, "-o", "json"]).await?;

@@ -90,7 +90,7 @@ pub(super) async fn remove(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&delete).await.map(drop)
 }
 
-/// Its serving certificate, the keys of its service accounts, and who may ask.
+/// Its serving certificate, the keys of its service accounts, and the token of its only user.
 fn keys(cluster: &Cluster) -> Result<Value> {
     let (serving, accounts) = (KeyPair::generate()?, KeyPair::generate()?);
     let certificate = CertificateParams::new([cluster.node()])?.self_signed(&serving)?.pem();
@@ -146,7 +146,7 @@ fn pod(cluster: &Cluster) -> Value {
     })
 }
 
-/// A client of it, which repeats nothing by itself.
+/// A client of it, which does not retry by itself.
 pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
     let secret = cluster.secret(NAMESPACE, NAME).await?.context("no keys of the API server")?;
     let root = secret.into_iter().find(|(name, _)| name == "tls.crt").context("no certificate")?.1;

@@ -1,7 +1,7 @@
 //! A user of an API server: it creates small objects and watches them.
 //!
-//! Several requests are underway, as with every API server in use. etcd drops a request without an answer if a follower forwards it
-//! at the moment when leadership moves; a client that waits for it waits for its own deadline, while etcd serves all others.
+//! Several requests are in flight, as with every API server in use. etcd drops a request without an answer if a
+//! follower forwards it while leadership moves; its client waits for its own deadline, while etcd serves all others.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,7 +31,7 @@ const PACE: Duration = Duration::from_millis(200);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Between a failure and the next attempt.
 const PAUSE: Duration = Duration::from_millis(10);
-/// After this time the watch is resumed with another request, s. Without an event for a little longer it is taken for dead.
+/// After this time the watch is resumed with another request, s. It counts as dead slightly later if no event came.
 const WATCH: u32 = 10;
 /// Until the API server answers for the first time.
 const UP: Duration = Duration::from_mins(3);
@@ -184,8 +184,8 @@ async fn create(
     }
 }
 
-/// Resumes from the last resource version after each interruption. If that version has expired it lists the objects again, as all
-/// clients of Kubernetes do.
+/// Resumes from the last resource version after each interruption. If that version has expired it lists the objects
+/// again, as all clients of Kubernetes do.
 async fn watch(objects: Api<PartialObjectMeta<ConfigMap>>, name: String, seen: Arc<Mutex<Numbers>>) {
     let config = watcher::Config::default().labels(&format!("{LABEL}={name}")).timeout(WATCH);
     let events = watcher(objects, config).default_backoff().applied_objects();

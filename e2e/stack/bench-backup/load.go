@@ -27,7 +27,7 @@ import (
 // Each value is about as large as a small object of Kubernetes.
 const valueSize = 1_900
 
-// Files of changes are cut at this size before compression, as the other tool cuts them.
+// Incremental backups are split at this size before compression, as etcd-backup-restore does.
 const deltaSize = 100 << 20
 
 // event is how etcd-backup-restore writes a change.
@@ -51,8 +51,8 @@ func parse(text string) []url.URL {
 	return []url.URL{*one}
 }
 
-// value is an object as Kubernetes keeps it: the same words in each, with names, ids, times and hashes of its own. All of them
-// together compress to a third.
+// value is an object as Kubernetes keeps it: the same words in each, with names, ids, times and hashes of its own. All
+// of them together compress to a third.
 func value(random *rand.Rand) string {
 	text := func(length int, letters string) string {
 		out := make([]byte, length)
@@ -156,7 +156,7 @@ func load(folder, ours, theirs string) living {
 	return living{etcd, endpoint, hash.Hash}
 }
 
-// write keeps the changes from one revision to another as the other tool does.
+// write stores the changes from one revision to another as etcd-backup-restore does.
 func write(client *clientv3.Client, theirs string, from, to int64) {
 	watch := client.Watch(context.Background(), "", clientv3.WithPrefix(), clientv3.WithRev(from))
 	events, size := []event{}, 0

@@ -1,5 +1,5 @@
-// Command bench-backup compares restore, compaction and full snapshots of quorate with those of etcd-backup-restore. Both get the
-// same data, both results have to have the HashKV of the living etcd. The last line on stdout is one JSON object.
+// Command bench-backup compares restore, compaction and full snapshots of quorate and etcd-backup-restore. Both get the
+// same data, and both results must have the HashKV of the running etcd. The last line on stdout is one JSON object.
 package main
 
 import (
@@ -20,17 +20,17 @@ import (
 // cost is what one run of a program took: seconds, seconds of the processor, MiB.
 type cost struct{ Wall, CPU, Memory float64 }
 
-// finished is what a program took and said.
+// finished is the cost and the output of a program.
 type finished struct {
 	Cost   cost
 	Output []byte
 }
 
-// measured runs a program and says what it took; with its output. A process of its own starts it: the kernel counts the memory of
-// whoever starts a program as that of the program, and this one is large.
+// measured runs a program; it returns its cost and its output. A separate process starts it: the kernel counts the
+// memory of the parent process as that of the program, and this one is large.
 func measured(name string, args ...string) (cost, []byte) { return until("", name, args...) }
 
-// until measures a program that does not end by itself: it is ended when it has said the text.
+// until measures a program that does not exit by itself: it is stopped when it has printed the text.
 func until(text, name string, args ...string) (cost, []byte) {
 	self, err := os.Executable()
 	check(err, "who am I")
@@ -44,8 +44,8 @@ func until(text, name string, args ...string) (cost, []byte) {
 	return done.Cost, done.Output
 }
 
-// warm touches as much memory as either side needs. A virtual machine gives back what is free, and whoever comes next would pay for
-// getting it again. A file does it in larger pieces than a program.
+// warm touches as much memory as either side needs. A virtual machine returns free memory to its host, and the next
+// program would pay for getting it again. A file does it in larger pieces than a program.
 func warm() {
 	file, err := os.CreateTemp("", "warm")
 	check(err, "warm up")
@@ -60,7 +60,7 @@ func warm() {
 
 func measure(text, name string, args []string) {
 	command := exec.Command(name, args...)
-	// Where etcd-backup-restore looks for folders. What quorate compacts is spooled in the folder for temporary files, as anywhere.
+	// etcd-backup-restore looks for its folders there. quorate spools compactions in the usual folder for temporary files.
 	command.Env = append(os.Environ(), "HOME="+*root)
 	var output, last bytes.Buffer
 	command.Stdout = &output
@@ -144,7 +144,7 @@ func main() {
 		check(json.Unmarshal(output, &found), "what inspect said")
 		return
 	}
-	// Everything is alternated, so that whatever else the machine does meets both.
+	// The sides alternate, so that other load on the machine affects both.
 	restore, compact, full := pair{name: "restore"}, pair{name: "compact"}, pair{name: "full"}
 	sent := []cost{}
 	same := true
@@ -164,7 +164,7 @@ func main() {
 		compacted := ""
 		theirs := func() {
 			store := []string{"--storage-provider", "Local", "--store-container"}
-			// Left alone it puts the files of a restore below the working directory, which is on a disk.
+			// By default it puts the files of a restore below the working directory, which is on a disk.
 			replay := append([]string{"--embedded-etcd-quota-bytes", fmt.Sprint(int64(8) << 30),
 				"--restoration-temp-snapshots-dir", path("replayed")}, append(store, "theirs")...)
 			used, _ := measured(*etcdbrctl, append([]string{"restore", "--data-dir", path("b")}, replay...)...)
@@ -190,7 +190,7 @@ func main() {
 			theirs()
 			ours()
 		}
-		// Both compacted ones hold the same.
+		// Both compacted backups have the same content.
 		same = same && hash(path("a.qseg")) == hash(compacted)
 		check(os.Remove(compacted), "remove")
 		for _, name := range []string{"a", "a.qseg", "saved", "b", "c", "full"} {
@@ -222,7 +222,7 @@ func main() {
 		}
 	}
 	result["spread"] = round(spread)
-	// Where etcd's own file is out of reach, etcd's speed is the limit.
+	// Without access to etcd's own file, etcd's speed is the limit.
 	wall := func(c cost) float64 { return c.Wall }
 	result["full_sent_x"] = round(median(full.theirs, wall) / median(sent, wall))
 	line, err := json.Marshal(result)
@@ -256,7 +256,7 @@ func median(costs []cost, of func(cost) float64) float64 {
 
 func round(n float64) float64 { return float64(int(n*100+0.5)) / 100 }
 
-// disk says how fast the folder takes data: no result can be faster than that.
+// disk measures how fast the folder accepts data: no result can be faster than that.
 func disk(path string) float64 {
 	file, err := os.Create(path)
 	check(err, "write to the folder")

@@ -16,14 +16,14 @@ const (
 	remove = "delete"
 )
 
-// So many keys are in use at a time, each for so long: a short history is judged in no time.
+// Keys at a time, how long each is used, and the pause between operations: short histories are checked quickly.
 const (
 	keys   = 4
 	change = 20 * time.Second
 	pace   = 60 * time.Millisecond
 )
 
-// One thing that a client did. Values are never written twice, so that whoever watches knows whose they are.
+// One operation of a client. Values are never written twice, so that an event identifies its operation.
 type operation struct {
 	kind, key string
 	id        string // of a write
@@ -34,7 +34,7 @@ type operation struct {
 	call, end int64
 }
 
-// All that one client did.
+// All operations of one client.
 type history struct {
 	client     int
 	user       *clientv3.Client
@@ -70,7 +70,7 @@ func (h *history) run(ctx context.Context) {
 	}
 }
 
-// What is there once it is done.
+// The value of the key afterwards.
 func (o *operation) after() string {
 	switch {
 	case o.kind == write || o.swapped:

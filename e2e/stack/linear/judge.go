@@ -35,8 +35,8 @@ var model = porcupine.Model{
 	},
 }
 
-// Judges each key by itself. What was never answered is known from those who watched: either it happened before they heard of it, or
-// never.
+// Checks each key separately. The result of an operation without an answer is known from the watches: either it
+// happened before its event arrived, or never.
 func judge(folder string, histories []history, seen []event, report *report) error {
 	heard := map[string]int64{}
 	for _, e := range seen {

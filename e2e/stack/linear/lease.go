@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A key that lives as long as its lease.
+// A key that exists as long as its lease.
 type lease struct {
 	key     string
 	ttl     time.Duration
@@ -62,7 +62,7 @@ func (h *holder) hold(ctx context.Context, key string) bool {
 		time.Sleep(time.Second)
 	}
 	if rand.IntN(2) == 0 {
-		// Whether it was done or not: it may be gone from here on.
+		// Whether it succeeds or not: the key may be gone from here on.
 		held.revoked = true
 		now, cancel = call()
 		_, _ = h.user.Revoke(now, grant.ID)
@@ -72,7 +72,7 @@ func (h *holder) hold(ctx context.Context, key string) bool {
 	return true
 }
 
-// Keys that went before their time.
+// Counts keys that were deleted before their lease could expire.
 func (h *holder) faults(events []event) int {
 	gone := map[string]int64{}
 	for _, e := range events {

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// Of each value that fills it.
+	// The size of each value of the initial data.
 	size = 10 << 10
-	// Requests underway while it is filled.
+	// Parallel requests while these data are written.
 	atOnce = 64
-	// Longer than any test.
+	// The time to live of leases, s: longer than any test.
 	ttl = 24 * 3600
 	// Clients that write, and how often each does.
 	writers  = 4
 	loadPace = 20 * time.Millisecond
 	// Leases that are renewed.
 	held = 16
-	// Longer than an etcd may stand still, which is what is measured.
+	// The deadline of a request: longer than an etcd may stall, which is what is measured.
 	patience = time.Minute
-	// Longer is worth a line.
+	// Slower requests are logged.
 	slow = 500 * time.Millisecond
 )
 
@@ -65,8 +65,8 @@ func (t *times) part(of float64) float64 {
 	return ms(t.all[int(of*float64(len(t.all)-1))])
 }
 
-// load MIB LEASES SITE...: fills an etcd with data and leases and says "ready". From then on it writes, and renews leases every second,
-// until stdin closes. The last line is JSON: how long whatever was acknowledged took, and how much was not.
+// load MIB LEASES SITE...: fills an etcd with data and leases and prints "ready". From then on it writes, and renews
+// leases every second, until stdin closes. The last line is JSON: latencies, and the number of failed requests.
 func load(args []string) error {
 	if len(args) < 3 {
 		return fmt.Errorf("usage: linear load MIB LEASES URL,CA,CERTIFICATE,KEY...")
@@ -97,7 +97,7 @@ func load(args []string) error {
 	var doing sync.WaitGroup
 	for i := range writers {
 		doing.Go(func() {
-			// One after the other: a change of leader drops what is underway.
+			// Staggered: a change of leader drops requests in flight.
 			time.Sleep(time.Duration(i) * loadPace / writers)
 			fill(ctx, users[i%len(users)], i, &puts)
 		})
@@ -121,7 +121,7 @@ func load(args []string) error {
 	return err
 }
 
-// Does something so many times, several at once; gives the first error.
+// Calls a function with each number below count, several in parallel; returns the first error.
 func many(count int, do func(int) error) error {
 	var doing sync.WaitGroup
 	errs := make(chan error, atOnce)

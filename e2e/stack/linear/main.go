@@ -1,6 +1,6 @@
-// linear FOLDER SITE...: several users of one etcd who note all that they do and see, until stdin closes. Then it judges
-// whether anybody could tell that this etcd is not one single, immortal thing. SITE is URL,CA,CERTIFICATE,KEY. The last line is
-// JSON; histories that are wrong stay in FOLDER, each with a page.
+// linear FOLDER SITE...: several clients of one etcd record all operations and events, until stdin closes. Then it
+// checks that histories are linearizable, that watches are complete and in order, and that leases do not end early.
+// SITE is URL,CA,CERTIFICATE,KEY. The last line is JSON; histories that are wrong stay in FOLDER, each with a page.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 // Clients that read and write the same keys.
 const clients = 4
 
-// After the last write everything has to reach whoever watches.
+// How long an answer, and the events of the last writes, may take.
 const calm = time.Minute
 
 type report struct {
@@ -66,7 +66,7 @@ func run(folder string, sites []string) (*report, error) {
 	if err != nil {
 		return nil, err
 	}
-	// One that is never disturbed, one at another site, and one that goes and comes back all the time.
+	// One that is never disturbed, one at another site, and one that reconnects all the time.
 	watchers := []*watcher{
 		{user: users[0], next: first + 1, since: since},
 		{user: users[len(users)-1], next: first + 1, since: since},

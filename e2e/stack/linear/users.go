@@ -13,13 +13,13 @@ import (
 	"go.uber.org/zap"
 )
 
-// What everybody here writes begins with this.
+// The prefix of all keys.
 const prefix = "linear/"
 
 // How long an operation may take.
 const deadline = 2 * time.Second
 
-// A client for each site, which begins there and knows all others; the certificates of each site are of its own.
+// A client for each site, whose endpoints begin with that site and include all others. Each site has its own CA.
 func connect(sites []string) ([]*clientv3.Client, error) {
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
 	var urls []string
@@ -58,7 +58,7 @@ func connect(sites []string) ([]*clientv3.Client, error) {
 	return users, nil
 }
 
-// The newest revision, as soon as anybody tells it.
+// The current revision, as soon as any endpoint answers.
 func revision(ctx context.Context, user *clientv3.Client) (int64, error) {
 	for began := time.Now(); ; {
 		now, cancel := context.WithTimeout(ctx, deadline)
@@ -74,9 +74,9 @@ func revision(ctx context.Context, user *clientv3.Client) (int64, error) {
 	}
 }
 
-// Everything that is there once nobody writes any more, and at which revision; all watchers have come that far.
+// All keys after the last write, and their revision; all watchers have reached that.
 func settle(ctx context.Context, users []*clientv3.Client, watchers []*watcher) (*clientv3.GetResponse, int64, error) {
-	// What was proposed and never answered may still come.
+	// Proposals that were never answered may still be applied.
 	time.Sleep(3 * deadline)
 	if _, err := revision(ctx, users[0]); err != nil {
 		return nil, 0, err

@@ -10,24 +10,24 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Something that happened to a key.
+// A change of a key.
 type event struct {
 	key, value string
 	deleted    bool
 	revision   int64
-	at         int64 // when it was heard of
+	at         int64 // when it was received
 }
 
 func (e event) same(other event) bool {
 	return e.key == other.key && e.value == other.value && e.deleted == other.deleted && e.revision == other.revision
 }
 
-// Hears of everything, and goes on where it was when a watch ends.
+// Receives all events, and resumes at the same revision when a watch ends.
 type watcher struct {
 	user    *clientv3.Client
 	next    int64
 	since   func() int64
-	stay    time.Duration // it leaves by itself after this; never if it is zero
+	stay    time.Duration // it ends each watch after this; never if it is zero
 	events  []event
 	resumed int
 	seen    atomic.Int64
@@ -65,21 +65,21 @@ func (w *watcher) once(ctx context.Context) {
 			return
 		}
 	}
-	// Nobody there: not at once again.
+	// Does not reconnect at once.
 	select {
 	case <-ctx.Done():
 	case <-time.After(50 * time.Millisecond):
 	}
 }
 
-// Leases go on ending while the watches do.
+// Removes later events: leases still expire before the watches end.
 func (w *watcher) forget(after int64) {
 	for len(w.events) > 0 && w.events[len(w.events)-1].revision > after {
 		w.events = w.events[:len(w.events)-1]
 	}
 }
 
-// Where it differs from another one, or is out of order.
+// Counts events that differ from those of another watcher, or are out of order.
 func (w *watcher) faults(other []event) int {
 	faults := 0
 	for i, e := range w.events {
@@ -90,7 +90,7 @@ func (w *watcher) faults(other []event) int {
 	return faults + max(0, len(other)-len(w.events))
 }
 
-// What events do not lead to, although it is there in the end; and the other way round.
+// Counts differences between the result of all events and the final data.
 func missing(events []event, last *clientv3.GetResponse) int {
 	there := map[string]string{}
 	for _, e := range events {

@@ -1,4 +1,4 @@
-//! Copies to the other sites and to a store, while the own member leads.
+//! Copies backups to other sites and to a store, while the local member is leader.
 
 use std::time::Duration;
 
@@ -11,26 +11,26 @@ use super::{Backups, Duty};
 use crate::peers::Offer;
 use crate::ports::{Clock as _, Fault, Runtime};
 
-/// Everything is offered again so often: a site may have lost its copies.
+/// All files are offered again at this interval: a site may have lost its copies.
 const OFFER: Duration = Duration::from_mins(5);
-/// After something went wrong; twice as long each time.
+/// After an error; doubled each time.
 const AGAIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_mins(1);
-/// A site that takes nothing for so long is told of: an agent that is updated is back by then.
+/// A site that accepts nothing for so long is reported: an agent that is being updated is back by then.
 const PATIENCE_MS: u64 = 120_000;
 
-/// Who gets copies.
+/// A receiver of copies.
 pub(super) enum Holder<'a> {
     /// The agent of another site.
     Site(&'a SiteName),
-    /// An agent of this site that waits, by its pod.
+    /// A standby replica of this site, by its pod.
     Keeper(&'a str, &'a Channel),
-    /// What the spec names, and what is known to lie there.
+    /// The store that the spec names, and what it is known to contain.
     Store(&'a str, Option<Box<Stock>>),
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Brings somebody whatever they lack of the newest chain, for ever.
+    /// Keeps a receiver supplied with the newest backup set. Never returns.
     pub(super) async fn copy(&self, duty: &Duty, mut holder: Holder<'_>) {
         let (site, to) = match holder {
             Holder::Site(site) => (site, site.as_str()),
@@ -40,7 +40,7 @@ impl<R: Runtime> Backups<R> {
         let (mut news, mut good, mut wait) = (self.vault.news(), self.clock.now_ms(), AGAIN);
         loop {
             news.mark_unchanged();
-            // In a box: this waits most of the time, several times for each federation.
+            // Boxed: this waits most of the time, several times for each federation.
             let brought = Box::pin(async {
                 match &mut holder {
                     Holder::Site(site) => self.bring(duty, self.peers.way(site)?).await,
@@ -52,11 +52,11 @@ impl<R: Runtime> Backups<R> {
                 Ok(()) => {
                     (good, wait) = (self.clock.now_ms(), AGAIN);
                     self.vault.trouble(to, None);
-                    // Either is a reason to look again.
+                    // Both lead to the next offer.
                     let _ = tokio::time::timeout(OFFER, news.changed()).await;
                 }
                 Err(fault) => {
-                    tracing::debug!(federation = %self.names.federation, to, %fault, "no copy yet");
+                    tracing::debug!(federation = %self.names.federation, to, %fault, "backup not copied yet");
                     if self.clock.now_ms().saturating_sub(good) > PATIENCE_MS {
                         let why = format!("{to}: {fault}");
                         let trouble = Reason::new(Code::BackupNotCopied).site(site).place(why);

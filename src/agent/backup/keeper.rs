@@ -1,5 +1,5 @@
-//! An agent that waits for its turn keeps copies of what the active one of its site saves: a federation in a single cluster has no
-//! other site that could (backup.md 4). When its turn comes, the backups are there already.
+//! A standby replica keeps copies of the backups that the active agent makes: a federation in a single Kubernetes
+//! cluster has no other site for them (docs/design/backup.md). They are there when the replica becomes active.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,8 +11,8 @@ use quorate_link::drain::Drain;
 
 use super::vault::Vault;
 
-/// The vaults of all federations of which copies came. Its caller is the active agent and nobody else: it has no record by which it
-/// could judge.
+/// The local backup stores of all federations with copies here. Only the active agent may call it: a standby replica
+/// has no record to judge others by.
 pub struct Keeper {
     config: Arc<SiteConfig>,
     program: PathBuf,
@@ -21,12 +21,12 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// For the time until `drain` is signalled.
+    /// Works until `drain` is signalled.
     pub fn new(config: Arc<SiteConfig>, program: PathBuf, drain: Drain) -> Self {
         Self { config, program, vaults: Mutex::default(), drain }
     }
 
-    /// The copies of a federation.
+    /// The backup store of a federation.
     pub(crate) async fn vault(&self, federation: &FederationKey, uid: Uid) -> Vault {
         let vault = {
             let mut vaults = self.vaults.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,7 +65,7 @@ mod tests {
     use crate::peers::{FederationPeers, Mesh, Offer, Setup};
     use crate::ports::Sender;
 
-    /// A replica of a site, with a state folder and an address of its own.
+    /// A replica of a site, with its own state folder and address.
     fn replica(state: &std::path::Path, site: &str) -> Arc<SiteConfig> {
         let [a, b, c, _] = rand::random::<[u8; 4]>();
         let (address, state) = (IpAddr::from(Ipv4Addr::new(127, a.max(1), b, c.max(1))), state.display());
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), Vec::<Uuid>::new());
         assert_eq!(drain.finish(Duration::from_secs(5)).await, 0);
 
-        // Its turn has come.
+        // It becomes the active agent.
         let vault = Vault::of(&config, &key, "/bin/false".into());
         vault.open(UID).await;
         assert_eq!(vault.held().last, Revision(5));

@@ -1,10 +1,10 @@
-//! Backups without a line of configuration (backup.md 4). The agent beside the raft leader saves what etcd holds, and copies it to
-//! the agents of other sites; each keeps its copies on its own [`vault`], which `quorate snapshot` reads like any other backup.
+//! Automatic backups (docs/design/backup.md). The agent beside the raft leader backs etcd up and copies the files to
+//! the agents of other sites. Each has its own [`vault`], which `quorate snapshot` reads like any other backup.
 //!
-//! A bucket that the spec names gets the same files, and is a backup of its own.
+//! A bucket that the spec names gets the same files, and is a complete backup of its own.
 //!
-//! Being the one that saves gives no authority over anything (rule I17). Two may save at once while a leader changes: a revision has
-//! one content, so their files only overlap.
+//! Making backups gives no authority over anything (rule I17). Two agents may do it at once during a leader change: a
+//! revision has one content, so their files only overlap.
 
 mod child;
 mod copy;
@@ -31,28 +31,28 @@ use crate::ports::{Fault, Runtime, Sender};
 use copy::Holder;
 use vault::Vault;
 
-/// How often a site that does not save looks after its copies.
+/// How often a site that makes no backups checks its copies.
 const LOOK: Duration = Duration::from_mins(1);
 
-/// What the one who saves works with.
+/// The parts that automatic backups need.
 pub struct Backups<R> {
-    /// Who this is.
+    /// The site and the federation.
     pub names: Names,
-    /// Gives segments.
+    /// Provides backup files.
     pub runtime: Arc<R>,
-    /// Gives hashes.
+    /// Provides hashes.
     pub etcd: Arc<EtcdPorts>,
-    /// Who gets copies.
+    /// Receive copies.
     pub peers: FederationPeers,
-    /// Where they lie here.
+    /// The local backup store.
     pub vault: Vault,
-    /// Time.
+    /// The clock.
     pub clock: SiteClock,
-    /// Says who leads.
+    /// Provides the state of the federation, with its leader.
     pub federation: Handle,
 }
 
-/// For which etcd, and from which member.
+/// What has to be backed up, and from which member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Duty {
     uid: Uid,
@@ -62,7 +62,7 @@ struct Duty {
     others: Vec<SiteName>,
     /// The URL of a bucket or a folder.
     store: Option<String>,
-    /// By which name its credentials are found; none = those of the agent.
+    /// The name of its credentials; none = those of the agent.
     credentials: Option<String>,
     schedule: Schedule,
 }
@@ -73,7 +73,7 @@ impl Duty {
     }
 }
 
-/// The own member as it was seen last, if it leads.
+/// The local member as it was seen last, if it is leader.
 fn leading<'a>(snapshot: &'a Snapshot, me: &SiteName) -> Option<(&'a Slot, &'a Status)> {
     let view = snapshot.view.as_ref().filter(|view| view.own_leads)?;
     let own = view.sites.iter().find(|site| site.name == *me)?.observation.as_ref()?;
@@ -95,7 +95,7 @@ fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Works until the federation's task ends.
+    /// Runs until the federation's task ends.
     pub async fn run(self) {
         let mut snapshots = self.federation.watch();
         loop {
@@ -110,14 +110,14 @@ impl<R: Runtime> Backups<R> {
             let work = async {
                 let Some(duty) = &duty else {
                     self.vault.resign();
-                    // What could not be read is tried again: others send their copies.
+                    // What could not be read is retried: other sites send their copies.
                     tokio::time::sleep(LOOK).await;
                     return;
                 };
                 let sites = duty.others.iter().map(Holder::Site);
                 let store = duty.store.iter().map(|url| Holder::Store(url, None));
                 let copies = sites.chain(store).map(|holder| self.copy(duty, holder));
-                // In a box: only the agent beside a leader has this to do.
+                // Boxed: only the agent beside a leader needs this.
                 let all = future::join3(self.save(duty), future::join_all(copies), self.copy_here(duty));
                 Box::pin(all).await;
             };
@@ -131,13 +131,13 @@ impl<R: Runtime> Backups<R> {
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Copies to the agents of this site that wait, where there are not enough other sites.
+    /// Copies to the standby replicas of this site, where there are not enough other sites.
     async fn copy_here(&self, duty: &Duty) {
         let mut keepers = self.peers.keepers();
         while needs_keepers(duty.others.len()) {
             let here = keepers.borrow_and_update().clone();
             let copies = here.iter().map(|(pod, channel)| self.copy(duty, Holder::Keeper(pod, channel)));
-            // They never end; without any there is nothing to do.
+            // They never return; without any there is nothing to do.
             let copies = future::join_all(copies).then(|_| future::pending());
             tokio::select! {
                 () = copies => {}
@@ -148,7 +148,7 @@ impl<R: Runtime> Backups<R> {
     }
 }
 
-/// Waits until there is another duty; false if the task has ended.
+/// Waits until the duty changes; false if the task has ended.
 async fn other(
     snapshots: &mut watch::Receiver<Arc<Snapshot>>,
     me: &SiteName,

@@ -1,4 +1,4 @@
-//! The newest backup of a vault as one file, for a member that does not see the disk of its agent.
+//! Packs the newest backup into one file, for a member that has no access to the disk of its agent.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tokio::fs::{self, File};
 use super::child;
 use crate::ports::Fault;
 
-/// Makes it; `program` is `quorate`, `place` the folder of the vault. Nothing is left of the file once it is closed.
+/// Creates the file; `program` is `quorate`, `place` the folder of the backups. The file disappears when it is closed.
 pub(crate) async fn packed(program: &Path, place: &Path, uid: Uid) -> Result<File, Fault> {
     let path = place.join("restore.qseg");
     let gone = fs::remove_file(&path).await;

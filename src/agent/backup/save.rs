@@ -1,4 +1,4 @@
-//! Saves what the own member holds, while it leads.
+//! Backs up the local member, while it is leader.
 
 use std::time::Duration;
 
@@ -18,26 +18,26 @@ use super::{Backups, Duty, fault, leading};
 use crate::host::ThreadRng;
 use crate::ports::{Etcd as _, Interrupted, Rng as _, Runtime};
 
-/// How often it is asked whether something is due.
+/// How often it is checked whether a backup is due.
 const BEAT: Duration = Duration::from_secs(1);
-/// After something went wrong; twice as long each time.
+/// After an error; doubled each time.
 const AGAIN: Duration = Duration::from_secs(5);
 const AGAIN_MAX: Duration = Duration::from_mins(5);
-/// With each so many files the living etcd is asked for a hash.
+/// etcd is asked for a hash once per this many files.
 const HASH_EACH: usize = 10;
-/// How long that may take.
+/// The time limit for that.
 const HASH: Duration = Duration::from_mins(1);
 
 impl<R: Runtime> Backups<R> {
-    /// Saves whatever is due, for ever.
+    /// Makes every backup that is due. Never returns.
     pub(super) async fn save(&self, duty: &Duty) {
-        // How long the next changes wait, and since when there are changes that are not saved, if that is known.
+        // Since when the next changes wait, and since when there are changes without a backup, if that is known.
         let (mut pace, mut safe, mut wait) = (Clock::start(), None, AGAIN);
-        // How long they may have waited before: the interval goes on through another leader, agent or spec.
+        // How long they had waited before: the interval continues through a change of leader, agent or spec.
         let mut before_ms = None;
-        // Full snapshots for lack of changes come ever more seldom: each reads everything.
+        // Full snapshots because of missing changes become ever less frequent: each reads everything.
         let mut rest = AGAIN;
-        // The changes after the last segment cannot be had, or nobody knows what else has changed.
+        // The changes after the last file are not available, or something else may have changed too.
         let mut broken = false;
         loop {
             self.vault.open(duty.uid).await;
@@ -73,7 +73,7 @@ impl<R: Runtime> Backups<R> {
             let after = chain.as_ref().filter(|_| work == Work::Changes);
             let begun = Clock::start();
             let saved = match self.vault.room_for(work == Work::Full, size).await {
-                // In a box: this waits most of the time, once for each federation.
+                // Boxed: this waits most of the time, once for each federation.
                 Ok(()) => Box::pin(self.segment(duty, after)).await,
                 Err(full) => Err(full.into()),
             };
@@ -88,7 +88,7 @@ impl<R: Runtime> Backups<R> {
                     broken = true;
                     let after_rev = chain.map_or(0, |chain| chain.last.0.cast_unsigned());
                     let gap = Some(Break { after_rev, reason: "Gap".to_owned() });
-                    // For people: what is missing shows in the files themselves.
+                    // For operators: the gap also shows in the files themselves.
                     drop(self.vault.keep(Entry { gap, ..self.entry(duty, Kind::Break) }).await);
                     tokio::time::sleep(rest).await;
                     rest = (rest * 2).min(AGAIN_MAX);
@@ -103,7 +103,7 @@ impl<R: Runtime> Backups<R> {
         }
     }
 
-    /// Saves everything, or what came after a chain of files.
+    /// Makes a full backup, or an incremental one that continues a backup set.
     async fn segment(&self, duty: &Duty, after: Option<&Chain>) -> Result<(), Interrupted> {
         let mut parts = self.runtime.segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(()) };
@@ -119,7 +119,9 @@ impl<R: Runtime> Backups<R> {
             && found.auth != chain.auth
         {
             self.vault.discard(&federation, &id).await;
-            return Err(Interrupted::Gone("users or roles were changed, which no one can read".to_owned()));
+            return Err(Interrupted::Gone(
+                "users or roles were changed, which incremental backups do not contain".to_owned(),
+            ));
         }
         let status = self.etcd.status(&duty.slot).await;
         let asked = after.is_none_or(|chain| chain.files.len().is_multiple_of(HASH_EACH));
@@ -144,8 +146,8 @@ impl<R: Runtime> Backups<R> {
         Entry { federation: duty.uid.to_string(), ..identity.entry(kind, None) }
     }
 
-    /// The hash of all that is `saved`. A large etcd would read it all: it is asked for what it remembers of the data before some
-    /// compaction, which have to be in the backup.
+    /// The hash of all data up to `saved`. A large etcd would have to read everything: it is asked for a hash in
+    /// memory, of the data before some compaction. These have to be in the backup.
     async fn hash(&self, duty: &Duty, saved: u64, small: bool) -> Option<Hash> {
         let (revision, hash) = if small {
             let at = Revision(i64::try_from(saved).ok()?);

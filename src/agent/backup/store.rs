@@ -1,5 +1,5 @@
-//! The same files in a bucket or a folder that the spec names, as a backup of its own: `quorate snapshot` reads and restores it there
-//! when no site is left.
+//! Copies the backup files to a bucket or a folder that the spec names, as a complete backup: `quorate snapshot` can
+//! restore it when no site is left.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,16 @@ use super::{Backups, Duty, fault};
 use crate::host::ThreadRng;
 use crate::ports::{Fault, Rng as _, Runtime, Variables};
 
-/// Read from a file here at once.
+/// Bytes that are read from a local file at once.
 const PART: u64 = 1 << 20;
 
-/// A store and what is known to lie there.
+/// A store and what it is known to contain.
 pub(super) struct Stock {
     store: Store,
     journal: Journal,
     /// Its own credentials, if it has any.
     credentials: Option<Variables>,
-    /// It keeps two writers apart. Where it does not, nothing is ever removed (backup.md 2.3).
+    /// Whether it separates two writers. Otherwise nothing is ever deleted (docs/design/backup.md).
     excludes: bool,
 }
 
@@ -45,11 +45,11 @@ impl Stock {
         let probe = format!("{}/probe/{}", folder(federation), Uuid::from_u128(ThreadRng.uuid()));
         let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
         if !excludes {
-            // While a leader changes two sites may save, and an entry that one of them writes over breaks the whole chain.
+            // During a leader change two sites may write; an overwritten entry would break the whole backup set.
             store = open(&format!("{}/{site}", store.url()))?.of_one_writer();
             tracing::warn!(
                 url = store.url(),
-                "this store does not keep two writers apart: each site saves into its own folder, and old backups stay for ever"
+                "this store does not support conditional writes: each site has its own folder, and nothing is ever deleted"
             );
         }
         let journal = Journal::read(&store, federation).await.map_err(|error| fault(&error))?;
@@ -60,7 +60,7 @@ impl Stock {
         live(&self.journal.entries).into_iter().map(|(_, segment)| segment.id.clone()).collect()
     }
 
-    /// Takes the file of an entry, and then the entry.
+    /// Copies the file of an entry, then adds the entry.
     async fn take(&mut self, from: &Store, entry: Entry) -> Result<(), Fault> {
         let segment = entry.segment.as_ref().ok_or_else(|| Fault::new("the entry names no file"))?;
         let place = format!("{}/{}", folder(&entry.federation), segment.key);
@@ -82,7 +82,7 @@ impl Stock {
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Brings a store whatever it lacks of the newest chain. After an error nobody knows what is there.
+    /// Copies what a store lacks of the newest backup set. After an error its content is unknown, and read again.
     pub(super) async fn stow(
         &self,
         duty: &Duty,
@@ -106,7 +106,7 @@ impl<R: Runtime> Backups<R> {
         Ok(Box::new(Stock::open(url, credentials, site, &federation).await?))
     }
 
-    /// Gives back what is known, unless all of it is read again: it must not grow for ever.
+    /// Returns what is known, unless everything is to be read again: it must not grow without limit.
     async fn stowed(&self, duty: &Duty, mut stock: Box<Stock>) -> Result<Option<Box<Stock>>, Fault> {
         let Some(chain) = self.vault.chain(duty.epoch).await else { return Ok(Some(stock)) };
         let (there, mut full) = (stock.holds(), false);
@@ -116,13 +116,13 @@ impl<R: Runtime> Backups<R> {
             stock.take(&self.vault.store()?, entry).await?;
         }
         if full && stock.excludes {
-            // What stays is what `quorate snapshot prune` keeps.
+            // What stays is the same as with `quorate snapshot prune`.
             let thinned = self
                 .vault
                 .thin(stock.store.url(), &["--of", &duty.uid.to_string()], stock.credentials.as_ref())
                 .await;
             if let Err(fault) = thinned {
-                tracing::warn!(store = stock.store.url(), %fault, "the backup there was not verified; nothing was removed");
+                tracing::warn!(store = stock.store.url(), %fault, "backup not verified; nothing was deleted");
             }
         }
         Ok((!full).then_some(stock))

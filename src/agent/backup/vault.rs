@@ -1,7 +1,7 @@
-//! The backups of one federation at this site: a folder that `quorate snapshot` reads like any other backup, with a limit to its size.
+//! The local backup store of one federation: a folder with a size limit, which `quorate snapshot` reads like any other.
 //!
-//! Each site has a manifest of its own, in the order in which things came here. What is remembered of it is little: an agent may have
-//! a thousand federations.
+//! Each site has its own manifest, in the order in which files arrived. Only a summary of it stays in memory: an agent
+//! may have a thousand federations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -28,11 +28,11 @@ use uuid::Uuid;
 use super::{child, fault};
 use crate::ports::{Fault, Variables};
 
-/// A disk keeps this much free, or a twentieth of itself if that is less.
+/// This much of a disk stays free, or a twentieth of it if that is less.
 const FREE: u64 = 1 << 30;
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
-/// How long a verification that failed rests.
+/// Pause after a failed verification.
 const AGAIN: Duration = Duration::from_mins(10);
 
 /// See the module; cheap to clone.
@@ -43,47 +43,47 @@ pub struct Vault(Arc<Inner>);
 struct Inner {
     site: SiteName,
     folder: PathBuf,
-    /// `quorate`, which verifies and prunes in a process of its own.
+    /// `quorate`, which verifies and prunes as a subprocess.
     program: PathBuf,
-    /// The most that may lie there, in bytes.
+    /// The size limit, in bytes.
     most: AtomicU64,
     state: Turn<Option<State>>,
     held: watch::Sender<Copies>,
-    /// By the site or URL that gets no copies.
+    /// What blocks backups, by the site or URL that it affects.
     troubles: Mutex<BTreeMap<String, Reason>>,
-    /// The pods of this site that hold the newest backups too.
+    /// The pods of the standby replicas that hold the newest backups too.
     keepers: Mutex<BTreeSet<String>>,
-    /// Since when there may be changes that no verified backup has; none if nobody here knows.
+    /// Since when there may be changes that no verified backup contains; none if that is unknown here.
     covered: Mutex<Option<Clock>>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Without its entries.
+    /// The manifest, without its entries.
     journal: Journal,
-    /// In the order in which they were begun.
+    /// The backup sets, in the order of their creation.
     chains: Vec<Chain>,
-    /// The newest one that is known to be good.
+    /// The newest one that is verified.
     verified: Option<String>,
     used: u64,
 }
 
-/// A full snapshot and the changes after it.
+/// A backup set: a full snapshot and the incremental backups after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Chain {
     pub(super) id: String,
     epoch: u64,
-    /// Seconds since 1970.
+    /// Creation time, in seconds since 1970.
     pub(super) made_s: u64,
-    /// Bytes of the full snapshot.
+    /// Size of the full snapshot in bytes.
     size: u64,
     pub(super) full: Revision,
     pub(super) last: Revision,
     /// When its last file was made, in seconds since 1970.
     pub(super) last_s: u64,
-    /// Rises with each change of users and roles.
+    /// Increases with each change of users and roles.
     pub(super) auth: u64,
-    /// Its files, with the numbers of their entries.
+    /// Its files, with the numbers of their manifest entries.
     pub(super) files: Vec<(Uuid, u64)>,
 }
 
@@ -100,7 +100,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl State {
-    /// Takes note of an entry of a file that is there.
+    /// Adds the entry of an existing file.
     fn note(&mut self, entry: &Entry, segment: &Segment) {
         self.used += segment.size;
         let last = revision(segment.last_rev);
@@ -125,7 +125,7 @@ impl State {
         }
     }
 
-    /// The one that goes furthest.
+    /// The one with the most recent data.
     fn newest(&self) -> Option<&Chain> {
         self.chains.iter().max_by_key(|chain| (chain.epoch, chain.last))
     }
@@ -136,14 +136,14 @@ impl State {
 }
 
 impl Vault {
-    /// The vault of a federation in the state folder of an agent.
+    /// The backup store of a federation in the state folder of an agent.
     pub fn of(config: &SiteConfig, federation: &FederationKey, program: PathBuf) -> Self {
-        // Not in the folder of the members: theirs is etcd's.
+        // Not in the folder of the members, which is on etcd's disk.
         let name = format!("{}.{}", federation.namespace, federation.name);
         Self::new(config.site.clone(), config.state_dir.join("backups").join(name), program)
     }
 
-    /// The vault of a site in a folder that may not exist yet.
+    /// The backup store of a site in a folder that may not exist yet.
     pub fn new(site: SiteName, folder: PathBuf, program: PathBuf) -> Self {
         let (none, epoch) = (Revision(0), Epoch(0));
         let held = Copies {
@@ -169,17 +169,17 @@ impl Vault {
         }))
     }
 
-    /// Where the supervisors of this host find it.
+    /// The path for the supervisors of this host.
     pub fn place(&self) -> String {
         self.0.folder.display().to_string()
     }
 
-    /// What lies there.
+    /// A summary of the content.
     pub fn held(&self) -> Copies {
         self.0.held.borrow().clone()
     }
 
-    /// Somebody at this site wants something saved now.
+    /// Requests a backup now.
     pub fn want(&self, more: Wanted) {
         self.0.held.send_if_modified(|held| {
             let all = held.wanted.and(more);
@@ -187,8 +187,8 @@ impl Vault {
         });
     }
 
-    /// A removal waits for a fresh backup (rule I17): everything up to a revision is saved now. Not while the full snapshot is being
-    /// verified, which is what it waits for then; saving more would not end that sooner.
+    /// Requests a backup up to a revision, because a removal waits for a recent one (rule I17). Not while the full
+    /// snapshot is being verified: then the removal waits for that, and more backups would not speed it up.
     pub fn refresh(&self, revision: Revision) {
         let Ok(state) = self.0.state.try_lock() else { return };
         let verified = state.as_ref().is_some_and(State::newest_is_verified);
@@ -198,13 +198,15 @@ impl Vault {
         }
     }
 
-    /// For how many seconds at most there are changes that no verified backup has, by the minute (rule I17); none if another site saves.
+    /// For how many seconds at most there have been changes that no verified backup contains, in whole minutes (rule
+    /// I17); none if another site makes the backups.
     pub fn age_s(&self) -> Option<u64> {
         let covered = *lock(&self.0.covered);
         covered.map(|since| since.elapsed().as_secs() / 60 * 60)
     }
 
-    /// Everything up to a moment is in a chain. That counts once its full snapshot is verified; until then the chain before it does.
+    /// Everything up to a moment is in a backup set. That counts once its full snapshot is verified; until then the
+    /// previous set counts.
     pub(super) async fn cover(&self, chain: &str, since: Clock) {
         let state = self.0.state.lock().await;
         if state.as_ref().is_some_and(|state| state.verified.as_deref() == Some(chain)) {
@@ -212,17 +214,17 @@ impl Vault {
         }
     }
 
-    /// Hears of everything new.
+    /// A receiver for changes of the summary.
     pub(super) fn news(&self) -> watch::Receiver<Copies> {
         self.0.held.subscribe()
     }
 
-    /// How many bytes may lie there.
+    /// The size limit in bytes.
     pub fn most(&self) -> u64 {
         self.0.most.load(Ordering::Relaxed)
     }
 
-    /// So many bytes may lie there.
+    /// Sets the size limit in bytes.
     pub fn limit(&self, bytes: u64) {
         self.0.most.store(bytes, Ordering::Relaxed);
     }
@@ -232,7 +234,7 @@ impl Vault {
         store.map_err(|error| Fault::from_error(&error))
     }
 
-    /// Reads what is there, if that was not done. What cannot be read is told, and tried again the next time.
+    /// Reads the content, unless that is done. An error is reported, and the next call tries again.
     pub(super) async fn open(&self, uid: Uid) {
         let mut state = self.0.state.lock().await;
         if state.is_none() {
@@ -246,8 +248,8 @@ impl Vault {
         }
     }
 
-    /// Removes what no entry names: it was cut off by the end of the last agent, or goes since an entry says so. Only before anything
-    /// new comes: a file is there before its entry.
+    /// Deletes files without an entry: the last agent ended while writing them, or an entry has retired them. Only
+    /// before new files arrive, because a file exists before its entry.
     async fn sweep(&self, uid: Uid) -> Result<State, Fault> {
         durable::create_folder(&self.0.folder).map_err(|error| Fault::from_error(&error))?;
         let (state, live) = self.read(uid).await?;
@@ -261,7 +263,7 @@ impl Vault {
         Ok(state)
     }
 
-    /// The manifest, and the keys of the files that it names.
+    /// Reads the manifest; also returns the keys of the files that it names.
     async fn read(&self, uid: Uid) -> Result<(State, Vec<String>), Fault> {
         let journal = Journal::read(&self.store()?, &uid.to_string()).await;
         let mut journal = journal.map_err(|error| fault(&error))?;
@@ -296,7 +298,7 @@ impl Vault {
         });
     }
 
-    /// What stands in the way of a site or a store, or that nothing does any more.
+    /// Sets what blocks a site or a store, or that nothing does any more.
     pub(super) fn trouble(&self, of: &str, trouble: Option<Reason>) {
         {
             let mut troubles = lock(&self.0.troubles);
@@ -312,14 +314,14 @@ impl Vault {
         self.tell(None);
     }
 
-    /// Another pod of this site holds the newest backups.
+    /// A standby replica of this site holds the newest backups.
     pub(super) fn kept_by(&self, pod: &str) {
         if lock(&self.0.keepers).insert(pod.to_owned()) {
             self.tell(None);
         }
     }
 
-    /// What is known of these pods is of yesterday.
+    /// Forgets what is known about these pods.
     pub(super) fn left<'a>(&self, pods: impl Iterator<Item = &'a String>) {
         for pod in pods {
             lock(&self.0.keepers).remove(pod);
@@ -328,7 +330,7 @@ impl Vault {
         self.tell(None);
     }
 
-    /// Another site saves now, and tells what stands in its way.
+    /// Another site makes the backups now, and reports what blocks them.
     pub(super) fn resign(&self) {
         lock(&self.0.keepers).clear();
         lock(&self.0.troubles).clear();
@@ -336,20 +338,20 @@ impl Vault {
         self.tell(None);
     }
 
-    /// The newest chain of an epoch.
+    /// The newest backup set, if it is of this epoch.
     pub(super) async fn chain(&self, epoch: Epoch) -> Option<Chain> {
         let state = self.0.state.lock().await;
         state.as_ref()?.newest().cloned().filter(|chain| chain.epoch == epoch.0)
     }
 
-    /// The entry of a file again.
+    /// Reads the entry of a file again.
     pub(super) async fn entry(&self, (id, seq): (Uuid, u64)) -> Result<Entry, Fault> {
         let journal = self.0.state.lock().await.as_ref().map(|state| state.journal.clone());
         let journal = journal.ok_or_else(unread)?;
         journal.entry(seq, &id.to_string()).await.map_err(|error| fault(&error))
     }
 
-    /// Which of these files are not here.
+    /// The files of this list that are missing here.
     pub async fn lacks(&self, ids: Vec<Uuid>) -> Vec<Uuid> {
         let state = self.0.state.lock().await;
         let chains = || state.iter().flat_map(|state| &state.chains);
@@ -357,19 +359,19 @@ impl Vault {
         ids.into_iter().filter(|id| !here(id)).collect()
     }
 
-    /// From now on a file that was written counts.
+    /// Adds an entry to the manifest; only then does its file count.
     pub(super) async fn keep(&self, entry: Entry) -> Result<(), Fault> {
         let mut turn = self.0.state.lock().await;
         let state = turn.as_mut().ok_or_else(unread)?;
         if let Some(segment) = &entry.segment {
-            // Whoever sweeps has the same turn: what is there now stays.
+            // Deleting files without an entry needs the same lock: a file that exists now stays.
             let file = self.0.folder.join(folder(&entry.federation)).join(&segment.key);
             std::fs::metadata(file).map_err(|error| Fault::from_error(&error))?;
         }
         let entry = match state.journal.append(entry).await {
             Ok(entry) => entry,
             Err(error) => {
-                // Nobody knows whether the entry is there. What is, is read again, and a file without one is swept then.
+                // The entry may have been written or not. The manifest is read again, and its file deleted if not.
                 *turn = None;
                 return Err(fault(&error));
             }
@@ -382,7 +384,7 @@ impl Vault {
         Ok(())
     }
 
-    /// Takes a copy that another site has made. Gives the SHA-256 of what is safe here.
+    /// Stores a copy from another site. Returns the SHA-256 of what is durable here.
     pub async fn take(
         &self,
         (uid, epoch): (Uid, Epoch),
@@ -390,13 +392,13 @@ impl Vault {
         parts: impl Stream<Item = Result<Vec<u8>, Fault>> + Send,
     ) -> Result<String, Fault> {
         let segment = entry.segment.as_ref().ok_or_else(|| Fault::new("it names no file"))?;
-        // Never a path that somebody else has made up.
+        // The path is built from a valid id, and never taken from a peer.
         let id = Uuid::parse_str(&segment.id).map_err(|error| Fault::from_error(&error))?;
         let (federation, name) = (uid.to_string(), id.to_string());
         if entry.federation != federation || segment.key != key(&name) {
             return Err(Fault::new("it belongs to another federation"));
         }
-        // A restore takes the highest one: it has to be one that this site has agreed to.
+        // A restore uses the highest epoch, so it has to be one that this site has agreed to.
         if entry.epoch > epoch.0 {
             return Err(Fault::new(format!(
                 "it is of epoch {}, and this site is in epoch {epoch}",
@@ -427,7 +429,7 @@ impl Vault {
         Ok(sha256)
     }
 
-    /// A file without an entry goes; what is left of it goes with the next start.
+    /// Deletes a file without an entry; if that fails, the next start does it.
     pub(super) async fn discard(&self, federation: &str, id: &str) {
         if let Ok(store) = self.store()
             && let Err(error) = store.remove(&format!("{}/{}", folder(federation), key(id))).await
@@ -436,13 +438,13 @@ impl Vault {
         }
     }
 
-    /// Whether there is room for what is saved next: a full snapshot takes about as much as the last one.
+    /// Checks that there is room for the next backup: a full snapshot takes about as much as the last one.
     pub(super) async fn room_for(&self, full: bool, database: u64) -> Result<(), Fault> {
         let before = self.0.state.lock().await.as_ref().and_then(|state| Some(state.newest()?.size));
         self.room(if full { before.unwrap_or(database) } else { 0 }).await
     }
 
-    /// Whether so many bytes more may lie here (backup.md 4): a backup must never fill a disk that others need.
+    /// Checks that so many more bytes fit (docs/design/backup.md): a backup must never fill a disk that others need.
     async fn room(&self, bytes: u64) -> Result<(), Fault> {
         let used = self.0.state.lock().await.as_ref().map(|state| state.used).ok_or_else(unread)?;
         let most = self.0.most.load(Ordering::Relaxed);
@@ -450,7 +452,7 @@ impl Vault {
         let place = self.0.folder.display();
         if needed > most / 20 * 19 {
             let text = format!(
-                "{place} may hold {most} bytes, and {needed} would lie there; raise spec.etcd.quotaBytes"
+                "{place} is limited to {most} bytes, and {needed} are needed; raise spec.etcd.quotaBytes"
             );
             return Err(Fault::new(text));
         }
@@ -459,13 +461,13 @@ impl Vault {
         let kept = FREE.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
         if free.saturating_sub(bytes) < kept {
             return Err(Fault::new(format!(
-                "the disk of {place} has {free} bytes left, and keeps {kept} free"
+                "the disk of {place} has {free} bytes left, and {kept} must stay free"
             )));
         }
         Ok(())
     }
 
-    /// Verifies each new full snapshot, and lets old files go once that is done; for ever.
+    /// Verifies each new full snapshot, and then deletes expired files. Never returns.
     pub(super) async fn tend(&self) {
         let mut news = self.news();
         loop {
@@ -474,23 +476,23 @@ impl Vault {
             if chain.as_ref().is_some_and(|chain| good.as_deref() != Some(chain.as_str()))
                 && let Err(fault) = self.prune().await
             {
-                tracing::warn!(%fault, "the backups here were not verified; nothing was removed");
+                tracing::warn!(%fault, "backups not verified; nothing was deleted");
                 tokio::time::sleep(AGAIN).await;
                 continue;
             }
-            // The sender lives as long as this.
+            // This does not fail: the sender lives as long as `self`.
             let _ = news.wait_for(|held| held.chain != chain).await;
         }
     }
 
-    /// Verifies the newest backup at a place, and lets old ones go once it is good: in a process of its own.
+    /// Verifies the newest backup at a place in a subprocess, and deletes expired ones if it is good.
     pub(super) async fn thin(
         &self,
         place: &str,
         options: &[&str],
         credentials: Option<&Variables>,
     ) -> Result<(), Fault> {
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = AT_ONCE.acquire().await;
         let mut prune = child::snapshot(&self.0.program, &self.0.folder);
         if let Some(variables) = credentials {
@@ -500,10 +502,10 @@ impl Vault {
     }
 
     async fn prune(&self) -> Result<(), Fault> {
-        // Half of the room is for the next chain, as long as it is not verified.
+        // Half of the room is for the next backup set, as long as that is not verified.
         let most = self.0.most.load(Ordering::Relaxed) / 2;
         self.thin(&self.place(), &["--max-size", &(most >> 20).to_string()], None).await?;
-        // What is left, and the entries that came.
+        // The remaining files, and the new entries.
         let mut state = self.0.state.lock().await;
         let federation = state.as_ref().map(|state| state.journal.federation());
         if let Some(uid) = federation.and_then(|federation| federation.parse().ok()) {

@@ -1,5 +1,5 @@
-//! Takes over an etcd that quorate did not create (ADR 4): its CA, its members at the site that declares them, and the
-//! record once it was seen as declared.
+//! Adopts an external etcd (ADR 4): its CA, its members at the site that declares them, and the record once the etcd
+//! was seen as declared.
 
 use std::sync::Arc;
 
@@ -19,31 +19,31 @@ const AGAIN_MS: u64 = 1_000;
 /// Certificates are renewed at two thirds of ninety days.
 const RENEW_MS: u64 = 10 * 60 * 1000;
 
-/// Digest of the foreign roots that are trusted; none = that there are none.
+/// Digest of the external roots that are trusted; none = there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Trusted(Option<Digest>);
 
-/// What is known of the foreign CA at this site.
+/// The state of the external CA at this site.
 #[derive(Debug, Default)]
 pub(super) struct Adopting {
-    /// What was made known; none = nothing yet.
+    /// The roots in force; none = not set yet.
     trusted: Option<Trusted>,
     asking: bool,
     again_at: u64,
-    /// For which slots was asked.
+    /// The slots of the last request.
     slots: Vec<(Slot, PeerUrl)>,
-    /// Certificates without which the own slots cannot be filled; none = not looked yet.
+    /// Missing certificates without which the local slots cannot be filled; none = not checked yet.
     missing: Option<usize>,
     failed: Option<String>,
 }
 
 impl<W: World> Federation<W> {
-    /// The foreign etcd that the effective spec, or before that the ballot's, takes over.
+    /// The external etcd that is adopted by the effective spec or, before the bootstrap, by that of the ballot.
     pub(super) fn adopts(&self) -> Option<&AdoptSpec> {
         self.agreed()?.adopt.as_ref()
     }
 
-    /// The same, if this site speaks for it and it may have members still.
+    /// The same, if this site declares it and it may still have members.
     pub(super) fn declares(&self) -> Option<AdoptSpec> {
         let adopt = self.adopts().filter(|adopt| adopt.cluster == self.names.site)?;
         let listed = self.listed();
@@ -51,12 +51,12 @@ impl<W: World> Federation<W> {
         (!over).then(|| adopt.clone())
     }
 
-    /// A member that quorate did not create: its URL tells no slot.
+    /// Whether quorate did not create a member: its URL names no slot.
     pub(super) fn foreign(&self, member: &ListedMember) -> bool {
         member.peer_url.slot(&self.names.federation.name).is_none()
     }
 
-    /// Makes the foreign CA known here, and gets certificates of it for the own slots.
+    /// Trusts the external CA, and gets its certificates for the local slots.
     pub(super) fn prepare_adoption(&mut self) {
         let Some(spec) = self.agreed().cloned() else { return };
         let roots = spec.adopt.as_ref().map(|adopt| adopt.peer_ca.as_str());
@@ -66,8 +66,8 @@ impl<W: World> Federation<W> {
                 Ok(changed) => {
                     self.adopting = Adopting { trusted, ..Adopting::default() };
                     if changed {
-                        let text = if roots.is_some() { "is trusted" } else { "is trusted no longer" };
-                        self.event("ForeignPeerCA", format!("the CA of the foreign peers {text}"));
+                        let text = if roots.is_some() { "is trusted" } else { "is no longer trusted" };
+                        self.event("ForeignPeerCA", format!("the peer CA of the external etcd {text}"));
                         self.ports.runtime.renew();
                     }
                 }
@@ -91,7 +91,7 @@ impl<W: World> Federation<W> {
         }
         self.adopting.asking = true;
         if self.adopting.slots != slots {
-            self.adopting.missing = None; // what was known was about other slots
+            self.adopting.missing = None; // the old number is that of other slots
             self.adopting.slots.clone_from(&slots);
         }
         let (adoption, peers) = (Arc::clone(&self.ports.adoption), Arc::clone(&self.ports.peers));
@@ -128,7 +128,7 @@ impl<W: World> Federation<W> {
             Err(error) => (self.adopting.missing, Some(error)),
         };
         if missing == Some(0) && self.adopting.missing != Some(0) {
-            let text = "the foreign CA has certified the peer side of this site".to_owned();
+            let text = "the external CA has signed the peer certificates of this site".to_owned();
             self.event("ForeignCertificates", text);
         }
         self.adopting.missing = missing;
@@ -143,18 +143,22 @@ impl<W: World> Federation<W> {
     fn adoption_failed(&mut self, error: &Fault) {
         let text = error.to_string();
         if self.adopting.failed.as_ref() != Some(&text) {
-            tracing::warn!(federation = %self.names.federation, %error, "no certificate of the foreign CA yet; it is asked for again");
+            tracing::warn!(
+                federation = %self.names.federation,
+                %error,
+                "no certificate of the external CA yet; will retry"
+            );
             self.adopting.failed = Some(text);
         }
     }
 
-    /// Own members could not speak with foreign ones yet: their supervisors are not started.
+    /// Whether local members could not connect to external ones yet: their supervisors are not started.
     pub(super) fn uncertified(&self) -> bool {
-        // Of a slot that got its address just now nobody knows yet.
+        // The certificates of a slot with a new address were not checked yet.
         self.adopts().is_some() && (self.adopting.missing != Some(0) || self.adopting.slots != self.urls())
     }
 
-    /// Why the own slots are not offered yet: a member must be able to reach the foreign ones before it is added.
+    /// Why the local slots are not offered yet: a member must be able to reach the external ones before it is added.
     pub(super) fn held_up(&self) -> Option<Reason> {
         self.adopts()?;
         let about = |code: Code| Reason::new(code).site(&self.names.site);
@@ -167,7 +171,7 @@ impl<W: World> Federation<W> {
         Some(about(Code::AdoptPeerUnreachable).member(silent.id))
     }
 
-    /// Signs for a site of this federation, or gives what a person has signed (only at the site that declares).
+    /// Signs for a site of this federation, or returns what the operator has signed (only at the declaring site).
     pub(super) async fn certify(
         &mut self,
         site: &SiteName,
@@ -183,13 +187,18 @@ impl<W: World> Federation<W> {
         let adoption = Arc::clone(&self.ports.adoption);
         adoption.certify(site, uid, request).await.map_err(|error| {
             if self.repeats.is_new(format!("certificate for {site}: {error}")) {
-                tracing::warn!(federation = %self.names.federation, peer = %site, %error, "the foreign CA certifies nothing");
+                tracing::warn!(
+                    federation = %self.names.federation,
+                    peer = %site,
+                    %error,
+                    "no certificate of the external CA"
+                );
             }
             refused(Code::AdoptCertificateMissing)
         })
     }
 
-    /// The foreign members, spoken for by this site: their status is all that can be said of them.
+    /// The external members, for which this site speaks: nothing but their status is known.
     pub(super) fn foreign_members(&self) -> Vec<LocalMember> {
         let Some(adopt) = self.declares() else { return Vec::new() };
         let speak = |m: ListedMember| {
@@ -197,13 +206,13 @@ impl<W: World> Federation<W> {
             let status = self.look.status(&slot).filter(|s| s.member == m.id).cloned();
             LocalMember {
                 slot,
-                // It has none of ours; the id of the member is as unique.
+                // It has no incarnation; the id of the member is as unique.
                 incarnation: IncarnationId(u128::from(m.id.0)),
                 state: IncarnationState::Voter,
                 member: Some(m.id),
                 peer_url: m.peer_url,
                 process: if status.is_some() { Process::Running } else { Process::Unknown },
-                // Its flags are its owner's: they are neither known nor compared.
+                // Its flags belong to its owner: they are neither known nor compared.
                 options: None,
                 moves_to: None,
                 restart: false,
@@ -215,7 +224,7 @@ impl<W: World> Federation<W> {
         self.listed().into_iter().filter(|m| self.foreign(m)).map(speak).collect()
     }
 
-    /// The grant is complete: once the foreign etcd is seen as declared, the record takes it. Nothing is started.
+    /// All votes are there: once the external etcd is seen as declared, the record adopts it. Nothing is started.
     pub(super) async fn take_over(&mut self) -> bool {
         let Some(adopt) = self.declares() else { return false };
         let statuses: Vec<Status> = self.look.foreign().cloned().collect();
@@ -227,7 +236,7 @@ impl<W: World> Federation<W> {
                 if taken {
                     let members = self.listed().len();
                     let text =
-                        format!("cluster {} with {members} foreign members is adopted", seeded.cluster);
+                        format!("cluster {} with {members} external members is adopted", seeded.cluster);
                     self.event("Adopted", text);
                     self.look.soon();
                 }

@@ -1,4 +1,4 @@
-//! Takes back the alarms that their members have left behind.
+//! Disarms alarms that have outlived their members.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use quorate_core::membership::alarm;
 use super::{Event, Federation};
 use crate::ports::{Etcd as _, World};
 
-/// From one attempt to the next: meanwhile the members tell that the alarm is gone.
+/// Between two attempts: meanwhile the members report that the alarm is gone.
 const PACE_MS: u64 = 5_000;
 
 impl<W: World> Federation<W> {
-    /// Disarms at the own leading member what nobody is left to warn of.
+    /// Disarms such an alarm at the local member, if that is leader.
     pub(super) fn disarm(&mut self, now: u64) {
         if now < self.look.disarm_due {
             return;
         }
         let Some(over) = self.last.view.as_ref().and_then(alarm::outlived) else { return };
         let Some((slot, _, _, list)) = self.look.claim.clone() else { return };
-        // What the view says may be from before the alarm.
+        // The view may be older than the alarm.
         if over.kind == AlarmKind::Corrupt && !self.look.comparisons.proven_since_alarm(&list) {
             return;
         }
@@ -33,8 +33,8 @@ impl<W: World> Federation<W> {
             self.look.soon();
             let (member, kind) = (alarm.member, alarm.kind);
             let whose = match member.0 {
-                0 => "that named nobody".to_owned(),
-                _ => format!("of member {member}, which is listed no more"),
+                0 => "that named no member".to_owned(),
+                _ => format!("of member {member}, which is no longer listed"),
             };
             self.event("AlarmDisarmed", format!("{kind:?} {whose}"));
         }

@@ -1,4 +1,4 @@
-//! Answers peers: persist first, then reply (safety.md 4, rule I18).
+//! Answers peers: persist first, then reply (docs/design/agreement.md, rule I18).
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use quorate_core::intent::record::Witness;
 use super::{Federation, Question, Reply};
 use crate::ports::World;
 
-/// What a site said that has no part in this federation yet.
+/// The observation of a site that does not participate in this federation yet.
 pub(super) struct Stranger {
     pub(super) observation: Arc<SiteObservation>,
     pub(super) true_at: u64,
@@ -18,7 +18,7 @@ pub(super) struct Stranger {
 }
 
 impl<W: World> Federation<W> {
-    /// Takes note of what a peer saw.
+    /// Takes the observation of a peer.
     pub(super) fn hear(
         &mut self,
         site: &SiteName,
@@ -33,7 +33,7 @@ impl<W: World> Federation<W> {
             self.strangers.insert(site.clone(), stranger);
             return;
         }
-        // What was kept for this task and what comes directly can overtake each other.
+        // Stored observations and direct ones can overtake each other.
         if self.arrivals.get(site).is_some_and(|known| *known >= arrival) {
             return;
         }
@@ -41,7 +41,7 @@ impl<W: World> Federation<W> {
         self.tracker.hear(observation, age_ms, now);
     }
 
-    /// A view is still true.
+    /// The last observation of a peer is still valid.
     pub(super) fn fresh_view(&mut self, site: &SiteName, arrival: u64, age_ms: u64) {
         let now = self.now();
         if self.arrivals.get(site) == Some(&arrival) {
@@ -57,7 +57,7 @@ impl<W: World> Federation<W> {
             return Reply::NameTaken(self.record.uid.is_some() || self.missing.is_some());
         }
         if !self.may_speak(site) {
-            // A site that the own CR does not name may still bring this one in: the activation names both.
+            // A site that the local CR does not name may still add this one: the activation names both.
             let brings = match &question {
                 Question::Propose(intent) => intent.spec.as_ref(),
                 Question::Resolve(resolution) => resolution.intent.spec.as_ref(),
@@ -73,7 +73,11 @@ impl<W: World> Federation<W> {
             if !brings.is_some_and(|spec| spec.has_site(&self.names.site)) {
                 self.metrics.refused("NotAMember");
                 if self.repeats.is_new(format!("{site} asks")) {
-                    tracing::warn!(federation = %self.names.federation, peer = %site, "a site without a part in this federation asks");
+                    tracing::warn!(
+                        federation = %self.names.federation,
+                        peer = %site,
+                        "refused a request from a site outside the federation"
+                    );
                 }
                 return Reply::NotAMember;
             }
@@ -135,7 +139,12 @@ impl<W: World> Federation<W> {
                     Err(reason) => {
                         self.metrics.refused(reason.code.name());
                         if self.repeats.is_new(format!("intent of {site}: {reason}")) {
-                            tracing::warn!(federation = %self.names.federation, peer = %site, %reason, "intent refused");
+                            tracing::warn!(
+                                federation = %self.names.federation,
+                                peer = %site,
+                                %reason,
+                                "intent refused"
+                            );
                         }
                     }
                 }
@@ -150,9 +159,9 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Takes note of how an intent ended; whether that is written down.
+    /// Records the result of an intent; returns whether that is durable.
     async fn ended(&mut self, site: &SiteName, resolution: &Resolution) -> bool {
-        if self.missing.is_some() || !self.believes(site, "how an intent ended").await {
+        if self.missing.is_some() || !self.believes(site, "result of an intent").await {
             return false;
         }
         let next = self.record.resolve(resolution);

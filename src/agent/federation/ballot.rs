@@ -1,4 +1,4 @@
-//! The birth of a federation (safety.md 7): does what [`quorate_core::ballot`] says.
+//! The bootstrap of a federation (docs/design/agreement.md): performs the moves of [`quorate_core::ballot`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,33 +16,33 @@ use super::{Answers, Event, Federation, OwnSpec, waiting};
 use crate::births;
 use crate::ports::{Peers as _, Runtime as _, World};
 
-/// How long one round of asking may take.
+/// The time limit for one round of requests.
 const ROUND: Duration = Duration::from_secs(3);
-/// Between two rounds: votes also come by gossip.
+/// Between two rounds: votes also arrive by gossip.
 const AGAIN_MS: u64 = 500;
-/// An agent without a part in the federation has so long to say whether it has one of this name.
+/// The time limit for a non-participant to answer whether it has a federation of this name.
 const NAMING: Duration = Duration::from_secs(1);
-/// How long such a word counts.
+/// How long such an answer is valid.
 const NAMED_MS: u64 = 3_000;
 
-/// The coordinator's questions that are on their way.
+/// The pending requests of the coordinator.
 #[derive(Debug, Default)]
 pub(super) struct Asking {
     asked: bool,
     again_at: u64,
-    /// Own clock since which only a distance is waited for.
+    /// Local clock since which only a round-trip time is missing.
     measuring_since: Option<u64>,
-    /// Agents outside of the spec that have a record of this name, and the own clock at which they said so.
+    /// The non-participants that have a record of this name, and the local clock at their answers.
     named: Option<(Vec<SiteName>, u64)>,
     naming: bool,
-    /// What is waited for before birth.
+    /// What the bootstrap waits for.
     pub(super) waits: Option<Reason>,
 }
 
 impl<W: World> Federation<W> {
-    /// One move towards birth; true if the record changed.
+    /// One move of the bootstrap; true if the record changed.
     pub(super) async fn born(&mut self) -> bool {
-        // After a disaster a site may have nothing left: its person has said what is to become of it.
+        // After a disaster a site may have no data left; the operator decides in spec.restore what happens then.
         if !self.given_up() && self.unknown_past() {
             return true;
         }
@@ -54,18 +54,18 @@ impl<W: World> Federation<W> {
         self.towards_birth(&own).await
     }
 
-    /// Whether others know more of this site than its record does; then that is missing.
+    /// Whether other sites know more about this site than its record does; then the record counts as missing.
     fn unknown_past(&mut self) -> bool {
         if self.record.uid.is_none() && self.record.incarnations.is_empty() && self.listed_here() {
-            // A member was added for this site, which nobody does before its agent has acknowledged it.
-            let why = "other sites list a member of this one, but there is no record of it";
+            // A member was added for this site, which requires an acknowledgement of its agent.
+            let why = "other sites list a member at this one, but there is no record of it";
             self.event("NoRecord", why.to_owned());
             self.missing = Some(why.to_owned());
             return true;
         }
         if let Some(site) = self.rolled_back() {
             let why = format!(
-                "site {site} has seen higher numbers from here than the record holds: it is an old copy"
+                "site {site} has seen higher numbers from here than the record contains: it is an old copy"
             );
             self.event("NoRecord", why.clone());
             self.missing = Some(why);
@@ -73,7 +73,7 @@ impl<W: World> Federation<W> {
         }
         if let Some(slot) = self.unknown_life() {
             let why =
-                format!("{slot} holds a member that the record does not know: the record is an old copy");
+                format!("{slot} has a member that the record does not contain: the record is an old copy");
             self.event("NoRecord", why.clone());
             self.missing = Some(why);
             return true;
@@ -81,7 +81,7 @@ impl<W: World> Federation<W> {
         false
     }
 
-    /// The next move of the ballot, done.
+    /// Performs the next move of the ballot.
     async fn towards_birth(&mut self, own: &OwnSpec) -> bool {
         let now = self.now();
         let heard = self.tracker.heard(now);
@@ -105,7 +105,7 @@ impl<W: World> Federation<W> {
             BallotMove::Mint { uid, epoch } => {
                 let uid = uid.unwrap_or_else(|| Uid(self.fresh()));
                 let ballot = Arc::new(ballot::mint(situation, uid, epoch));
-                // A federation that begins anew has its name already.
+                // A federation that is restored has its name already.
                 let free = ballot.restore.is_some() || self.name_is_free(&own.spec);
                 free && self.has_turn() && self.mint(&ballot).await
             }
@@ -123,7 +123,7 @@ impl<W: World> Federation<W> {
                     let (cluster, member) = (seeded.cluster, seeded.member);
                     let text = match self.adopts() {
                         Some(adopt) => format!("cluster {cluster} was adopted by {}", adopt.cluster),
-                        None => format!("cluster {cluster} was born at {member}"),
+                        None => format!("cluster {cluster} was bootstrapped with member {member}"),
                     };
                     self.event("Seeded", text);
                     true
@@ -144,10 +144,10 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The own CR begins anew from a backup, and nobody has seen this site vote for that yet: whatever it has forgotten is over.
+    /// Whether the local CR requests a restore, and no site has seen this one vote for it: a lost record is obsolete.
     pub(super) fn given_up(&self) -> bool {
         let wanted = self.own.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
-        // Data that nobody knows of may be those that go furthest: their site is excused by name, or it tells of them.
+        // Unknown data may be the most recent ones: their site has to report them, unless the spec names it as lost.
         let kept = |restore: &RestoreSpec| {
             restore.mode == RestoreMode::Survivors && !self.ports.runtime.reports().is_empty()
         };
@@ -156,7 +156,7 @@ impl<W: World> Federation<W> {
         wanted.is_some_and(|restore| forgotten && self.tracker.seen_record().0 < restore.confirm.epoch)
     }
 
-    /// Stops an own member of the old epoch for ever; its directory goes to the archive then. True if the record changed.
+    /// Permanently stops a local member of the old epoch; its directory is archived later. True if the record changed.
     async fn fence(&mut self) -> bool {
         let alive =
             |i: &&Incarnation| (IncarnationState::Added..IncarnationState::Removed).contains(&i.state);
@@ -173,14 +173,14 @@ impl<W: World> Federation<W> {
         fenced
     }
 
-    /// The seed that was let start and never recorded as seeded, if something of it is still here.
+    /// The seed that was started but never recorded as seeded, unless it is archived.
     pub(super) fn interrupted_seed(&self) -> Option<(IncarnationId, Slot)> {
         let interrupted = |i: &&Incarnation| i.seed && i.state > IncarnationState::Planned && !i.archived;
         let seed = self.record.incarnations.iter().find(interrupted)?;
         self.record.seeded.is_none().then(|| (seed.id, seed.slot.clone()))
     }
 
-    /// A started life beside a data directory of this federation and epoch that the record does not name.
+    /// The slot of a started incarnation of this federation and epoch that the record does not contain.
     fn unknown_life(&self) -> Option<Slot> {
         self.record.uid?;
         let reports = self.ports.runtime.reports();
@@ -192,7 +192,7 @@ impl<W: World> Federation<W> {
         reports.iter().find(|r| r.incarnation.as_ref().is_some_and(unknown)).map(|r| r.slot.clone())
     }
 
-    /// What this site checks before it votes.
+    /// The checks of this site before it votes.
     pub(super) fn vote(&self, ballot: &Arc<Ballot>) -> Result<quorate_core::intent::record::Record, Reason> {
         let voter = Voter {
             site: &self.names.site,
@@ -204,9 +204,9 @@ impl<W: World> Federation<W> {
         ballot::vote(&self.record, ballot, voter)
     }
 
-    /// Whether no agent of the mesh has a federation of this name, also of those that the own spec does not name: a
-    /// federation may be on its way here, and its new sites may have their spec before its old ones have. Whoever does not
-    /// answer is not waited for.
+    /// Whether no other agent of the mesh has a federation of this name, including those that the local spec does not
+    /// name: a federation may be moving here, and its new sites may have the spec before the old ones. Agents that do
+    /// not answer are ignored.
     fn name_is_free(&mut self, spec: &Spec) -> bool {
         let now = self.now();
         match &self.ballot.named {
@@ -244,7 +244,7 @@ impl<W: World> Federation<W> {
         self.ballot.named = Some((taken, self.now()));
     }
 
-    /// Whether this birth may begin beside those that go on.
+    /// Whether this bootstrap may start beside those in progress.
     fn has_turn(&mut self) -> bool {
         let turn = self.settings.births.enter(&self.names.federation, self.now());
         if !turn {
@@ -300,7 +300,7 @@ impl<W: World> Federation<W> {
         for (site, reply) in replies {
             match reply {
                 Ok(summary) => {
-                    // As good as gossip, and sooner.
+                    // The same as by gossip, but sooner.
                     let Some(old) = self.tracker.observation(&site) else { continue };
                     let mut observation = (**old).clone();
                     observation.record = Arc::new(summary);
@@ -310,14 +310,14 @@ impl<W: World> Federation<W> {
                 Err(reason) => {
                     self.metrics.refused(reason.code.name());
                     if self.repeats.is_new(format!("no vote of {site}: {reason}")) {
-                        tracing::warn!(federation = %self.names.federation, site = %site, %reason, "no vote");
+                        tracing::warn!(federation = %self.names.federation, site = %site, %reason, "site did not vote");
                     }
                 }
             }
         }
     }
 
-    /// The grant is complete: plans the seed's incarnation, once.
+    /// All votes are there: plans the seed's incarnation, once.
     async fn seed(&mut self, ballot: &Ballot) -> bool {
         let planned = node::current(&self.record, &ballot.seed);
         if planned.is_some_and(|i| i.seed || i.state > IncarnationState::Planned) {
@@ -325,7 +325,7 @@ impl<W: World> Federation<W> {
         }
         let id = IncarnationId(self.fresh());
         let mut next = self.record.clone();
-        // Nothing was ever started under it.
+        // A planned incarnation was never started.
         next.incarnations.retain(|i| i.slot != ballot.seed || i.state != IncarnationState::Planned);
         let seed = node::planned(&next, &ballot.seed, id, true);
         next.incarnations.push(seed);

@@ -1,4 +1,4 @@
-//! Compacts where nobody else does, before the database is full.
+//! Compacts the history if no client does, before the database is full.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use super::{Event, Federation};
 use crate::ports::{Etcd as _, World};
 
 impl<W: World> Federation<W> {
-    /// Follows the revisions of the own member, so that whoever leads next knows how old they are, and compacts if it leads.
+    /// Tracks the revisions of the local member, so that the next leader knows their age, and compacts if it is leader.
     pub(super) fn compact(&mut self, now: u64) {
         let mut own = self.look.statuses.iter().filter(|(slot, _)| !slot.is_external());
         let Some((slot, status)) = own.next() else { return };
         self.look.history.note(now, status.revision);
         let leads = self.look.claim.as_ref().is_some_and(|(leading, ..)| leading == slot);
         let Some((spec, _)) = self.spec().filter(|_| leads) else { return };
-        // A person has decided otherwise.
+        // The operator has configured the compaction.
         if spec.etcd.as_ref().is_some_and(|etcd| etcd.auto_compaction_mode.is_some()) {
             return;
         }

@@ -12,28 +12,28 @@ use quorate_core::reason::Code;
 use super::{Event, Federation};
 use crate::ports::{Etcd as _, World};
 
-/// From one attempt to the next, if it said nothing.
+/// Between two attempts, if the first gave no result.
 const PACE_MS: u64 = 1_000;
-/// How old a comparison may get: a disk can spoil the data of a member that was well, and nothing else would show it.
+/// How old a comparison may get: a disk can corrupt the data of a healthy member, and nothing else would show it.
 const AGAIN_MS: u64 = 60 * 60 * 1_000;
 
-/// A member, and whether it was a voter then.
+/// A member, and whether it was a voter at that time.
 type Compared = (MemberId, bool);
 
-/// What was compared under this leadership.
+/// The comparisons under the current leadership.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
     pub(super) checks: BTreeMap<Compared, DataCheck>,
-    /// Own clock.
+    /// Local clock at the last comparison.
     at: BTreeMap<Compared, u64>,
-    /// How often each gave no answer, and until when it rests for that.
+    /// How often each gave no result, and until when it is skipped for that.
     misses: BTreeMap<Compared, (u32, u64)>,
-    /// Voters whose data were those of the leader at some time.
+    /// Voters whose data were once equal to the leader's.
     equal_once: BTreeSet<MemberId>,
     under: Option<(MemberId, Term)>,
-    /// etcd had found other data somewhere.
+    /// Whether etcd has found a difference: a CORRUPT alarm is active.
     alarmed: bool,
-    /// How somebody is being compared, and since when.
+    /// The method and the start of the comparison in progress.
     underway: Option<(Way, u64)>,
     due: u64,
 }
@@ -51,8 +51,8 @@ impl Comparisons {
 }
 
 impl<W: World> Federation<W> {
-    /// Compares each learner and each alive voter with the own leading member, if that is due: once per leadership, when it comes
-    /// back, and every hour (S55).
+    /// Compares each learner and each alive voter with the local leader when that is due: once per leadership, when a
+    /// member comes back, and every hour.
     pub(super) fn compare(&mut self, now: u64) {
         let all = &mut self.look.comparisons;
         if all.underway.is_some() || now < all.due {
@@ -63,43 +63,47 @@ impl<W: World> Federation<W> {
             return;
         };
         let leadership = Some((*leader, *term));
-        // Who does not answer would only hold the others up.
+        // Only alive voters: a member that does not answer would delay the others.
         let view = self.last.view.as_ref();
         let mut alarms = view.into_iter().flat_map(|view| &view.alarms);
         let alarmed = alarms.any(|alarm| alarm.kind == AlarmKind::Corrupt);
-        // What was equal before etcd found a difference proves nothing any more.
+        // Results from before etcd found a difference prove nothing any more.
         if all.under != leadership || (alarmed && !all.alarmed) {
             let equal_once = std::mem::take(&mut all.equal_once);
             *all = Comparisons { under: leadership, equal_once, ..Comparisons::default() };
         }
         all.alarmed = alarmed;
         let alive = |id: MemberId| view.and_then(|view| view.member(id)).is_some_and(|m| m.life.alive());
-        // Whoever was away may come back with other data. A difference that was seen stays until it is looked at again.
+        // A member that was away may come back with other data. A difference stays until the next comparison.
         all.checks.retain(|(id, as_voter), check| {
             list.get(*id).is_some() && (!as_voter || !check.equal || alive(*id))
         });
         let all = &self.look.comparisons;
+        let Some((revision, size)) = self.look.statuses.get(slot).map(|s| (s.revision, s.db_size)) else {
+            return;
+        };
+        // An alarm that names no member is resolved by comparing all members with each other. That needs one revision:
+        // writes have stopped, but the first result can be of a revision before the last write.
+        let current = |check: &DataCheck| !alarmed || check.revision >= revision;
         let wanted = |m: &&ListedMember| {
             let key = (m.id, !m.learner);
             let open = m.id != *leader && !m.name.is_empty() && (m.learner || alive(m.id));
             let fresh = |at: &u64| now.saturating_sub(*at) < AGAIN_MS;
-            let known = all.checks.contains_key(&key) && all.at.get(&key).is_some_and(fresh);
+            let known = all.checks.get(&key).is_some_and(current) && all.at.get(&key).is_some_and(fresh);
             open && !known && all.misses.get(&key).is_none_or(|(_, until)| now >= *until)
         };
-        // A learner waits for it, voters only if a step comes; and the removal of a learner that never answers is one.
+        // Learners come first because they wait for it, while voters need it only before a step. But the removal of a
+        // learner that never answers is such a step.
         let misses = |m: &ListedMember| all.misses.get(&(m.id, !m.learner)).map(|(misses, _)| *misses);
         let Some(member) = list.iter().filter(wanted).min_by_key(|m| (misses(m), !m.learner)) else { return };
-        let Some((revision, size)) = self.look.statuses.get(slot).map(|s| (s.revision, s.db_size)) else {
-            return;
-        };
         let Some(target) = self.target(member) else { return };
-        // After a CORRUPT alarm nothing is written until this is known.
+        // After a CORRUPT alarm etcd accepts no writes until this is known.
         let waits =
             alarmed || self.last.decision.reason().is_some_and(|reason| reason.code == Code::DataUnproven);
-        // Rule I9: whoever has just become a voter is compared once more, and removed at once if its data differ.
+        // Rule I9: a new voter is compared once more, and removed immediately if its data differ.
         let promoted = all.at.contains_key(&(member.id, false)) && !all.at.contains_key(&(member.id, true));
         let way = comparison::way(size, member.learner || promoted, waits);
-        // The leader has the most to do: a follower whose data are known to be the same may stand in for it.
+        // The leader has the highest load: a follower whose data are known to be equal may replace it here.
         let stands_in =
             |m: &&ListedMember| m.id != *leader && m.id != member.id && alive(m.id) && all.equal(m.id);
         let instead = list.iter().find(stands_in).filter(|_| way == Way::Large).and_then(|m| self.target(m));
@@ -131,7 +135,7 @@ impl<W: World> Federation<W> {
                     }
                 })
             };
-            // Hashes of different compact revisions say nothing: it is tried again.
+            // Hashes with different compacted revisions are not comparable: retried.
             let comparable = hashes.await.filter(|(_, ours, theirs)| ours.compacted == theirs.compacted);
             let check = comparable.map(|(revision, ours, theirs)| DataCheck {
                 member: id,
@@ -159,7 +163,7 @@ impl<W: World> Federation<W> {
             }
             return;
         };
-        // The next one need not wait: each member is compared once.
+        // The next comparison need not wait: each member is compared once.
         all.due = 0;
         all.at.insert((member, as_voter), now);
         check.was_equal = all.equal_once.contains(&member);

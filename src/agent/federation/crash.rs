@@ -1,8 +1,9 @@
-//! Moments at which a test ends the agent: only with the feature `crash-points`, which no release has.
+//! Moments at which a test kills the agent: only with the feature `crash-points`, which no release has.
 //!
-//! The file `<stateDir>/crash-point` names one, or one on each line of which the first to come counts: the step, the number of the effect in its run, and the effect that would be
-//! next, as in `Promote 7 Send`. All effects before it are done, it is not begun. Two moments lie within an effect: the own
-//! record is written, and no other agent was told of it (`ProposeOwn`, `TellOwn`).
+//! Each line of the file `<stateDir>/crash-point` names one; the first that is reached counts. It consists of the step,
+//! the number of the effect in its run, and the next effect, as in `Promote 7 Send`: all effects before it are done, it
+//! has not begun. Two moments lie within an effect: the local record is written, and no other agent knows
+//! (`ProposeOwn`, `TellOwn`).
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -15,12 +16,12 @@ compile_error!("crash-points is for tests: leave the feature out of a release bu
 
 static FILE: OnceLock<PathBuf> = OnceLock::new();
 
-/// Looks for the file in this state folder from now on.
+/// Watches for the file in this state folder from now on.
 pub(crate) fn arm(state_dir: &Path) {
     FILE.get_or_init(|| state_dir.join("crash-point"));
 }
 
-/// The effect as the file names it.
+/// The name of an effect in the file.
 pub(super) const fn name(effect: &Effect) -> &'static str {
     match effect {
         Effect::ProveRole => "ProveRole",
@@ -35,7 +36,7 @@ pub(super) const fn name(effect: &Effect) -> &'static str {
     }
 }
 
-/// Ends the agent the hard way if this is the moment that the file names.
+/// Kills the agent if the file names this moment.
 pub(super) fn reached(step: &str, number: u32, moment: &str) {
     let Some(file) = FILE.get() else { return };
     let Ok(wanted) = std::fs::read_to_string(file) else { return };
@@ -43,7 +44,7 @@ pub(super) fn reached(step: &str, number: u32, moment: &str) {
     if !wanted.lines().any(|line| line.trim() == now) {
         return;
     }
-    // Once: the agent that is started next goes on.
+    // Only once: the next agent continues.
     if std::fs::remove_file(file).is_ok() && kill_process(getpid(), Signal::KILL).is_ok() {
         loop {
             std::thread::park();

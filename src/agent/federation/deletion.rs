@@ -1,4 +1,4 @@
-//! A federation whose `FederatedEtcd` was deleted everywhere stops here; one that is declared again goes on.
+//! Stops a federation whose `FederatedEtcd` was deleted at every site, and resumes it when it is declared again.
 
 use quorate_core::ballot;
 use quorate_core::deletion;
@@ -19,8 +19,8 @@ impl<W: World> Federation<W> {
         let Some(next) = self.record.deleted_by(self.own.is_some(), &deletion) else { return false };
         let stops = next.deleted;
         let persisted = if stops && self.namespace_ends().is_some() {
-            // Nothing can be written there any more, and the record goes with the namespace. Nobody relies on this one: every
-            // other site has heard of the deletion from its own FederatedEtcd.
+            // Nothing can be written there any more, and the record is deleted with the namespace. No site needs it:
+            // the others know of the deletion from their own FederatedEtcd.
             self.record = next;
             true
         } else {
@@ -37,12 +37,12 @@ impl<W: World> Federation<W> {
         persisted
     }
 
-    /// Nothing of it is to run here.
+    /// Whether no member should run here.
     pub(super) fn at_rest(&self) -> bool {
         self.record.departed() || self.record.deleted
     }
 
-    /// What it means that there is no readable record.
+    /// The reason to report while there is no readable record.
     pub(super) fn why_missing(&self) -> Reason {
         let heard = self.tracker.heard(self.now());
         let me = &self.names.site;

@@ -1,66 +1,80 @@
-//! Planned restarts of own members: asks the executor for the one token, and as executor answers who asks
-//! (networking.md 9). What is decided is decided in [`quorate_core::membership::disruption`].
+//! Planned restarts and evictions of local members. This agent requests the one token from the executor, and grants it
+//! as executor (docs/design/rules.md). The decisions are made in [`quorate_core::membership::disruption`].
 
 use std::sync::Arc;
 
 use quorate_core::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
 use quorate_core::id::{MemberId, SiteName, Slot};
 use quorate_core::membership::disruption::{self, DrainGrant, DrainRequest, Tokens};
+use quorate_core::membership::spare::{self, Turn};
 use quorate_core::membership::step::Decision;
 use quorate_core::reason::{Code, Reason};
 
 use super::{Event, Federation};
-use crate::ports::{Peers as _, Runtime as _, Serving, World};
+use crate::ports::{Clock as _, Peers as _, Runtime as _, Serving, World};
 
-/// After a refusal; what stands against a restart takes seconds to pass.
+/// After a refusal: what blocks a restart takes seconds to pass.
 const AGAIN_MS: u64 = 2_000;
-/// What is tried when the host may take away a member, or no longer.
+/// After the refusal of a turn, for which no host waits.
+const SPARE_AGAIN_MS: u64 = 60_000;
+/// The change of what the host may evict, as logs name it.
 const ADMIT: &str = "admit";
 
-/// What goes on about restarts.
+/// The state of planned restarts and evictions.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
-    /// As executor.
+    /// The tokens that this agent grants as executor.
     pub(super) tokens: Tokens,
     asking: bool,
     again_at: u64,
-    /// Why the own member is not restarted yet.
+    /// No turn of a local member is requested before this.
+    spare_at: u64,
+    /// The number of the last turn in which a local member was evicted: one eviction per turn.
+    used: Option<u64>,
+    /// Why the local member is not restarted yet.
     pub(super) refused: Option<Reason>,
     host: Host,
 }
 
-/// What the host may do, so far as it is known.
+/// What the host may evict, as far as known.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Host {
-    /// What an agent before this one has permitted may still stand.
+    /// A permission of an earlier agent may still be in force.
     #[default]
     Unsure,
     /// Nothing.
     Bound,
-    /// It may take away the member of this slot until then, own clock.
+    /// The member of this slot until then, local clock.
     Admitted(Slot, u64),
+    /// The member of this slot in this turn, while the federation can spare it. Its host has not asked for it yet.
+    Spared(Slot, Turn),
 }
 
 impl Drains {
-    /// Nothing is asked for, and nothing is permitted that would have to be taken back.
+    /// Whether nothing is requested, and nothing permitted that would have to be revoked within seconds.
     pub(super) fn rest(&self) -> bool {
-        !self.asking && self.refused.is_none() && self.host == Host::Bound
+        !self.asking && self.refused.is_none() && matches!(self.host, Host::Bound | Host::Spared(..))
     }
 
-    /// Somebody may have changed what binds the host: it is bound once more.
+    /// The permission may have been changed outside quorate: it is revoked once more.
     pub(super) fn distrust(&mut self) {
-        if self.host == Host::Bound {
+        if matches!(self.host, Host::Bound | Host::Spared(..)) {
             self.host = Host::Unsure;
         }
     }
 
-    /// Whether the host may take away the member of a slot.
+    /// Whether the host may evict the member of a slot.
     pub(super) fn admits(&self, slot: &Slot) -> bool {
+        matches!(&self.host, Host::Admitted(admitted, _) | Host::Spared(admitted, _) if admitted == slot)
+    }
+
+    /// The same, and because its host has asked for it.
+    fn lets_go(&self, slot: &Slot) -> bool {
         matches!(&self.host, Host::Admitted(admitted, _) if admitted == slot)
     }
 }
 
-/// A running own member that is to be interrupted.
+/// A running local member that is to be interrupted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Due {
     incarnation: Incarnation,
@@ -68,18 +82,20 @@ pub(crate) struct Due {
     purpose: Purpose,
 }
 
-/// What for.
+/// The purpose of the interruption.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Purpose {
-    /// It runs with other options than it should have now.
+    /// It runs with other options than it should.
     Options {
-        /// Those that it has.
+        /// The options that it has.
         from: Box<EtcdOptions>,
-        /// Those that it is to have.
+        /// The options that it gets.
         to: Box<EtcdOptions>,
     },
-    /// Its host wants to take it away for a while.
+    /// Its host wants to evict it for a while.
     Leave,
+    /// It is its turn to be evicted, should its host want to.
+    Spare(Turn),
 }
 
 /// The executor's answer.
@@ -90,7 +106,7 @@ pub(crate) struct Drained {
 }
 
 impl<W: World> Federation<W> {
-    /// Restarts an own member with the options that it should have, if that is permitted.
+    /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
     pub(super) async fn restart(&mut self) {
         let now = self.now();
         self.bind_host(now).await;
@@ -101,7 +117,7 @@ impl<W: World> Federation<W> {
             self.drains.refused = None;
             return;
         };
-        let request = DrainRequest { member: due.member };
+        let request = DrainRequest { member: due.member, spare: matches!(due.purpose, Purpose::Spare(_)) };
         let Some(view) = self.last.view.as_ref() else { return };
         if view.own_leads {
             let answer = self.grant_token(request);
@@ -120,7 +136,7 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// The own member that is to be restarted now; the leader only while it is alone.
+    /// The local member that is to be interrupted next; the leader only if it is the only voter.
     fn due(&self) -> Option<Due> {
         let view = self.last.view.as_ref()?;
         let effective = self.options()?;
@@ -129,13 +145,13 @@ impl<W: World> Federation<W> {
             let member = i
                 .member
                 .filter(|_| matches!(i.state, IncarnationState::Started | IncarnationState::Voter))?;
-            // One that does not run yet is started with what its last grant says, and comes back here after that.
+            // A member that does not run yet starts with the options of its last grant, and is handled here later.
             let here = |r: &&MemberReport| {
                 let same = r.incarnation.as_ref().is_some_and(|there| there.id == i.id);
                 r.slot == i.slot && r.process == Process::Running && same
             };
             let report = reports.iter().find(here)?;
-            if leaving.contains(&i.slot) && !self.drains.admits(&i.slot) {
+            if leaving.contains(&i.slot) && !self.drains.lets_go(&i.slot) {
                 view.member(member)?;
                 return Some(Due { incarnation: i.clone(), member, purpose: Purpose::Leave });
             }
@@ -150,13 +166,28 @@ impl<W: World> Federation<W> {
             (to != from).then(|| Due { incarnation: i.clone(), member, purpose })
         };
         let mut all = self.record.incarnations.iter().filter_map(due);
-        // The leader's turn comes when it does not lead any more, unless there is nobody else.
+        // The leader waits until it is no longer leader, unless it is the only voter.
         let leads = |due: &Due| view.leader == Some(due.member) && view.voters().count() > 1;
-        all.find(|due| !leads(due))
+        all.find(|due| !leads(due)).or_else(|| self.spare())
     }
 
-    /// Whom an etcd that runs with these options is to trust: others than now only if it has to speak to one of them. Sites
-    /// may be introduced at any time, and a restart is for a member that comes.
+    /// Whose turn it is to be evicted without a request, if an autoscaler needs that and the federation is idle.
+    fn turn_of(&self) -> Option<Turn> {
+        let view = self.last.view.as_ref().filter(|_| self.ports.runtime.autoscaled() && !self.busy())?;
+        spare::turn(view, &self.options()?, self.ports.clock.unix_s())
+    }
+
+    /// The local member whose turn it is, unless it is leader.
+    fn spare(&self) -> Option<Due> {
+        let idle = self.drains.host == Host::Bound && self.now() >= self.drains.spare_at;
+        let turn = self.turn_of().filter(|turn| idle && self.drains.used != Some(turn.number))?;
+        let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
+        let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads)?;
+        Some(Due { incarnation: own.clone(), member: turn.member, purpose: Purpose::Spare(turn) })
+    }
+
+    /// The sites that an etcd with these options should trust. They change only if it has to connect to a new one:
+    /// sites may be introduced at any time, but only a new member is worth a restart.
     pub(super) fn trusts(&self, own: &EtcdOptions, serving: &Serving) -> Vec<SiteName> {
         let effective = self.record.effective.as_ref();
         let mut needed = effective.into_iter().flat_map(|effective| effective.spec.sites());
@@ -164,21 +195,31 @@ impl<W: World> Federation<W> {
         if needed.any(unread) { serving.trusts.clone() } else { own.trusts.clone() }
     }
 
-    /// The answer to a request for the token.
+    /// Handles the executor's answer to a request for the token.
     pub(super) async fn drained(&mut self, drained: Drained) {
         self.drains.asking = false;
         let Drained { due, asked_at, answer } = drained;
         match answer {
             Ok(DrainGrant { begin_ms, .. }) => {
                 let late = self.now().saturating_sub(asked_at) >= begin_ms;
-                // Something may have happened since it was asked.
+                // The situation may have changed since the request.
                 if late || self.local.active() || self.due().as_ref() != Some(&due) {
                     return;
                 }
                 match due.purpose {
                     Purpose::Options { from, to } => self.restart_now(&due.incarnation, &from, *to).await,
-                    Purpose::Leave => self.let_go(due.incarnation.slot, asked_at + begin_ms).await,
+                    Purpose::Leave => {
+                        let slot = due.incarnation.slot;
+                        self.let_go(Host::Admitted(slot.clone(), asked_at + begin_ms), &slot).await;
+                    }
+                    Purpose::Spare(turn) => {
+                        let slot = due.incarnation.slot;
+                        self.let_go(Host::Spared(slot.clone(), turn), &slot).await;
+                    }
                 }
+            }
+            Err(_) if matches!(due.purpose, Purpose::Spare(_)) => {
+                self.drains.spare_at = self.now() + SPARE_AGAIN_MS;
             }
             Err(reason) => self.refuse_restart(reason),
         }
@@ -194,33 +235,45 @@ impl<W: World> Federation<W> {
         self.drains.refused = Some(reason);
     }
 
-    /// The host may take the member away until the token is half over; the rest is for what has begun.
-    async fn let_go(&mut self, slot: Slot, until: u64) {
-        // Told before it is true: whoever asks meanwhile is refused.
-        self.drains.host = Host::Admitted(slot.clone(), until);
-        match self.ports.runtime.admit(Some(&slot)).await {
+    /// Permits the host to evict the member: in its turn, or as long as the token allows a restart to begin.
+    async fn let_go(&mut self, host: Host, slot: &Slot) {
+        let asked = matches!(host, Host::Admitted(..));
+        // Set before the call, so that other requests are refused meanwhile.
+        self.drains.host = host;
+        match self.ports.runtime.admit(Some(slot)).await {
             Ok(()) => {
                 self.drains.refused = None;
                 self.succeeded(ADMIT);
-                self.event("MayLeave", format!("{slot}: its host may take the member away for a while"));
+                if asked {
+                    self.event("MayLeave", format!("{slot}: its host may evict the member for a while"));
+                }
             }
             Err(fault) => {
                 self.refused(ADMIT, &fault);
                 self.drains.host = Host::Unsure;
+                self.drains.spare_at = self.now() + SPARE_AGAIN_MS;
             }
         }
     }
 
-    /// The host may take away nothing any more, once a member has gone or its time is over. It is tried until it is so.
+    /// Revokes the permission once the member was evicted or its time is over; retried until it succeeds.
     async fn bind_host(&mut self, now: u64) {
         let reports = self.ports.runtime.reports();
         let runs = |slot: &Slot| reports.iter().any(|r| r.slot == *slot && r.process == Process::Running);
-        let bound = match &self.drains.host {
+        let stays = match &self.drains.host {
             Host::Bound => true,
             Host::Unsure => false,
             Host::Admitted(slot, until) => now < *until && runs(slot),
+            Host::Spared(slot, turn) if !runs(slot) => {
+                self.drains.used = Some(turn.number);
+                false
+            }
+            Host::Spared(_, turn) => {
+                let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
+                !leads && self.turn_of() == Some(*turn)
+            }
         };
-        if bound {
+        if stays {
             return;
         }
         match self.ports.runtime.admit(None).await {
@@ -244,7 +297,7 @@ impl<W: World> Federation<W> {
         self.grant(grant).await;
     }
 
-    /// Answers a site that wants to restart its own member.
+    /// Answers a site that wants to restart its member.
     pub(super) fn token_for(&mut self, site: &SiteName, request: DrainRequest) -> Result<DrainGrant, Reason> {
         let view = self.last.view.as_ref();
         if view.and_then(|view| view.site_of(request.member)) != Some(site) {
@@ -260,6 +313,7 @@ impl<W: World> Federation<W> {
         let granted = self.drains.tokens.grant(view, request, busy, now);
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
         match &granted {
+            _ if request.spare => {}
             Ok(_) => self.event("RestartPermitted", format!("member {} at {site}", request.member)),
             Err(reason) => self.metrics.refused(reason.code.name()),
         }
@@ -267,7 +321,7 @@ impl<W: World> Federation<W> {
     }
 }
 
-/// What differs, for people.
+/// The changed options, for the event.
 fn change(from: &EtcdOptions, to: &EtcdOptions) -> String {
     let EtcdOptions { version: _, heartbeat_ms, election_ms, quota_bytes, peer_ports, trusts, flags } = to;
     let parts = [
@@ -281,14 +335,14 @@ fn change(from: &EtcdOptions, to: &EtcdOptions) -> String {
     if from.peer_ports != *peer_ports {
         let numbers: Vec<String> = peer_ports.iter().map(ToString::to_string).collect();
         words.push(match numbers.as_slice() {
-            [] => "peers on the port of its peer URL alone".to_owned(),
+            [] => "peers only on the port of its peer URL".to_owned(),
             numbers => format!("peers on the ports {}", numbers.join(" and ")),
         });
     }
     let new: Vec<&str> =
         trusts.iter().filter(|site| !from.trusts.contains(site)).map(SiteName::as_str).collect();
     if !new.is_empty() {
-        words.push(format!("it learns the peer roots of {}", new.join(" and ")));
+        words.push(format!("it reads the peer roots of {}", new.join(" and ")));
     }
     let added = flags.iter().filter(|flag| !from.flags.contains(flag)).map(|flag| format!("--{flag}"));
     words.extend(added);

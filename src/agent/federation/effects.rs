@@ -1,4 +1,4 @@
-//! What the executor's machine asks for, done with real IO.
+//! Performs the effects that the executor's state machine requests, with real IO.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::ports::{Clock, Etcd, Peers as _, World};
 
 /// Once enough agents have answered, the others get this long.
 const GRACE: Duration = Duration::from_millis(300);
-/// An agent that has not answered by then is not waited for.
+/// An agent that has not answered by then is ignored.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 impl<W: World> Federation<W> {
-    /// Starts one effect; its answer if that is known at once.
+    /// Starts one effect; returns its answer if that is known immediately.
     pub(super) async fn start(&mut self, effect: Effect) -> Option<Answer> {
         let slot = self.run.current.as_ref().map(|run| run.slot.clone())?;
         #[cfg(feature = "crash-points")]
@@ -140,12 +140,12 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// The own agent takes note first; a message to others that gets lost costs only a second look.
+    /// Records the result here first. A lost message to another agent only costs it another check.
     async fn tell(&mut self, resolution: Arc<Resolution>, sites: Vec<SiteName>) {
-        // Whoever has a part before it: an activation takes the part away from those that have to hear of it.
+        // Including the participants before it: an activation may remove sites that have to learn of it.
         let mut asked = self.others();
         let next = self.record.resolve(&resolution);
-        // Not durable here: the intent stays open and is judged again.
+        // If this is not durable here, the intent stays pending and is judged again.
         self.persist(next).await;
         #[cfg(feature = "crash-points")]
         self.crash_point("TellOwn", 0);
@@ -161,7 +161,7 @@ impl<W: World> Federation<W> {
                 let (peers, resolution) = (Arc::clone(&peers), Arc::clone(&resolution));
                 async move { peers.resolve(&site, from, &resolution).await }
             };
-            // A lost message costs only a second look.
+            // One answer is enough: a lost message only costs another check.
             ask_all(sites, ask, |told| !told.is_empty()).await;
             Answer::Told
         });
@@ -176,7 +176,7 @@ impl<W: World> Federation<W> {
         self.sites().into_iter().map(|site| (site.clone(), view.voters_at(&site))).collect()
     }
 
-    /// The site of the target, if that is seen alive: its acknowledgement is needed.
+    /// The site of the target if that is alive: its acknowledgement is required.
     fn target_site(&self, kind: &IntentKind) -> Option<SiteName> {
         if let IntentKind::AddLearner { slot, .. } = kind {
             return Some(slot.site.clone());
@@ -190,7 +190,7 @@ fn weight(weights: &[(SiteName, usize)], site: &SiteName) -> usize {
     weights.iter().find(|(name, _)| name == site).map_or(0, |(_, voters)| *voters)
 }
 
-/// Status and linearizable list of the own member; the same term in both.
+/// Status and linearizable list of the local member; it leads only if both have the same term.
 async fn prove<E: Etcd, C: Clock>(etcd: &E, clock: &C, slot: &Slot) -> Option<Role> {
     let status = etcd.status(slot).await?;
     let (list, term) = etcd.list(slot).await?;
@@ -198,7 +198,7 @@ async fn prove<E: Etcd, C: Clock>(etcd: &E, clock: &C, slot: &Slot) -> Option<Ro
     Some(Role { leads, term, list, at_ms: clock.now_ms() })
 }
 
-/// Asks all sites at once; ends when all have answered, when enough have and a grace is over, or after a patience.
+/// Asks all sites at once. Ends when all have answered, `GRACE` after enough have, or after `PATIENCE`.
 async fn ask_all<T, F>(
     sites: Vec<SiteName>,
     ask: impl Fn(SiteName) -> F,
@@ -229,7 +229,7 @@ where
         }
         if !hurried && enough(&replies) {
             hurried = true;
-            // Not later than the patience: the grace is shorter.
+            // From now on the others only have the grace period.
             let soon = tokio::time::sleep(GRACE);
             patience.set(soon);
         }

@@ -1,4 +1,4 @@
-//! Drives [`quorate_core::executor`] with real IO: one run at a time, beside everything else.
+//! Drives [`quorate_core::executor`] with real IO (docs/design/agreement.md), one run at a time.
 
 use std::sync::Arc;
 
@@ -14,24 +14,24 @@ use quorate_core::reason::{Code, Reason};
 use super::{Event, Federation};
 use crate::ports::{Etcd as _, World};
 
-/// After a step that was not taken; etcd itself wants some seconds between changes.
+/// After a step that was not taken; etcd itself requires some seconds between changes.
 const AGAIN_MS: u64 = 500;
-/// A leader whose agent cannot execute gives way at most once in this time (safety.md 4).
+/// A leader whose agent cannot execute hands leadership over at most once in this time.
 const STEP_ASIDE_MS: u64 = 10 * 60 * 1000;
-/// A dropped learner's slot rests.
+/// How long the slot of a dropped learner rests.
 const BACK_OFF_MS: u64 = 30_000;
 
-/// The run that is under way, and what earlier ones left.
+/// The run in progress, and the results of earlier ones.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
     pub(super) current: Option<Run>,
     again_at: u64,
-    /// Too few agents have answered since.
+    /// Local clock since which too few agents answer.
     lonely_since: Option<u64>,
     stepped_aside: Option<u64>,
     successor: Option<MemberId>,
     last_refusal: Option<Reason>,
-    /// Why the last run came to no end.
+    /// Why the last run had no result.
     stuck: Option<Reason>,
 }
 
@@ -39,9 +39,9 @@ pub(super) struct Runs {
 pub(super) struct Run {
     machine: Executor,
     pub(super) slot: Slot,
-    /// The arithmetic when it began, for the event.
+    /// Quorum and fault tolerance at its start, for the event.
     before: String,
-    /// Waiting for a sample that is younger than this.
+    /// Waits for a sample that is more recent than this.
     pub(super) look_after: Option<u64>,
     target: Option<Slot>,
     /// Effects so far.
@@ -59,7 +59,7 @@ impl Runs {
 }
 
 impl<W: World> Federation<W> {
-    /// Starts a run if there is something to execute here.
+    /// Starts a run if this agent has something to execute.
     pub(super) async fn execute(&mut self, view: &View) {
         let now = self.now();
         self.note_loneliness(view, now);
@@ -92,7 +92,7 @@ impl<W: World> Federation<W> {
         self.perform(effect).await;
     }
 
-    /// Why an open intent cannot be ended says more than that it is open.
+    /// Explains why a pending intent cannot be resolved, instead of only that it is pending.
     pub(super) fn explained(&self, decision: Decision, view: &View) -> Decision {
         let open = decision.reason().is_some_and(|reason| reason.code == Code::IntentUnresolved);
         match &self.run.stuck {
@@ -101,12 +101,12 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// An effect has its answer.
+    /// Passes the answer of an effect to the state machine.
     pub(super) async fn answered(&mut self, answer: Answer) {
         let answer = match answer {
-            // The own record is read now, not when the others were asked.
+            // The local record is read now, not when the other sites were asked.
             Answer::Records(mut records) => {
-                // A number lower than one seen before: that record was rolled back and does not count (safety.md 4).
+                // A lower number than one seen before: that record was rolled back and does not count.
                 for (site, record) in &mut records {
                     let Some(record) = record else { continue };
                     let highest = self.tracker.highest(site);
@@ -124,7 +124,7 @@ impl<W: World> Federation<W> {
         self.perform(effect).await;
     }
 
-    /// Performs effects until one has to be waited for.
+    /// Performs effects until one has to be awaited.
     async fn perform(&mut self, mut effect: Effect) {
         loop {
             let Some(answer) = self.start(effect).await else { return };
@@ -133,7 +133,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// A test may end the agent here.
+    /// A test may kill the agent here.
     #[cfg(feature = "crash-points")]
     pub(super) fn crash_point(&mut self, moment: &str, effect: u32) {
         let held = self.record.intent.as_ref().filter(|held| held.open()).map(|held| held.intent.kind.name());
@@ -142,14 +142,14 @@ impl<W: World> Federation<W> {
         let Some(run) = &mut self.run.current else { return };
         run.effects += effect;
         let intent = run.machine.intent().map(|intent| intent.kind.name());
-        // Once it is sent, another decision may follow from what it did before its answer is here.
+        // Once it is sent, its effect may already change the decision before its answer arrives.
         run.moving |= moment == "Send" && intent.is_none();
         let planned = if run.moving { Some("MoveLeader") } else { planned };
         let step = intent.or(held).or(planned);
         super::crash::reached(step.unwrap_or("none"), run.effects, moment);
     }
 
-    /// A sample came in; a run may wait for one that is young enough.
+    /// Handles a new sample, for which a run may be waiting.
     pub(super) async fn looked(&mut self, true_at: u64) {
         let Some(run) = &mut self.run.current else { return };
         let Some(after) = run.look_after else { return };
@@ -163,7 +163,7 @@ impl<W: World> Federation<W> {
             return;
         };
         let view = self.view(&wish);
-        // The slot of a learner that may be dropped: afterwards it is in no list.
+        // The slot of a learner that may be dropped: afterwards no list contains it.
         let learner = view.learners().next().and_then(|m| m.slot.clone());
         if let Some(run) = &mut self.run.current {
             run.target = learner;
@@ -202,7 +202,7 @@ impl<W: World> Federation<W> {
             }
             Outcome::Moved(to) => {
                 self.metrics.intent("MoveLeader", "applied");
-                self.event("LeaderMoved", format!("leadership went to member {to} ({})", run.before));
+                self.event("LeaderMoved", format!("leadership moved to member {to} ({})", run.before));
             }
             Outcome::Decided(decision) => {
                 if let Some(reason) = decision.reason() {
@@ -231,7 +231,12 @@ impl<W: World> Federation<W> {
                 self.metrics.rejected(kind.name());
                 self.run.again_at = now + 10 * AGAIN_MS;
                 let reason = Reason::new(Code::PlanRejected).site(&self.names.site);
-                tracing::error!(federation = %self.names.federation, step = %kind, %violation, "the independent check refused the planned step: a bug");
+                tracing::error!(
+                    federation = %self.names.federation,
+                    step = %kind,
+                    %violation,
+                    "the independent check refused the planned step: a bug"
+                );
                 self.last.decision = Decision::Refuse(match StepKind::target(&kind) {
                     Some(member) => reason.member(member),
                     None => reason,
@@ -251,10 +256,10 @@ impl<W: World> Federation<W> {
             IntentKind::ActivateSpec { .. } => "SpecActivated",
         };
         let wish = self.wish().map(|w| w.slots.len()).unwrap_or_default();
-        self.event(word, format!("{kind} ({operation}); before: {before}; {wish} voters are wished"));
+        self.event(word, format!("{kind} ({operation}); before: {before}; {wish} voters are desired"));
     }
 
-    /// A refusal is told once, not with each try.
+    /// Reports a refusal once, not with each attempt.
     fn refusal(&mut self, reason: &Reason, text: impl Fn() -> String) {
         self.metrics.refused(reason.code.name());
         let known = self
@@ -268,7 +273,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Whether this agent leads, wishes a step, and hears too few agents for it; and who could lead instead.
+    /// Tracks whether this agent leads and wants a step but reaches too few agents, and who could lead instead.
     fn note_loneliness(&mut self, view: &View, now: u64) {
         let Some(wish) = self.wish().filter(|_| view.own_leads) else {
             self.run.lonely_since = None;
@@ -291,7 +296,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// An agent that leads but reaches too few others for three deadlines lets another one lead (safety.md 4).
+    /// Hands leadership over if this agent leads but has reached too few others for three deadlines.
     fn step_aside(&mut self, now: u64) {
         let waited = self.run.lonely_since.map_or(0, |since| now.saturating_sub(since));
         let rested = self.run.stepped_aside.is_none_or(|at| now.saturating_sub(at) >= STEP_ASIDE_MS);
@@ -311,7 +316,7 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// Tells the others, before the call, that the change that follows is planned.
+    /// Announces a planned leader change to the other sites before the call.
     pub(super) fn note_move(&mut self, to: MemberId) {
         let now = self.now();
         self.tracker.expect_leader_change(to, now);

@@ -1,8 +1,9 @@
-//! What other sites say of the members, beside what the own etcd says. Whoever has the certificate of one site must not be able to end the
-//! members of others, or to say what is wished of them: he can hold things up, and nothing else.
+//! Checks reports of other sites against the local etcd. An attacker with the certificate of one site must not be able
+//! to remove members of others or to change the desired state, only to delay changes.
 //!
-//! While the own etcd knows of no leader nobody can tell a liar from a site that knows more. Then no step is acknowledged; but how one ended,
-//! and that this site was taken out, is believed, since whoever was away or was removed would never learn it otherwise.
+//! Without a leader in the local etcd, a lying site cannot be told from one that knows more. Then no step is
+//! acknowledged. But results of intents and the removal of this site are accepted: a site that was away or removed
+//! would never learn of them otherwise.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +15,10 @@ use quorate_core::reason::{Code, Reason};
 use super::Federation;
 use crate::ports::{Etcd, World};
 
-/// The own etcd has to ask its leader, which may be far away.
+/// The local etcd has to ask its leader, which may be far away.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// Who leads by the word of a member, and where it is listed.
+/// The leader that a member follows, and its listed peer URL.
 async fn leader<E: Etcd>(etcd: &E, slot: &Slot) -> Option<(MemberId, PeerUrl)> {
     let leader = etcd.status(slot).await?.leader?;
     let (list, _) = etcd.list(slot).await?;
@@ -25,10 +26,10 @@ async fn leader<E: Etcd>(etcd: &E, slot: &Slot) -> Option<(MemberId, PeerUrl)> {
 }
 
 impl<W: World> Federation<W> {
-    /// Whether a site speaks as the executor: an own voter says that the leader is there. Without a voter nobody here knows better.
+    /// Whether a site executes, as a local voter confirms by its leader. Accepted if there is no local voter.
     ///
     /// # Errors
-    /// `NotExecutor` if somebody else leads, `ExecutorUnavailable` if the own voters know of nobody.
+    /// `NotExecutor` if another site executes, `ExecutorUnavailable` if the local voters know no leader.
     pub(super) async fn executes(&mut self, site: &SiteName) -> Result<(), Reason> {
         let (etcd, slots): (_, Vec<Slot>) =
             (Arc::clone(&self.ports.etcd), self.look.voters().cloned().collect());
@@ -46,7 +47,7 @@ impl<W: World> Federation<W> {
         let Ok(Some((leader, url))) = tokio::time::timeout(ANSWER, ask).await else {
             return Err(Code::ExecutorUnavailable.into());
         };
-        // A foreign member is spoken for by the site that declares it.
+        // The site that declares an external etcd speaks for its members.
         let adopts = || self.record.effective.as_ref().and_then(|effective| effective.spec.adopts().cloned());
         let host = url.slot(&self.names.federation.name).map(|(host, _)| host).or_else(adopts);
         if host.as_ref() == Some(site) {
@@ -55,13 +56,13 @@ impl<W: World> Federation<W> {
         Err(Reason::new(Code::NotExecutor).member(leader).maybe_site(host.as_ref()))
     }
 
-    /// Whether what a site says is believed: not if somebody else executes. Whoever leads says it too, or looks at it once more.
+    /// Whether a site's report is accepted: not if another site executes, which publishes the same or checks it again.
     pub(super) async fn believes(&mut self, site: &SiteName, what: &str) -> bool {
         match self.executes(site).await {
             Err(reason) if reason.code == Code::NotExecutor => {
                 self.metrics.refused(reason.code.name());
                 if self.repeats.is_new(format!("{site} on {what}: {reason}")) {
-                    tracing::warn!(federation = %self.names.federation, peer = %site, %reason, what, "not believed");
+                    tracing::warn!(federation = %self.names.federation, peer = %site, %reason, what, "report rejected");
                 }
                 false
             }
@@ -69,10 +70,11 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The record without removals that the own etcd denies: who was removed has no leader any more.
+    /// The record without removals that the local etcd contradicts.
     pub(super) fn undenied(&self, mut next: Record) -> Record {
         let removed = &self.record.removed;
-        next.removed.retain(|id| removed.contains(id) || !self.look.led(*id));
+        let now = self.now();
+        next.removed.retain(|id| removed.contains(id) || !self.look.denies_removal(*id, now));
         next
     }
 }

@@ -1,4 +1,4 @@
-//! Does what [`quorate_core::node`] says for the own members: record first, then the supervisor.
+//! Performs the actions of [`quorate_core::node`] for the local members: record first, then the supervisor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use crate::ports::{Fault, Records as _, Runtime as _, Supervised, World};
 
 /// How long a supervisor may take to answer; stopping an etcd takes up to ten seconds.
 const LIMIT: Duration = Duration::from_secs(20);
-/// How long the report that shows what a grant brought about may take after the grant's answer; both come on their own.
+/// How much later than the answer to a grant the report with its effect may arrive; the two are sent independently.
 const REPORT_MS: u64 = 10_000;
 /// After a failure.
 const AGAIN_MS: u64 = 1_000;
-/// What is tried when slots get their addresses, and when a mark is written.
+/// Allocating addresses and writing a mark, as logs name them.
 const ADDRESS: &str = "address";
 pub(super) const MARK: &str = "high-water mark";
 
-/// The one thing that is under way.
+/// The one action in progress.
 #[derive(Debug, Default)]
 pub(super) struct Doing {
     busy: bool,
     again_at: u64,
-    /// When supervisors said yes to their last grant, own clock.
+    /// Local clock at which supervisors accepted their last grant.
     granted: BTreeMap<Slot, u64>,
 }
 
@@ -40,13 +40,13 @@ impl Doing {
         self.busy
     }
 
-    /// Before this nothing is tried again.
+    /// Nothing is retried before this.
     pub(super) const fn again_at(&self) -> u64 {
         self.again_at
     }
 }
 
-/// How it ended.
+/// The result of an action.
 pub(crate) struct LocalDone {
     what: Done,
     result: Result<(), Fault>,
@@ -54,7 +54,7 @@ pub(crate) struct LocalDone {
 
 enum Done {
     Granted(IncarnationId),
-    /// An interrupted seed is stopped and its directory archived.
+    /// An interrupted seed was stopped, and its directory archived.
     Unseeded(IncarnationId),
     Other(&'static str),
 }
@@ -64,7 +64,7 @@ fn waits_for_mark(report: &MemberReport) -> bool {
 }
 
 impl<W: World> Federation<W> {
-    /// One local action; true if the record changed.
+    /// Performs one local action; true if the record changed.
     pub(super) async fn tend(&mut self) -> bool {
         if self.record.uid.is_none() || self.local.busy || self.now() < self.local.again_at {
             return false;
@@ -86,10 +86,10 @@ impl<W: World> Federation<W> {
                 });
                 self.persist(next).await
             }
-            LocalAction::Mark(id, IncarnationState::Removed) if self.is_led(id) => false,
+            LocalAction::Mark(id, IncarnationState::Removed) if self.denies_removal(id) => false,
             LocalAction::Mark(id, state) => self.mark(id, state).await,
             LocalAction::Seeded(id, seeded) => self.seeded(id, seeded).await,
-            // Its certificates come from the foreign CA first.
+            // It needs certificates of the external CA first.
             LocalAction::Supervise(_) if self.uncertified() => false,
             LocalAction::Supervise(slot) => {
                 self.supervise(slot);
@@ -115,7 +115,7 @@ impl<W: World> Federation<W> {
                 let slot = self.record.incarnations.iter().find(|i| i.id == id).map(|i| &i.slot);
                 let reports = self.ports.runtime.reports();
                 let report = reports.iter().find(|report| Some(&report.slot) == slot);
-                // A supervisor that has not answered yet has not looked either.
+                // A supervisor that has not answered yet has not checked the directory either.
                 if report.is_none_or(|report| report.process == Process::Unknown) {
                     return false;
                 }
@@ -130,13 +130,13 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Whether the own etcd denies that it was removed: it has a leader.
-    fn is_led(&self, id: IncarnationId) -> bool {
+    /// Whether the local etcd contradicts the removal of a member.
+    fn denies_removal(&self, id: IncarnationId) -> bool {
         let member = self.record.incarnations.iter().find(|i| i.id == id).and_then(|i| i.member);
-        member.is_some_and(|member| self.look.led(member))
+        member.is_some_and(|member| self.look.denies_removal(member, self.now()))
     }
 
-    /// Gives new slots their addresses before anything is said of them. Of what is deleted nothing is to be there again.
+    /// Allocates addresses for new slots before anything is published about them. An ended federation gets none.
     pub(super) async fn place(&mut self) {
         if self.at_rest() {
             return;
@@ -152,19 +152,19 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Permission for an own member to go on, with other settings.
+    /// A grant for a local member to resume with other settings.
     pub(super) fn resume_grant(&self, i: &Incarnation, settings: EtcdOptions) -> Option<Grant> {
         let url = self.ports.runtime.peer_url(&i.slot)?;
         let grant = self.look_at_own(|local| node::grant(local, i, &url, GrantKind::Resume))??;
         Some(Grant { settings, ..grant })
     }
 
-    /// Decides something from all that is known about the own members; none before there is a spec.
+    /// Decides something from all that is known about the local members; none without a spec.
     fn look_at_own<T>(&self, decide: impl FnOnce(Local<'_>) -> T) -> Option<T> {
         let (spec, layout) = self.spec()?;
         let mut reports = self.ports.runtime.reports();
         for report in &mut reports {
-            // The one is no refusal: it starts as soon as the mark is there. The other is no proof of a lost directory.
+            // A missing mark is no refusal: etcd starts once it is there. An older report proves no lost directory.
             if waits_for_mark(report) || self.precedes_grant(report) {
                 report.process = Process::Unknown;
             }
@@ -186,14 +186,14 @@ impl<W: World> Federation<W> {
         }))
     }
 
-    /// Whether a report may be from before the grant that its supervisor has said yes to.
+    /// Whether a report may be older than the grant that its supervisor has accepted.
     fn precedes_grant(&self, report: &MemberReport) -> bool {
         let granted = self.local.granted.get(&report.slot);
         let just_now = granted.is_some_and(|at| self.now().saturating_sub(*at) < REPORT_MS);
         just_now && report.process == Process::AwaitingGrant
     }
 
-    /// A supervisor that waits for a lost mark gets it again, from the record: that says as much.
+    /// Writes a lost mark again for a supervisor that waits for it; the record contains the same.
     async fn renew_marks(&mut self) {
         for report in self.ports.runtime.reports().iter().filter(|report| waits_for_mark(report)) {
             let here = report.incarnation.as_ref().map(|i| i.id);
@@ -204,7 +204,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The digest that all alive voters answer themselves.
+    /// The digest of the member list that all alive voters report themselves.
     fn settled(&self) -> Option<Digest> {
         let view = self.last.view.as_ref()?;
         let digest = view.list.as_ref()?.digest();
@@ -215,7 +215,7 @@ impl<W: World> Federation<W> {
 
     async fn mark(&mut self, id: IncarnationId, state: IncarnationState) -> bool {
         let Some(old) = self.record.incarnations.iter().find(|i| i.id == id).cloned() else { return false };
-        // `Started` is told outside the volume only after the grant: the guard takes it for proof that etcd ran.
+        // `Started` is written outside the volume only after the grant: the guard takes it as proof that etcd has run.
         if state != IncarnationState::Started
             && !self.mark_outside(&Incarnation { state, ..old.clone() }).await
         {
@@ -270,7 +270,7 @@ impl<W: World> Federation<W> {
         let persisted = self.persist(next).await;
         if persisted {
             let text = format!(
-                "cluster {} is born in epoch {} with member {}",
+                "cluster {} is bootstrapped in epoch {} with member {}",
                 seeded.cluster,
                 self.epoch(),
                 seeded.member
@@ -289,7 +289,7 @@ impl<W: World> Federation<W> {
     }
 
     pub(super) async fn grant(&mut self, mut grant: Grant) {
-        // Whatever else it is started with, it listens where it is served, and reads the peer roots that are there.
+        // With any settings, it listens where it is served, and reads the peer roots that are available.
         if let Some(serving) = self.ports.runtime.serving(&grant.slot) {
             (grant.settings.peer_ports, grant.settings.trusts) = (serving.ports, serving.trusts);
         }
@@ -299,16 +299,16 @@ impl<W: World> Federation<W> {
             Some(Source::Survivor(left)) => Some(Origin::Left(left.folder.clone())),
             Some(Source::Snapshot { .. }) => match &self.settings.vault {
                 Some(vault) => Some(Origin::Backup(vault.place())),
-                None => return self.fail("grant", &Fault::new("the backup to begin with is not here")),
+                None => return self.fail("grant", &Fault::new("the backup to restore is not here")),
             },
         };
-        // What others have seen of it counts as well (rule I5).
+        // What other sites have seen of it counts as well (rule I5).
         grant.mark = grant.mark.max(self.tracker.seen_mark(grant.incarnation));
         let Some(i) = self.record.incarnations.iter().find(|i| i.id == grant.incarnation).cloned() else {
             return;
         };
-        // A directory without any mark outside is not started again: before a first start the mark says less than
-        // `Started`, after it at least that.
+        // A directory without any mark outside is not started again: before a first start the mark is below `Started`,
+        // afterwards it is not.
         let first = grant.kind != GrantKind::Resume;
         let before = if first { IncarnationState::Added } else { i.state };
         if !self.mark_outside(&Incarnation { state: before, ..i }).await {
@@ -318,8 +318,8 @@ impl<W: World> Federation<W> {
         self.begin(Done::Granted(id), async move { runtime.grant(&grant).await });
     }
 
-    /// A higher ballot asks for a vote: an interrupted seeding is first stopped and archived, and then voted on
-    /// (safety.md 7.3). The coordinator asks again.
+    /// A higher ballot asks for a vote: an interrupted seed is stopped and archived before this site votes
+    /// (docs/design/agreement.md). The coordinator asks again.
     pub(super) fn give_up_seed(&mut self) {
         if self.local.busy {
             return;

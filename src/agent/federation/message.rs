@@ -1,4 +1,4 @@
-//! What goes into and comes out of a federation's task.
+//! Messages to and from a federation's task.
 
 use std::sync::Arc;
 
@@ -30,108 +30,108 @@ use crate::backup::vault::Vault;
 use crate::events::Events;
 use crate::ports::Fault;
 
-/// What a peer asks.
+/// A request of a peer.
 #[derive(Debug)]
 pub enum Question {
     /// The summary of the record.
     Record,
     /// The whole record.
     WholeRecord,
-    /// Whether there is a record of a federation of this name; asked by agents that have no part.
+    /// Whether there is a record of a federation of this name; for agents that do not participate in it.
     NameTaken,
     /// The spec with this digest.
     Spec(Digest),
     /// A vote.
     Vote(Arc<Ballot>),
-    /// An acknowledgement.
+    /// An acknowledgement of an intent.
     Propose(Arc<Intent>),
-    /// To take note of an ending.
+    /// Recording the result of an intent.
     Resolve(Arc<Resolution>),
-    /// For the restart token.
+    /// The restart token.
     Drain(DrainRequest),
-    /// A certificate of the foreign CA.
+    /// A certificate of the external CA.
     Certify(Box<CertificateRequest>),
-    /// Where copies of backups go.
+    /// The store for copies of backups.
     Vault,
 }
 
-/// What it is answered.
+/// The answer to a [`Question`].
 #[derive(Debug)]
 pub enum Reply {
-    /// The site has no part in this federation; nothing more is said (networking.md 5).
+    /// The site does not participate in this federation, and gets no other information.
     NotAMember,
     /// The summary.
     Record(Box<RecordSummary>),
     /// The record; none if there is no readable one.
     WholeRecord(Option<Box<Record>>),
-    /// Whether there is.
+    /// Whether there is one.
     NameTaken(bool),
-    /// The spec; none if it is not the one of the own CR or the effective one.
+    /// The spec; none if this site does not have it.
     Spec(Option<Arc<Spec>>),
-    /// The record with the vote, or why not.
+    /// The summary of the record with the vote, or the reason for refusing it.
     Vote(Box<Result<RecordSummary, Reason>>),
-    /// `sent_by_me`, or why not.
+    /// `sent_by_me`, or the reason for refusing it.
     Ack(Result<bool, Reason>),
     /// Whether it was persisted.
     Resolved(bool),
-    /// The token, or why not.
+    /// The token, or the reason for refusing it.
     Drain(Result<DrainGrant, Reason>),
     /// The certificate chain; none = not yet.
     Certified(Result<Option<String>, Reason>),
-    /// The vault, whose backups belong there, and of which epoch the newest may be; none if this site keeps none.
+    /// The backup store, its federation, and the highest epoch that it accepts; none if this site keeps no backups.
     Vault(Option<(Vault, Uid, Epoch)>),
 }
 
-/// What the task is told. Small: there is room for some dozens in each of a thousand inboxes.
+/// A message to the task. Small: each of a thousand inboxes has room for some dozens.
 #[derive(Debug)]
 pub enum Message {
-    /// The own CR changed, or is not there and nobody knows why.
+    /// The local CR changed, or is missing for an unknown reason.
     Spec(Option<Arc<Manifest>>),
-    /// The own CR was deleted.
+    /// The local CR was deleted.
     Deleted,
-    /// A person wants everything looked at now, and put back where it is not as it should be.
+    /// An operator requests a reconcile now, which also repairs what was changed outside quorate.
     Reconcile,
-    /// A person wants everything saved now; up to which revision, or none if this site keeps no backups.
+    /// An operator requests a backup now; answered with its last revision, or none if this site keeps no backups.
     Save(Work, oneshot::Sender<Option<Revision>>),
     /// A peer's observation.
     View {
         /// The peer.
         site: SiteName,
-        /// What it said.
+        /// The observation.
         observation: Arc<SiteObservation>,
-        /// How old it is, ms.
+        /// Its age, ms.
         age_ms: u64,
-        /// Rises with each view that arrives here: an older one that comes later is dropped.
+        /// Increases with each observation that arrives here, so that an older one that arrives later is dropped.
         arrival: u64,
     },
-    /// A peer's last observation is still true.
+    /// The last observation of a peer is still valid.
     Fresh {
         /// The peer.
         site: SiteName,
-        /// Which view is still true; nothing is renewed if another one is known.
+        /// The number of that observation; ignored if another one is known.
         arrival: u64,
-        /// How old it is, ms.
+        /// Its age, ms.
         age_ms: u64,
     },
-    /// A peer says that this site was taken out of the spec.
+    /// A peer reports that this site was removed from the spec.
     Retired {
         /// The peer.
         site: SiteName,
-        /// What it said.
+        /// The notice.
         told: Box<Retired>,
     },
-    /// A peer asks.
+    /// A request of a peer.
     Ask {
         /// The peer.
         site: SiteName,
-        /// What.
+        /// The request.
         question: Box<Question>,
-        /// Where the reply goes.
+        /// Receives the reply.
         answer: oneshot::Sender<Reply>,
     },
 }
 
-/// Something that was started is over.
+/// The result of started work.
 pub(crate) enum Event {
     Sampled(Box<Sampled>),
     Probed {
@@ -148,71 +148,71 @@ pub(crate) enum Event {
         as_voter: bool,
         check: Option<DataCheck>,
     },
-    /// An alarm that had no member any more, and whether it has ended.
+    /// An alarm of a member that no longer exists, and whether it was disarmed.
     Disarmed(Alarm, bool),
-    /// The history up to a revision, and whether it has gone.
+    /// Whether the history up to a revision was compacted.
     Compacted(Revision, bool),
     Voted(Answers<Result<RecordSummary, Reason>>),
     Local(LocalDone),
-    /// A supervisor that asked has its answer.
+    /// A supervisor has the answer that it asked for.
     Vouched,
     /// The executor has answered a request for the restart token.
     Drained(Box<Drained>),
-    /// How many certificates of the foreign CA are missing still, and the last thing that went wrong.
+    /// How many certificates of the external CA are missing, and the last error.
     Certified(Result<(usize, Option<Fault>), Fault>),
     Effect(Box<Answer>),
-    /// Leadership was moved away because this agent cannot execute.
+    /// Whether leadership was moved because this agent cannot execute.
     Stepped(bool),
     Records(Answers<Option<Record>>),
-    /// Agents of the mesh that have a record of this name although they have no part.
+    /// Non-participants in the mesh that have a record of this name.
     Named(Vec<SiteName>),
-    /// A spec that was asked for.
+    /// A requested spec.
     Spec(Digest, Option<Arc<Spec>>),
-    /// Up to which revision somebody wants everything saved.
+    /// The revision up to which a backup is requested.
     Newest(Revision, Work, oneshot::Sender<Option<Revision>>),
 }
 
-/// A look at the own members.
+/// The result of polling the local members.
 pub(crate) struct Sampled {
-    /// Own clock before anything was asked.
+    /// Local clock before the first request.
     pub(crate) true_at: u64,
     pub(crate) statuses: Vec<(Slot, Option<Seen>)>,
-    /// The linearizable list, if an own member says that it leads.
+    /// The linearizable list, if a local member is leader.
     pub(crate) leading: Option<(Slot, MemberList, Term)>,
 }
 
-/// Who this is.
+/// The identity of the task.
 #[derive(Debug, Clone)]
 pub struct Names {
-    /// The own site.
+    /// The local site.
     pub site: SiteName,
     /// The federation.
     pub federation: FederationKey,
 }
 
-/// What people may see of a federation.
+/// The state of a federation, for users.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     /// The status.
     pub status: Status,
-    /// The view it was made from, with ages and indices.
+    /// The view that it was derived from, with ages and indices.
     pub view: Option<View>,
-    /// What is wished; none before birth.
+    /// The desired state; none before the bootstrap.
     pub wish: Option<Wish>,
     /// The effective spec.
     pub effective: Option<Arc<Spec>>,
-    /// The spec of the own CR, with its digest.
+    /// The spec of the local CR, with its digest.
     pub own: Option<(Digest, Arc<Spec>)>,
-    /// Recent transitions, oldest first.
+    /// Recent events, oldest first.
     pub events: Events,
     /// There is no readable record.
     pub missing: Option<String>,
-    /// Nothing of it is left at this site: it was never born, or it has left, or it was deleted everywhere.
+    /// The federation has nothing left at this site: it was never bootstrapped, has left, or was deleted at every site.
     pub gone: bool,
 }
 
 impl Snapshot {
-    /// Before the first look.
+    /// The snapshot before the first observation.
     pub(super) fn new(names: &Names) -> Self {
         Self {
             status: crate::status::blank(names),
@@ -227,7 +227,7 @@ impl Snapshot {
     }
 }
 
-/// Speaks with a federation's task; cheap to clone.
+/// Sends messages to a federation's task; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Handle {
     inbox: mpsc::Sender<Message>,
@@ -239,12 +239,12 @@ impl Handle {
         Self { inbox, snapshot }
     }
 
-    /// Tells the task something, waiting for room; false if the task is gone.
+    /// Sends a message, and waits for room; false if the task has ended.
     pub async fn tell(&self, message: Message) -> bool {
         self.inbox.send(message).await.is_ok()
     }
 
-    /// Asks the task something; none if it is gone.
+    /// Sends a request of a peer; none if the task has ended.
     pub async fn ask(&self, site: &SiteName, question: Question) -> Option<Reply> {
         let (answer, reply) = oneshot::channel();
         let question = Box::new(question);
@@ -252,7 +252,7 @@ impl Handle {
         reply.await.ok()
     }
 
-    /// Everything is wanted saved now. Gives up to which revision that is; none if this site keeps no backups.
+    /// Requests a backup now, up to the returned revision; none if this site keeps no backups.
     pub async fn save(&self, how: Work) -> Option<Revision> {
         let (answer, revision) = oneshot::channel();
         self.inbox.send(Message::Save(how, answer)).await.ok()?;
@@ -264,7 +264,7 @@ impl Handle {
         Arc::clone(&self.snapshot.borrow())
     }
 
-    /// The snapshots as they come.
+    /// A receiver for all following snapshots.
     pub fn watch(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.snapshot.clone()
     }

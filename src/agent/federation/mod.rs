@@ -1,8 +1,8 @@
-//! One federation at this site: one task that owns the record and the memory of what was heard.
+//! One federation at this site: one task that owns the record and the observations of all sites.
 //!
-//! Everything that waits on the network runs beside the task and comes back as an [`Event`]; so peers are answered and
-//! members are looked at while a step is under way. Only the durable record is written in place: that is what makes
-//! the answers serial (safety.md 4).
+//! Long calls run beside the task and return as an [`Event`], so that peers are answered and members polled during a
+//! step. The task itself waits for the runtime, for the local etcd to confirm a leader, and for the durable record,
+//! which makes the answers serial (docs/design/agreement.md).
 
 mod adopt;
 mod alarm;
@@ -71,18 +71,18 @@ use crate::ports::{
 pub(crate) use message::{Event, Names};
 pub use message::{Handle, Message, Question, Reply, Snapshot};
 
-/// Between two looks at everything while something is wished or wrong.
+/// Between two reconciles while a change is desired or something is wrong.
 const BUSY: Duration = Duration::from_millis(250);
-/// The same while all is calm; every event is looked at at once anyway.
+/// The same while the federation is idle; events are handled immediately anyway.
 const CALM: Duration = Duration::from_millis(CALM_MS);
 const CALM_MS: u64 = 2_000;
-/// While all is calm and nothing is heard that is new, only the age of what is known changes: so long it is not looked at.
+/// An idle federation without news is fully reconciled only this often: nothing but the age of its data changes.
 const DOZE_MS: u64 = 30_000;
 
-/// What is tried when the record is written.
+/// The record write, as logs name it.
 const RECORD: &str = "record";
 
-/// The spec of the own CR.
+/// The spec of the local CR.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnSpec {
     pub(crate) spec: Arc<Spec>,
@@ -100,27 +100,27 @@ pub struct Federation<W: World> {
     snapshot: tokio::sync::watch::Sender<Arc<Snapshot>>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
     tracker: Tracker,
-    /// The newest view of each site.
+    /// The number of the newest observation of each site.
     arrivals: Answers<u64>,
-    /// Views of sites without a part here; they may get one. One per trusted site at most.
+    /// Observations of sites that do not participate here yet. At most one per trusted site.
     strangers: Answers<answer::Stranger>,
     record: Record,
     record_version: u64,
-    /// Why there is no readable record, if there is none although there should be.
+    /// Why there is no readable record although there should be one.
     missing: Option<String>,
-    /// What the host refuses to this agent, by what was tried.
+    /// Host problems that block this agent, by operation.
     hindered: BTreeMap<&'static str, Reason>,
-    /// What fails at the moment, for the log.
+    /// The operations that currently fail, for the log.
     failing: BTreeMap<&'static str, Failing>,
-    /// What peers are refused, and refuse, for the log.
+    /// Refusals to and from peers, so that the log does not repeat them.
     repeats: Repeats,
-    /// Before this a deleted record is not restored, own clock.
+    /// A deleted record is not restored before this time, local clock.
     restore_at: u64,
     recovery: recover::Recovery,
     own: Option<OwnSpec>,
-    /// The own CR was deleted; without it and without this nobody knows why it is not there.
+    /// The local CR was deleted. Otherwise it is unknown why there is none.
     deleted: bool,
-    /// The own CR asks for no changes at present.
+    /// The local CR pauses the federation.
     paused: bool,
     specs: specs::Specs,
     look: observe::Look,
@@ -131,46 +131,46 @@ pub struct Federation<W: World> {
     vouching: vouch::Vouching,
     drains: drain::Drains,
     run: execute::Runs,
-    /// How long other timers than the effective ones have fitted better.
+    /// How long other timers have fitted the round-trip times better.
     steady: Steady,
-    /// How long another voter would have led better.
+    /// How long another voter would have been the better leader.
     patience: Patience,
     last: Last,
 }
 
-/// What the site's configuration says of each federation.
+/// What the site provides to each federation.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// How long other timers must have fitted the round-trip times better before they are activated, and another voter
     /// must have been nearer to a majority before it leads, ms.
     pub placement_after_ms: u64,
-    /// The etcds that are being born at this site.
+    /// The etcd clusters that are bootstrapping at this site.
     pub births: Births,
-    /// Where its backups lie at this site; none if it keeps none.
+    /// The local backup store; none if this site keeps no backups.
     pub vault: Option<Vault>,
 }
 
-/// What the last turn decided.
+/// The result of the last reconcile.
 struct Last {
     view: Option<View>,
     decision: Decision,
     /// Timers that have fitted better for long enough.
     retimed: Option<Timing>,
-    /// The voter that would have led better for long enough.
+    /// The voter that would have been the better leader for long enough.
     leader: Option<MemberId>,
     may_seed: bool,
     attention: bool,
     heard_of: Version,
-    /// Own clock.
+    /// Local clock at its start.
     looked_at: u64,
-    /// How many sites were heard then.
+    /// How many sites were reachable then.
     heard: usize,
-    /// Something was not done since, and is tried again.
+    /// An operation has failed since and is retried.
     refused: bool,
 }
 
 impl<W: World> Federation<W> {
-    /// Loads the record and makes the task's state; [`Federation::run`] runs it.
+    /// Loads the record and creates the state of the task; [`Federation::run`] runs it.
     pub async fn open(
         names: Names,
         settings: Settings,
@@ -189,10 +189,10 @@ impl<W: World> Federation<W> {
             Loaded::Found(record, _) => (
                 empty,
                 0,
-                Some(format!("the record is that of {}; put it back where it was", record.federation)),
+                Some(format!("the record belongs to {}; put it back where it was", record.federation)),
             ),
             Loaded::Fresh => (empty, 0, None),
-            Loaded::Missing => (empty, 0, Some("member volumes are here, but no record.json".to_owned())),
+            Loaded::Missing => (empty, 0, Some("there are member volumes, but no record.json".to_owned())),
             Loaded::Unreadable(why) => (empty, 0, Some(why)),
         };
         if let Some(why) = &missing {
@@ -248,13 +248,13 @@ impl<W: World> Federation<W> {
         (federation, handle)
     }
 
-    /// Runs until the end is signalled. Members go on.
+    /// Runs until `drain` is signalled. Members keep running.
     pub async fn run(mut self: Box<Self>, drain: Drain) {
         let ports = self.ports.clone();
         let mut look = true;
         loop {
             if look {
-                // In a box, as what follows: the task mostly waits, and there are a thousand of them.
+                // Boxed, as the calls below: there may be a thousand of these tasks, and most of the time they wait.
                 Box::pin(self.turn()).await;
             }
             let wait = self.pause();
@@ -275,12 +275,12 @@ impl<W: World> Federation<W> {
     fn pause(&self) -> Duration {
         let busy = self.last.attention || self.run.active() || self.local.active();
         let pause = if busy || self.vouching.waits() { BUSY } else { CALM };
-        // A look at the own members must not wait for the next beat: their age is what others count.
+        // The poll of the local members must not wait for the next interval: other sites judge them by its age.
         self.look.pause(self.now()).map_or(pause, |until| pause.min(until))
     }
 
-    /// Whether all is as it was when everything was looked at last. Then only what is due is asked again: a thousand calm
-    /// federations would keep a processor busy with finding nothing.
+    /// Whether nothing has changed since the last reconcile. Then only the polls that are due run: a thousand idle
+    /// federations would otherwise keep a processor busy.
     fn dozes(&mut self) -> bool {
         let now = self.now();
         let calm = now.saturating_sub(self.last.looked_at) < DOZE_MS
@@ -305,7 +305,7 @@ impl<W: World> Federation<W> {
         self.ports.clock.now_ms()
     }
 
-    /// Starts something that waits on the outside; its event comes back to [`Federation::done`].
+    /// Starts work that waits for something outside; its event is passed to [`Federation::done`].
     fn spawn(&self, work: impl Future<Output = Event> + Send + 'static) {
         self.work.push(Box::pin(work));
     }
@@ -314,7 +314,7 @@ impl<W: World> Federation<W> {
         Sender { uid: self.record.uid, epoch: self.record.epoch }
     }
 
-    /// Looks at everything and starts what is to be done.
+    /// Reconciles: reads the state of everything and starts what is necessary.
     async fn turn(&mut self) {
         let began = self.now();
         self.last.heard_of = self.ports.runtime.version();
@@ -326,7 +326,7 @@ impl<W: World> Federation<W> {
         self.relocate().await;
         self.vouch();
         self.heed_loss().await;
-        // Each round changes the record once at most; the bound only keeps a mistake from spinning.
+        // Each round changes the record at most once; the limit only stops an endless loop after a bug.
         for _ in 0..16 {
             self.observe();
             self.note_own();
@@ -358,8 +358,8 @@ impl<W: World> Federation<W> {
             .observe(Duration::from_millis(self.now().saturating_sub(began)).as_secs_f64());
     }
 
-    /// Takes over what the others recorded while this site was away: removals, activations, and who had a part before.
-    /// True if the record changed.
+    /// Adopts what other sites recorded while this one was away: removals, activations and former participants. True if
+    /// the record changed.
     async fn catch_up(&mut self) -> bool {
         if self.record.seeded.is_none() {
             return false;
@@ -372,7 +372,7 @@ impl<W: World> Federation<W> {
             list.and_then(|list| others().find_map(|told| self.record.catch_up_removed(told, list)));
         let removed = removed.map(|next| self.undenied(next)).filter(|next| *next != self.record);
         let own = self.own.as_ref().map(|own| own.digest);
-        // The very spec, wherever it came from: its digest is what was told.
+        // The spec may come from any source: the published digest identifies it.
         let activated = || {
             others().find_map(|told| {
                 let digest = told.effective.filter(|_| vouched(told, own, others().map(AsRef::as_ref)))?;
@@ -386,8 +386,8 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// What is heard from outside the task; whether it is worth a look at everything. A thousand calm federations are
-    /// told every two seconds that nothing changed.
+    /// Handles a message; returns whether it needs a reconcile. A thousand idle federations get a message every two
+    /// seconds that nothing has changed.
     async fn take(&mut self, message: Message) -> bool {
         let calm = matches!(message, Message::Fresh { .. }) && !self.last.attention;
         match message {
@@ -416,18 +416,18 @@ impl<W: World> Federation<W> {
             Message::Retired { site, told } => self.retire(&site, &told).await,
             Message::Ask { site, question, answer } => {
                 if self.now().saturating_sub(self.last.looked_at) > CALM_MS {
-                    // What is answered rests on a view that is as young as in every other state.
+                    // An idle federation must not answer from an older view than an active one.
                     self.turn().await;
                 }
                 let reply = self.answer(&site, *question).await;
-                // The asker may have given up; what was promised is durable all the same.
+                // The peer may have given up; what was promised is durable anyway.
                 let _ = answer.send(reply);
             }
         }
         !calm
     }
 
-    /// Something that was started is over; whether it is worth a look at everything.
+    /// Handles the result of started work; returns whether it needs a reconcile.
     async fn done(&mut self, event: Event) -> bool {
         match event {
             Event::Sampled(sampled) => return self.sampled(sampled).await || !self.dozes(),
@@ -437,7 +437,7 @@ impl<W: World> Federation<W> {
                 if done {
                     self.event(
                         "Compacted",
-                        format!("up to revision {revision}: nobody else does, and the database fills up"),
+                        format!("up to revision {revision}: no other client does, and the database fills up"),
                     );
                 }
             }
@@ -458,8 +458,8 @@ impl<W: World> Federation<W> {
         true
     }
 
-    /// Watches whether other timers would fit the distance of the sites better for long enough, and whether another voter
-    /// would lead better; only where it can be acted on.
+    /// Tracks whether other timers would fit the round-trip times better for long enough, and whether another voter
+    /// would be the better leader. Only the leader's agent can act on it.
     fn note_distance(&mut self) {
         let leads = self.last.view.as_ref().is_some_and(|view| view.own_leads);
         let effective = self.record.effective.as_ref().filter(|e| leads && timing::is_auto(&e.spec));
@@ -471,7 +471,7 @@ impl<W: World> Federation<W> {
         self.last.leader = self.patience.note(now, after, better);
     }
 
-    /// The effective spec with the timers that it should have by now, if the own CR is that very spec.
+    /// The effective spec with the timers that are due, if the local CR is that very spec.
     fn retimed(&self) -> Option<Pending> {
         let effective = self.record.effective.as_ref()?;
         let timing = self.last.retimed?;
@@ -491,7 +491,7 @@ impl<W: World> Federation<W> {
         })
     }
 
-    /// Merges what is known and, if the own member leads, starts the next step.
+    /// Merges all observations and, if the local member is leader, starts the next step.
     async fn decide(&mut self) {
         self.note_distance();
         let rests = self.at_rest();
@@ -502,7 +502,8 @@ impl<W: World> Federation<W> {
         };
         let view = self.view(&wish);
         self.drains.tokens.note(&view, self.now());
-        self.last.decision = self.explained(plan::next(&view, &wish), &view);
+        let decision = self.explained(plan::next(&view, &wish), &view);
+        self.last.decision = self.drains.tokens.held(decision, &view, self.now());
         self.last.attention = self.wants(&view, &wish);
         self.execute(&view).await;
         self.last.view = Some(view);
@@ -521,7 +522,7 @@ impl<W: World> Federation<W> {
         self.tracker.view(frame)
     }
 
-    /// The effective spec in planner's words; none before birth.
+    /// The desired state for the planner; none before the bootstrap.
     fn wish(&self) -> Option<Wish> {
         let effective = self.record.effective.as_ref()?;
         let layout = effective.spec.layout().ok()?;
@@ -547,21 +548,21 @@ impl<W: World> Federation<W> {
         })
     }
 
-    /// Rule I17. Off where no backup can be made: while a foreign member may lead, of which nobody here saves anything.
+    /// Rule I17. Not applied where no backups are made: while an external member may lead, no agent backs it up.
     fn max_backup_age_s(&self, spec: &Spec) -> Option<u64> {
         let told = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
         let saves = self.settings.vault.is_some() && spec.adopt.is_none();
         saves.then(|| u64::from(told.unwrap_or(BackupSpec::MAX_AGE_S)))
     }
 
-    /// The newest revision that anybody has seen; what was written until now has this one at most, or one that nobody was told of yet.
+    /// The newest revision that any site has reported. Only writes that are not reported yet can have a newer one.
     fn newest_revision(&self) -> Revision {
         let sites = self.last.view.iter().flat_map(|view| &view.sites);
         let members = sites.filter_map(|site| site.observation.as_ref()).flat_map(|seen| &seen.members);
         members.filter_map(|member| Some(member.status.as_ref()?.revision)).max().unwrap_or_default()
     }
 
-    /// What every etcd is to run with; none before birth.
+    /// The settings of every etcd; none before the bootstrap.
     fn options(&self) -> Option<EtcdOptions> {
         let effective = self.record.effective.as_ref()?;
         Some(node::options(&effective.spec, effective.timing))
@@ -573,8 +574,8 @@ impl<W: World> Federation<W> {
         timing::deadline_ms(election, self.look.rtt_ms())
     }
 
-    /// The timing that fits the distance of some sites and of those that host a listed member; none while it is not
-    /// known of each pair.
+    /// The timers for the round-trip times between these sites and those with a listed member; none while a pair is not
+    /// measured.
     pub(super) fn measured(&self, sites: &[SiteName]) -> Option<Timing> {
         let view = self.last.view.as_ref();
         let hosts = view.iter().flat_map(|view| view.members.iter()).filter_map(|m| m.site());
@@ -586,27 +587,27 @@ impl<W: World> Federation<W> {
         worst.unknown.is_none().then(|| timing::measured(self.record.timing(), &worst))
     }
 
-    /// The spec that the own members follow: the effective one, before birth that of the ballot.
+    /// The spec that the local members follow: the effective one or, before the bootstrap, that of the ballot.
     fn spec(&self) -> Option<(Arc<Spec>, Layout)> {
         let spec = self.agreed()?;
         let layout = spec.layout().ok()?;
         Some((Arc::clone(spec), Layout { slots: self.seated(&layout.slots), ..layout }))
     }
 
-    /// Wanted slots with the ordinals that they have beside the members that are there.
+    /// The desired slots, with the ordinals that they get beside the existing members.
     pub(super) fn seated(&self, wanted: &[Slot]) -> Vec<Slot> {
         let listed = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.slot.clone());
         let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone());
         seating::seated(wanted, &listed.chain(lives).collect::<Vec<_>>())
     }
 
-    /// The same without its layout.
+    /// The same spec without its layout.
     fn agreed(&self) -> Option<&Arc<Spec>> {
         let effective = self.record.effective.as_ref().map(|e| &e.spec);
         effective.or_else(|| self.record.vote.as_ref().map(|ballot| &ballot.spec))
     }
 
-    /// Whether everybody has to look every second (safety.md 2.2).
+    /// Whether the federation is active: every agent polls each second then.
     fn wants(&self, view: &View, wish: &Wish) -> bool {
         let as_wished = view.voters().count() == wish.slots.len()
             && view
@@ -625,7 +626,7 @@ impl<W: World> Federation<W> {
         !view.own_leads || matches!(self.last.decision, Decision::Done)
     }
 
-    /// Makes a changed record durable; without that nothing is answered and nothing is done.
+    /// Makes a changed record durable. Nothing is answered or done before that.
     async fn persist(&mut self, next: Record) -> bool {
         if next == self.record {
             return true;
@@ -645,21 +646,21 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// What was refused before is done.
+    /// An operation that may have failed before has succeeded.
     fn succeeded(&mut self, what: &'static str) {
         self.hindered.remove(what);
         if self.failing.remove(what).is_some() {
-            tracing::info!(federation = %self.names.federation, what, "done at last");
+            tracing::info!(federation = %self.names.federation, what, "operation succeeded after failures");
         }
     }
 
-    /// The host refused something. It is told once, however often it is tried again.
+    /// An operation has failed. Retries that fail for the same reason are not logged again.
     fn refused(&mut self, what: &'static str, fault: &Fault) {
         self.last.refused = true;
         let federation = &self.names.federation;
         let Some(trouble) = fault.trouble.clone().map(|trouble| trouble.site(&self.names.site)) else {
             if self.failing.entry(what).or_default().is_new(&fault.to_string()) {
-                tracing::warn!(%federation, what, %fault, "not done; it is tried again");
+                tracing::warn!(%federation, what, %fault, "operation failed; will retry");
             }
             return;
         };
@@ -674,7 +675,7 @@ impl<W: World> Federation<W> {
         self.ports.rng.uuid()
     }
 
-    /// The own slots: wanted ones, and those in which something lives.
+    /// The local slots: the desired ones, and those with an incarnation that is not archived.
     fn own_slots(&self) -> Vec<Slot> {
         let layout = self.spec().map(|(_, layout)| layout.slots).unwrap_or_default();
         let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone());
@@ -685,7 +686,7 @@ impl<W: World> Federation<W> {
         slots
     }
 
-    /// The peer URLs of the own slots that have one.
+    /// The peer URLs of the local slots that have one.
     fn urls(&self) -> Vec<(Slot, PeerUrl)> {
         let url = |slot: Slot| self.ports.runtime.peer_url(&slot).map(|url| (slot, url));
         self.own_slots().into_iter().filter_map(url).collect()
@@ -702,7 +703,7 @@ impl<W: World> Federation<W> {
     }
 }
 
-/// The move of the last turn as a reason, for the status before birth.
+/// The last ballot move as a reason, for the status before the bootstrap.
 pub(crate) fn waiting(next: &BallotMove) -> Option<Reason> {
     match next {
         BallotMove::Wait(reason) => Some(reason.clone()),
@@ -719,5 +720,5 @@ pub(crate) fn waiting(next: &BallotMove) -> Option<Reason> {
     }
 }
 
-/// Sites by what they answered.
+/// Answers by the site that gave them.
 pub(crate) type Answers<T> = BTreeMap<SiteName, T>;

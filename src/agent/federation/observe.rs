@@ -1,4 +1,4 @@
-//! Looks at the own members, at all members' peer ports, and at the data of a member that is about to vote.
+//! Polls the local members, probes the peer ports of all members, and composes the local observation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,31 +27,31 @@ use super::{Event, Federation};
 use crate::backup::vault::Vault;
 use crate::ports::{Etcd as _, Others, Peers as _, Records as _, Runtime as _, Target, World};
 
-/// Between two looks at the own members. Together with the two seconds between pings this stays well below the 5 s
-/// after which an agent counts as silent.
+/// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
+/// after which an agent counts as unreachable.
 const SAMPLE_BUSY_MS: u64 = 500;
 const SAMPLE_CALM_MS: u64 = 1_500;
-/// A supervisor that has told of its etcd tells it again well before this; else the etcd is asked.
+/// A supervisor that sends samples sends the next one well before this; else the etcd is polled.
 const UNTOLD_MS: u64 = 2_500;
-/// Probes (safety.md 2.2): every second while something is wished or wrong, else every fifteen.
+/// Probes: every second while the federation is active, else every fifteen.
 pub(super) const PROBE_BUSY_MS: u64 = 1_000;
 const PROBE_CALM_MS: u64 = 15_000;
-/// A probe that took longer is a miss: three of them must fit into the 5 s of `alive`.
+/// A slower probe is a miss: three of them must fit into the 5 s of `alive`.
 const PROBE_LIMIT: Duration = Duration::from_millis(1_500);
-/// The age of a link beyond this says nothing more, and a number that always grows would be a change each second.
+/// The age of a link is capped: more proves nothing, and a number that always grows would be a change each second.
 const GOOD_CAP_MS: u64 = 2 * PROVEN_MS;
 
-/// What was seen last.
+/// The results of the last polls and probes.
 #[derive(Debug, Default)]
 pub(super) struct Look {
     pub(super) statuses: BTreeMap<Slot, Status>,
     pub(super) claim: Option<(Slot, MemberId, Term, MemberList)>,
-    /// Own clock at which `statuses` and `claim` were true.
+    /// Local clock at which `statuses` and `claim` were true.
     pub(super) true_at: u64,
     sampling: bool,
     due: u64,
     links: BTreeMap<MemberId, Row>,
-    /// The peer URLs that voters are to have.
+    /// Probes of the peer URLs to which voters move.
     pub(super) moves: BTreeMap<(MemberId, PeerUrl), Row>,
     pub(super) comparisons: Comparisons,
     pub(super) disarm_due: u64,
@@ -70,9 +70,9 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Takes note that a probe begins; false if none is due.
+    /// Records the start of a probe; false if none is due.
     pub(super) fn begin(&mut self, now: u64, period: u64) -> bool {
-        // What was calm may have become busy since the time was set.
+        // The federation may have become active since the time was set.
         self.due = self.due.min(now + period);
         if self.probing || now < self.due {
             return false;
@@ -82,7 +82,7 @@ impl Row {
         true
     }
 
-    /// Takes note of what a probe found.
+    /// Records the result of a probe.
     pub(super) fn end(&mut self, now: u64, rtt_us: Option<u32>) {
         self.probing = false;
         self.probed_at = Some(now);
@@ -105,14 +105,14 @@ impl Row {
 }
 
 impl Look {
-    /// The own members are looked at again at once.
+    /// Makes the next poll of the local members due immediately.
     pub(super) fn soon(&mut self) {
         self.due = 0;
     }
 
-    /// How long until the own members are due, if no look is on its way.
+    /// Time until the next poll of the local members; none while one is in progress.
     pub(super) fn pause(&self, now: u64) -> Option<Duration> {
-        // At least a moment: what is due now was just started or cannot be.
+        // At least a moment: a poll that is due was just started or cannot start.
         (!self.sampling).then(|| Duration::from_millis(self.due.saturating_sub(now).max(10)))
     }
 
@@ -132,45 +132,46 @@ impl Look {
         self.statuses.get(slot)
     }
 
-    /// The slots whose members vote.
+    /// The slots of the local voters.
     pub(super) fn voters(&self) -> impl Iterator<Item = &Slot> {
         let votes = |(slot, status): &(&Slot, &Status)| !slot.is_external() && !status.learner;
         self.statuses.iter().filter(votes).map(|(slot, _)| slot)
     }
 
-    /// Whether an own member says that somebody leads it.
-    pub(super) fn led(&self, member: MemberId) -> bool {
-        self.statuses.values().any(|status| status.member == member && status.leader.is_some())
+    /// Whether the status of a local member contradicts its removal.
+    pub(super) fn denies_removal(&self, member: MemberId, now: u64) -> bool {
+        let reaches = |leader| self.reaches(leader, now);
+        self.statuses.values().any(|s| s.member == member && node::contradicts_removal(s, reaches))
     }
 
-    /// The statuses of foreign members.
+    /// The statuses of external members.
     pub(super) fn foreign(&self) -> impl Iterator<Item = &Status> {
         self.statuses.iter().filter(|(slot, _)| slot.is_external()).map(|(_, status)| status)
     }
 
-    /// The linearizable list of the foreign member that leads.
+    /// The linearizable list of the external leader.
     pub(super) fn foreign_list(&self) -> Option<&MemberList> {
         self.claim.as_ref().filter(|(slot, ..)| slot.is_external()).map(|(.., list)| list)
     }
 
-    /// Whether the peer port of some member is not reached from here. The rows of all sites say between whom it is cut, and
-    /// they have to be young for that.
+    /// Whether the peer port of some member is unreachable from here. The links of all sites together show who is cut
+    /// off, and they have to be recent for that.
     pub(super) fn cut_off(&self) -> bool {
         self.links.values().any(|row| row.misses >= 3)
     }
 
-    /// Whether the peer port of a member is reached from here.
+    /// Whether the peer port of a member is reachable from here.
     pub(super) fn reaches(&self, member: MemberId, now: u64) -> bool {
         self.links.get(&member).is_some_and(|row| row.link(member, now).up())
     }
 
-    /// The slot of the own member that leads.
+    /// The slot of the local member that is leader.
     pub(super) fn leading(&self) -> Option<&Slot> {
         self.claim.as_ref().map(|(slot, ..)| slot)
     }
 }
 
-/// As agents of every version read it: one that does not know a code cannot read the observation at all.
+/// Replaces reason codes that older agents do not know: they could not read the observation at all.
 fn portable(hindrance: Hindrance) -> Hindrance {
     match hindrance.reason.code {
         Code::NamespaceTerminating => {
@@ -181,7 +182,7 @@ fn portable(hindrance: Hindrance) -> Hindrance {
 }
 
 impl<W: World> Federation<W> {
-    /// Starts the looks that are due.
+    /// Starts the polls and probes that are due.
     pub(super) fn observe(&mut self) {
         let now = self.now();
         if !self.look.sampling && now >= self.look.due {
@@ -194,12 +195,12 @@ impl<W: World> Federation<W> {
         self.compact(now);
     }
 
-    /// Everybody who is heard and looks every second makes this agent look every second.
+    /// Whether the federation is active here or at another site: then this agent polls every second.
     pub(super) fn busy(&self) -> bool {
         self.last.attention || self.run.active() || self.local.active() || self.tracker.others_attend()
     }
 
-    /// Something was heard of the own members; whether everything has to be looked at for it.
+    /// Handles news of the local members; returns whether they need a reconcile.
     pub(super) async fn heed_supervisors(&mut self) -> bool {
         let version = self.ports.runtime.version();
         if version.reports != self.last.heard_of.reports {
@@ -213,8 +214,8 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// What the supervisors told of their etcds, once each of them has told something new. While all is calm that is enough,
-    /// and costs a fraction of asking; when something is wished or wrong, the etcds are asked.
+    /// The samples of all supervisors, once each has sent a new one. That is enough while the federation is idle, and
+    /// costs a fraction of polling; an active federation polls the etcds.
     fn told(&mut self) -> Option<Sampled> {
         if self.look.sampling || self.busy() || self.adopts().is_some() {
             return None;
@@ -237,7 +238,7 @@ impl<W: World> Federation<W> {
         Some(Sampled { true_at, statuses: statuses.collect(), leading })
     }
 
-    /// The own slots whose etcd may answer.
+    /// The local slots whose etcd may answer.
     fn running(&self) -> Vec<Slot> {
         let running =
             |process: &Process| matches!(process, Process::Running | Process::Starting | Process::Unknown);
@@ -269,7 +270,7 @@ impl<W: World> Federation<W> {
             let leader = statuses.iter().find(|(_, status)| status.as_ref().is_some_and(leads));
             let leading = match leader {
                 Some((slot, Some(status))) => {
-                    // The commit index was read with the status, before anybody else was asked (safety.md 2.2).
+                    // The commit index was read with the status, before any other member was asked.
                     let read = tokio::time::timeout(LIST, etcd.list(slot)).await.ok().flatten();
                     read.filter(|(_, term)| *term == status.term)
                         .map(|(list, term)| (slot.clone(), list, term))
@@ -280,7 +281,7 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// True if the members are not as they were.
+    /// True if the members have changed.
     pub(super) async fn sampled(&mut self, sampled: Box<Sampled>) -> bool {
         let Sampled { true_at, statuses, leading } = *sampled;
         self.look.sampling = false;
@@ -295,7 +296,7 @@ impl<W: World> Federation<W> {
         });
         let after = self.look.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
         if before != after {
-            // The new list is probed and its followers are waited for: look again soon.
+            // The new list is probed, and its followers have to apply it: poll again soon.
             self.look.due = 0;
         }
         let same = same && before == after;
@@ -309,7 +310,7 @@ impl<W: World> Federation<W> {
         !same
     }
 
-    /// Tells the own tracker what is seen now.
+    /// Updates the local observation in the tracker.
     pub(super) fn note_own(&mut self) {
         let now = self.now();
         let observation = self.observation(now);
@@ -322,7 +323,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The own observation.
+    /// The local observation.
     pub(super) fn observation(&self, now: u64) -> SiteObservation {
         let reports = self.ports.runtime.reports();
         let layout = self.spec().map(|(_, layout)| layout);
@@ -360,19 +361,19 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The data of own members, once a recovery from survivors is asked for.
+    /// The data of local members, if a recovery from survivors is requested.
     fn left(&self, reports: &[MemberReport]) -> Option<Vec<Left>> {
         let restore = recovery::wanted(&self.record, &self.own.as_ref()?.spec)?;
         (restore.mode == RestoreMode::Survivors).then(|| recovery::left(&self.record, reports)).flatten()
     }
 
-    /// Whether what was told of backups here is still so.
+    /// Whether the published state of the local backups is still true.
     pub(super) fn saved(&self) -> bool {
         let told = self.tracker.observation(&self.names.site).and_then(|o| o.backup.as_ref());
         self.settings.vault.as_ref().is_none_or(|vault| Some(&vault.held()) == told)
     }
 
-    /// What the runtime has to know of the members of other sites.
+    /// What the runtime has to know about the members of other sites.
     pub(super) fn other_members(&self) -> Others {
         if self.at_rest() {
             return Others { slots: Some(Vec::new()), ..Others::default() };
@@ -387,7 +388,7 @@ impl<W: World> Federation<W> {
         Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), alive, leaves }
     }
 
-    /// The own slots whose members are to be removed, once there is another voter that serves and stays.
+    /// The local slots whose members are to be removed, once another voter serves and stays.
     fn about_to_leave(&self, view: &View, wish: &Wish) -> Vec<Slot> {
         let leaves = |member: &MemberView| safety::leaving(view, wish).any(|leaving| leaving.id == member.id);
         if !view.voters().any(|member| member.life.alive() && !leaves(member)) {
@@ -397,13 +398,13 @@ impl<W: World> Federation<W> {
         slots.filter(|slot| slot.site == self.names.site).collect()
     }
 
-    /// The sites whose applications use this etcd: those of its specs, while it is wanted here.
+    /// The sites whose applications use this etcd: those of its specs, while it is desired here.
     pub(super) fn sharing(&self) -> Vec<SiteName> {
         let known = self.own.is_some() || self.record.effective.is_some();
         if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
     }
 
-    /// Where the other sites say that their members are. A site speaks for its own members only.
+    /// The addresses that other sites publish for their members. A site speaks only for its own.
     fn heard_endpoints(&self) -> Vec<MemberEndpoint> {
         let said =
             |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();
@@ -411,7 +412,7 @@ impl<W: World> Federation<W> {
         others.flat_map(|site| said(&site).into_iter().filter(move |told| told.slot.site == site)).collect()
     }
 
-    /// The slots of all sites that have a member or are to have one; none without the list of a leader.
+    /// The slots of all sites that have a member or should have one; none without the list of a leader.
     fn all_slots(&self) -> Option<Vec<Slot>> {
         let view = self.last.view.as_ref().filter(|view| view.leader.is_some() && view.open.is_none())?;
         let members = view.members.iter().filter_map(|member| member.slot.clone());
@@ -423,15 +424,15 @@ impl<W: World> Federation<W> {
         Some(all)
     }
 
-    /// How long a probe of a member may take. A new connection and the question take four round trips: a far member answers
+    /// The time limit for a probe. A new connection and the request take four round trips: a distant member answers
     /// later, not worse.
     pub(super) fn probe_limit(&self, site: &SiteName) -> Duration {
         let far_us = self.ports.peers.round_trip(site).map_or(0, |distance| distance.rtt_us);
         PROBE_LIMIT + Duration::from_micros(u64::from(far_us) * 4).min(PROBE_LIMIT)
     }
 
-    /// The own rows. While all is calm nobody needs to know when exactly a member was reached last: rows that would turn old
-    /// and young again with each probe would be news for every site. They count as old then, which permits nothing.
+    /// The local links. In an idle federation no site needs the exact time of the last probe, and links that turn stale
+    /// and recent with each probe would be news for every site. They count as stale then, which permits nothing.
     fn links(&self, now: u64) -> Vec<Link> {
         let busy = self.busy();
         let row = |m: ListedMember| {
@@ -449,7 +450,7 @@ impl<W: World> Federation<W> {
         self.others().into_iter().filter_map(row).collect()
     }
 
-    /// What the host refuses to the own members, and to this agent.
+    /// The host problems of the local members and of this agent.
     pub(super) fn hindrances(&self, reports: &[MemberReport]) -> Vec<Hindrance> {
         let members = reports.iter().filter_map(|report| {
             Some(Hindrance { slot: Some(report.slot.clone()), reason: report.hindered.clone()? })
@@ -470,7 +471,7 @@ impl<W: World> Federation<W> {
             let here = report.filter(|r| r.incarnation.as_ref().is_some_and(|there| there.id == i.id));
             let serving = self.ports.runtime.serving(&i.slot)?;
             let view = self.last.view.as_ref().and_then(|view| view.member(i.member?));
-            // The list may show a change before it is taken note of here.
+            // The list may show a change before it is recorded here.
             let listed = view.map(|m| &m.peer_url).filter(|url| serving.also.contains(url));
             let options = here.and_then(|r| r.options.clone());
             let listens = options.as_ref().map(|options| options.peer_ports == serving.ports);
@@ -511,7 +512,7 @@ impl<W: World> Federation<W> {
         })
     }
 
-    /// The newest list that anybody read.
+    /// The newest member list that is known here.
     pub(super) fn listed(&self) -> Vec<ListedMember> {
         let own = self.look.claim.as_ref().map(|(.., list)| list);
         let list = own.or_else(|| self.last.view.as_ref().and_then(|view| view.list.as_ref()));
@@ -538,7 +539,7 @@ impl<W: World> Federation<W> {
         for member in &listed {
             let Some(target) = self.target(member) else { continue };
             let row = self.look.links.entry(member.id).or_default();
-            // One that was missed is not waited for a quarter of a minute to be missed again.
+            // After a miss the next probe does not wait for a quarter of a minute.
             let period = if row.misses > 0 { PROBE_BUSY_MS } else { period };
             if !row.begin(now, period) {
                 continue;
@@ -552,7 +553,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// True if the link is not as it was.
+    /// True if the link has changed.
     pub(super) fn probed(&mut self, member: MemberId, rtt_us: Option<u32>) -> bool {
         let now = self.now();
         let Some(row) = self.look.links.get_mut(&member) else { return false };
@@ -561,21 +562,21 @@ impl<W: World> Federation<W> {
         Link { stale: before.stale, ..row.link(member, now) } != before
     }
 
-    /// A site that knows of a higher number from here than the own record holds: the record was rolled back.
+    /// A site that has seen a higher number of this site than the local record contains: the record was rolled back.
     pub(super) fn rolled_back(&self) -> Option<SiteName> {
         let mine = (self.record.epoch, self.record.seq());
         let knows = |o: &SiteObservation| {
             o.seen.iter().any(|seen| seen.site == self.names.site && (seen.epoch, seen.seq) > mine)
         };
         let heard = self.tracker.heard(self.now());
-        // Only of sites that can be asked for what they know.
+        // Only reachable sites: they can be asked for what they know.
         heard
             .into_iter()
             .find(|(_, heard)| heard.age_ms < HEARD_MS && knows(&heard.observation))
             .map(|(site, _)| site)
     }
 
-    /// Writes how far the own incarnations were seen, outside their volumes.
+    /// Writes the high-water marks of the local incarnations outside their volumes.
     async fn high_water(&mut self) {
         let now = self.now();
         let running = self.record.incarnations.iter().filter_map(|i| {
@@ -600,7 +601,7 @@ impl<W: World> Federation<W> {
             };
             let record = node::with(&self.record, i.id, |i| i.mark = i.mark.max(mark));
             if !written || !self.persist(record).await {
-                // Tried again with the next sample.
+                // Retried with the next sample.
                 self.look.marks.remove(&i.id);
             }
         }

@@ -1,4 +1,4 @@
-//! Who has a part in this federation, and what becomes of a site that has none any more (decisions.md 4).
+//! The participants of this federation, and the removal of a site (docs/design/agreement.md).
 
 use quorate_core::federation::view::View;
 use quorate_core::id::SiteName;
@@ -21,7 +21,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// All sites that matter here.
+    /// All participants, as far as this site knows.
     pub(super) fn sites(&self) -> Vec<SiteName> {
         self.parts().sites()
     }
@@ -30,8 +30,8 @@ impl<W: World> Federation<W> {
         self.sites().into_iter().filter(|site| *site != self.names.site).collect()
     }
 
-    /// Who hears what is seen here: whoever has a part. A site that has none of its own yet answers those that speak to
-    /// it: a federation that is to come here cannot be in its spec before it came.
+    /// The sites that receive the local observation: all participants. A site that has not joined yet also sends
+    /// to non-participants that contact it: a federation may move here from sites that the local spec does not name.
     pub(super) fn audience(&self) -> Vec<SiteName> {
         let mut sites = self.others();
         if self.record.uid.is_none() && self.own.is_some() {
@@ -42,14 +42,14 @@ impl<W: World> Federation<W> {
         sites
     }
 
-    /// Only sites of the effective, the pending or the own spec, or that host a listed member or an open intent; while
-    /// nobody leads, also those that had a part.
+    /// Accepts only sites of the effective, the pending or the local spec, and hosts of a listed member or of a pending
+    /// intent; without a leader also former participants.
     pub(super) fn may_speak(&self, site: &SiteName) -> bool {
         self.parts().speakers().contains(site)
     }
 
-    /// Hears the sites that got a part since they spoke, and keeps aside what those said that have none any more:
-    /// nobody says the same thing twice.
+    /// Uses the stored observations of sites that participate now, and stores those of sites that no longer do: an
+    /// observation is sent only once.
     pub(super) fn sort_out_strangers(&mut self) {
         let (now, sites) = (self.now(), self.parts().speakers());
         let me = &self.names.site;
@@ -71,7 +71,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Takes note of what the effective spec says of this site; true if the record changed.
+    /// Records whether the effective spec contains this site; true if the record changed.
     pub(super) async fn stand(&mut self) -> bool {
         let Some(next) = self.record.standing(&self.names.site) else { return false };
         let retired = next.retired;
@@ -88,30 +88,34 @@ impl<W: World> Federation<W> {
         persisted
     }
 
-    /// A site that has a part says that this one has none. Only sites that had one when this one knew of it last, or
-    /// that its own CR names, are believed.
+    /// A participant reports that this site was removed. Accepted only from sites that participated when this one was
+    /// last up to date, or that its own CR names.
     pub(super) async fn retire(&mut self, site: &SiteName, told: &Retired) {
         let effective = self.record.effective.as_ref().is_some_and(|e| e.spec.has_site(site));
         let believed = effective || self.record.former.contains(site) || self.may_speak(site);
         if !believed || self.missing.is_some() {
             self.metrics.refused("NotAMember");
-            if self.repeats.is_new(format!("{site} says that this site was taken out")) {
-                tracing::warn!(federation = %self.names.federation, peer = %site, "a site without a part says that this one was taken out");
+            if self.repeats.is_new(format!("removal notice from {site}")) {
+                tracing::warn!(
+                    federation = %self.names.federation,
+                    peer = %site,
+                    "ignored removal notice from a site outside the federation"
+                );
             }
             return;
         }
-        if !self.believes(site, "that this site was taken out").await {
+        if !self.believes(site, "removal of this site").await {
             return;
         }
         let before = self.record.retired;
         let Some(next) = self.record.retire(told) else { return };
         if self.persist(next).await && before != self.record.retired {
-            let text = format!("site {site} says that generation {} does not name this one", told.generation);
+            let text = format!("site {site} reports: generation {} does not name this one", told.generation);
             self.event("Retired", text);
         }
     }
 
-    /// What sites are told that had a part once and have none now.
+    /// The notices for former participants.
     pub(super) fn partings(&self) -> Vec<Parting> {
         let told = |site: &SiteName| {
             let retired = self.record.retirement_of(site)?;

@@ -1,4 +1,4 @@
-//! Says what is seen: to the other agents, and to people.
+//! Publishes the local observation to peers and the status to users.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::events::Events;
 use crate::ports::{Etcd as _, Peers as _, Publication, Runtime as _, World};
 use crate::status;
 
-/// The status is made anew at least this often, because it holds what others do and how old that is.
+/// The status is updated at least this often: it contains the state of other sites and its age.
 const STATUS_BUSY_MS: u64 = 1_000;
 const STATUS_CALM_MS: u64 = 2_000;
 
-/// What was said last.
+/// What was published last.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     observation: Option<Arc<SiteObservation>>,
@@ -24,13 +24,13 @@ pub(super) struct Said {
     sites: Vec<SiteName>,
     version: u64,
     status_at: Option<u64>,
-    /// From the own CR; kept here so that a witness can borrow it.
+    /// From the local CR; stored here so that a witness can borrow it.
     pub(super) lost_members: Vec<MemberId>,
     pub(super) events: Events,
 }
 
 impl<W: World> Federation<W> {
-    /// The own members were looked at again, and nothing about them is new: only the age of what was said is.
+    /// The local members were polled again without a change: only the age of the published observation is new.
     pub(super) fn still_true(&mut self) {
         let (now, true_at) = (self.now(), self.look.true_at);
         let site = self.names.site.clone();
@@ -41,7 +41,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// What was said, as it is to be told now.
+    /// Publishes an observation with its age to the current recipients.
     fn publish(&self, observation: Arc<SiteObservation>) {
         self.ports.peers.publish(Publication {
             federation: self.names.federation.clone(),
@@ -54,12 +54,12 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// Tells the others, if there is something new, and makes the status.
+    /// Publishes the local observation if it is new, and updates the status.
     pub(super) fn say(&mut self) {
         self.said.lost_members =
             self.own.as_ref().map(|own| own.spec.lost_members().collect()).unwrap_or_default();
         if let (Some(vault), Some(options)) = (&self.settings.vault, self.options()) {
-            // Backups compress, and the newest ones are always kept beside the next (backup.md 4).
+            // Backups are compressed, and the newest ones stay until the next are complete (docs/design/backup.md).
             vault.limit(options.quota_bytes.saturating_mul(2));
         }
         self.note_own();

@@ -1,4 +1,4 @@
-//! A lost or unreadable record (safety.md 4, "Record lost"): nothing is assumed; the others are asked.
+//! Rebuilds a lost or unreadable record from those of the other sites; nothing is assumed (docs/design/agreement.md).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,25 +12,25 @@ use quorate_core::node;
 use super::{Answers, Event, Federation};
 use crate::ports::{Peers as _, Runtime as _, Sender, World};
 
-/// Between two rounds of asking.
+/// Between two rounds of requests.
 const AGAIN_MS: u64 = 2_000;
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// What came so far.
+/// The state of the recovery.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
     asking: bool,
     again_at: u64,
-    /// Own clock at which the records were enough for the first time.
+    /// Local clock at which there were enough records for the first time.
     enough_at: Option<u64>,
     records: Answers<Record>,
 }
 
 impl<W: World> Federation<W> {
-    /// Asks, and rebuilds the record once enough have answered and one request timeout is over.
+    /// Requests the records, and rebuilds the local one once enough have been there for one request timeout.
     pub(super) async fn recover(&mut self) {
         if self.given_up() {
-            self.event("RecordGivenUp", "the record is lost, and spec.restore begins anew".to_owned());
+            self.event("RecordGivenUp", "the record is lost, and spec.restore replaces it".to_owned());
             self.record = Record::new(self.names.federation.clone());
             self.missing = None;
             return;
@@ -62,8 +62,8 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The records that came, of the federation whose agents host the most voters: a site may have come back with what it
-    /// knew of another one of this name.
+    /// The received records of the federation whose agents host the most voters: a site may have returned with a record
+    /// of another federation of this name.
     fn of_one_federation(&self) -> Answers<Record> {
         let records = &self.recovery.records;
         let weight = |uid: Uid| {
@@ -95,7 +95,7 @@ impl<W: World> Federation<W> {
     pub(super) fn recovered_from(&mut self, records: Answers<Option<Record>>) {
         self.recovery.asking = false;
         self.recovery.again_at = self.now() + AGAIN_MS;
-        // Only the newest answers count: a record may have moved on since the last round.
+        // Only the newest answers count: a record may have changed since the last round.
         for (site, record) in records {
             match record {
                 Some(record) => self.recovery.records.insert(site, record),
@@ -104,7 +104,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The number of voters that anybody told of, and what is listed at the own site.
+    /// The number of voters in the newest reported member list, and its members at the local site.
     fn known_voters(&self) -> Option<(usize, Vec<quorate_core::federation::observed::ListedMember>)> {
         let heard = self.tracker.heard(self.now());
         let claim = heard.iter().filter_map(|(_, h)| h.observation.leader.as_ref()).max_by_key(|c| c.term)?;
@@ -115,7 +115,7 @@ impl<W: World> Federation<W> {
         Some((claim.list.voters().count(), listed))
     }
 
-    /// Whether somebody lists a member at the own site.
+    /// Whether the newest reported member list has a member at the local site.
     pub(super) fn listed_here(&self) -> bool {
         self.known_voters().is_some_and(|(_, listed)| !listed.is_empty())
     }
@@ -125,15 +125,15 @@ impl<W: World> Federation<W> {
         let claim = heard.iter().filter_map(|(_, h)| h.observation.leader.as_ref()).max_by_key(|c| c.term);
         let name = &self.names.federation.name;
         claim.map_or(0, |claim| {
-            // The own CR is all that tells who speaks for foreign members.
+            // Only the local CR shows which site speaks for external members.
             let speaks = self.own.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
             let hosted = |url: &quorate_core::id::PeerUrl| url.slot(name).map_or(speaks, |(s, _)| s == *site);
             claim.list.voters().filter(|m| hosted(&m.peer_url)).count()
         })
     }
 
-    /// The own incarnations: from the file next to the directory unless the guard holds that back, else the slot is lost.
-    /// None while a supervisor has not said yet: whoever attests a death must know that it is none.
+    /// The local incarnations: from the file next to the directory, unless the guard refuses that; else the slot is
+    /// lost. None while a supervisor has not reported yet: a loss must be certain before it is attested.
     fn lives(
         &self,
         record: &Record,
@@ -146,7 +146,7 @@ impl<W: World> Federation<W> {
             let Some((site, ordinal)) = member.peer_url.slot(&self.names.federation.name) else { continue };
             let report = reports.iter().find(|r| r.slot.site == site && r.slot.ordinal == ordinal);
             let beside = report.and_then(|r| r.incarnation.clone()).filter(|i| i.member == Some(member.id));
-            // It runs, or will by itself. A life that is lost is archived by its id, which is why it keeps that.
+            // It runs, or will without help. A lost incarnation keeps its id, by which it is archived.
             let lives_on = match report.map(|r| &r.process) {
                 Some(Process::Unknown) => return None,
                 Some(Process::Running | Process::Starting | Process::Exited | Process::Stopped) => true,

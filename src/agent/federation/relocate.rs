@@ -1,6 +1,6 @@
-//! Another peer URL for an own voter (rule I16, safety.md 5): it is served beside the listed one, every other voter's agent
-//! reaches it, the executor sends the update, and then the old one goes. What is decided is decided in
-//! [`quorate_core::membership::address`] and by the runtime; the listening changes with planned restarts.
+//! Changes the peer URL of a local voter (rule I16, docs/design/rules.md): the new one is served beside the listed one,
+//! every other voter's agent reaches it, the executor sends the update, and the old one is removed. The decisions are
+//! made in [`quorate_core::membership::address`] and by the runtime; planned restarts change the listeners.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use super::observe::{PROBE_BUSY_MS, Row};
 use super::{Event, Federation};
 use crate::ports::{Etcd as _, Runtime as _, Serving, Target, World};
 
-/// What is tried.
+/// The change, as logs name it.
 const PEER_URL: &str = "peer URL";
 
 impl<W: World> Federation<W> {
-    /// Serves own voters where the configuration wants them, and no longer where they were.
+    /// Serves local voters at the configured URL, and no longer at the old one.
     pub(super) async fn relocate(&mut self) {
         if self.now() < self.local.again_at() {
             return;
@@ -31,8 +31,8 @@ impl<W: World> Federation<W> {
                     self.succeeded(PEER_URL);
                     let Some(Serving { moves_to, .. }) = self.ports.runtime.serving(&slot) else { continue };
                     let text = match moves_to {
-                        Some(url) => format!("{slot}: {url} is to take the place of {listed}"),
-                        None => format!("{slot}: {listed} is the only one from now on"),
+                        Some(url) => format!("{slot}: {url} is to replace {listed}"),
+                        None => format!("{slot}: {listed} is the only one now"),
                     };
                     self.event("PeerUrlChanges", text);
                 }
@@ -41,7 +41,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The own voters with the URLs that they are listed with.
+    /// The local voters with their listed URLs.
     fn listed_voters(&self) -> Vec<(Slot, PeerUrl)> {
         let Some(view) = self.last.view.as_ref().filter(|view| view.leader.is_some()) else {
             return Vec::new();
@@ -54,9 +54,8 @@ impl<W: World> Federation<W> {
         .collect()
     }
 
-    /// Probes the URLs that voters are to have. etcd's peer port tells the id of the cluster, but not that of its own
-    /// member: the certificate is what proves that, since its host is the slot's and the only root that is believed is
-    /// that of the slot's site.
+    /// Probes the URLs to which voters move. etcd's peer port reports the id of the cluster, but not that of its own
+    /// member. The certificate proves the member: its host is that of the slot, and the slot's site has signed it.
     pub(super) fn probe_moves(&mut self, now: u64) {
         let moves: Vec<(MemberId, PeerUrl, SiteName)> = {
             let voters = self.last.view.iter().flat_map(View::voters);
@@ -89,7 +88,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// For the own observation.
+    /// For the local observation.
     pub(super) fn reached_rows(&self, now: u64) -> Vec<Reached> {
         let row = |((member, peer_url), row): (&(MemberId, PeerUrl), &Row)| {
             let good_ms = row.link(*member, now).good_ms;

@@ -1,4 +1,4 @@
-//! What somebody deletes under a running agent comes back: the record, the high-water marks, and whatever the runtime has made.
+//! Restores what was deleted outside quorate: the record, the high-water marks, and the objects of the runtime.
 
 use quorate_core::federation::member::Incarnation;
 use quorate_core::intent::record::Record;
@@ -7,13 +7,13 @@ use quorate_core::reason::{Code, Reason};
 use super::{Federation, RECORD, recover};
 use crate::ports::{Loaded, Records as _, Runtime as _, World};
 
-/// After a refused attempt.
+/// After a failed attempt.
 const AGAIN_MS: u64 = 2_000;
 
 impl<W: World> Federation<W> {
-    /// Applies everything that is desired here once more.
+    /// Applies the desired state once more.
     pub(super) async fn reconcile(&mut self) {
-        // What is left of a federation that has ended here belongs to whoever deletes it.
+        // What is left of an ended federation may be deleted by the operator.
         if self.has_ended() {
             return;
         }
@@ -22,22 +22,22 @@ impl<W: World> Federation<W> {
         self.mark_again().await;
     }
 
-    /// Nothing of it is to run here, and nobody declares it.
+    /// Whether the federation has ended here, or was neither declared nor joined.
     fn has_ended(&self) -> bool {
         self.at_rest() || (self.own.is_none() && self.record.uid.is_none())
     }
 
-    /// Puts a deleted record back, or has it rebuilt from those of the other sites. Until then nothing is promised: no write
-    /// of it succeeds.
+    /// Restores a deleted record, or has it rebuilt from the other sites. Nothing is promised before that, because no
+    /// write of it succeeds.
     pub(super) async fn heed_loss(&mut self) {
         let wanted = self.own.is_some() || !self.has_ended();
         if !wanted || self.now() < self.restore_at || !self.ports.records.gone().await {
             return;
         }
-        // Of a federation that has ended nothing is kept against the operator's will, unless other sites may have data of it.
+        // The record of an ended federation may be deleted by the operator, unless other sites may have data of it.
         let forgets = self.at_rest() && self.others().is_empty();
         let restored = match self.missing {
-            // What is being rebuilt is not in memory.
+            // A record that is being rebuilt is not in memory.
             Some(_) => Ok(self.ports.records.load().await),
             None => self.ports.records.restore(&self.record, forgets).await,
         };
@@ -46,18 +46,18 @@ impl<W: World> Federation<W> {
                 (self.record, self.record_version, self.missing) = (*record, version, None);
                 self.hindered.retain(|_, reason| reason.code != Code::NamespaceTerminating);
                 self.succeeded(RECORD);
-                self.event("RecordRestored", "it was deleted, and is there again".to_owned());
+                self.event("RecordRestored", "it was deleted, and is restored".to_owned());
                 self.mark_again().await;
             }
             Ok(Loaded::Fresh) if forgets => {
-                let why = "it was deleted with all volumes after the end: a new etcd begins";
+                let why = "it was deleted with all volumes after the federation ended";
                 self.event("RecordGivenUp", why.to_owned());
                 (self.record, self.record_version) = (Record::new(self.names.federation.clone()), 0);
             }
             Ok(_) => {
-                // As after a restart: nothing that may be outdated is written or told.
+                // As after a restart: nothing that may be outdated is written or published.
                 (self.record, self.record_version) = (Record::new(self.names.federation.clone()), 0);
-                let why = "it was deleted, and this agent cannot tell whether it had the newest one";
+                let why = "it was deleted, and this agent may not have the newest version";
                 if self.missing.is_none() {
                     self.event("RecordLost", format!("{why}: asking the other sites"));
                     self.recovery = recover::Recovery::default();
@@ -71,9 +71,9 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// Writes the marks outside the volumes once more, as the record has them.
+    /// Writes the marks outside the volumes again, from the record.
     async fn mark_again(&mut self) {
-        // A grant writes its own, before and after it.
+        // A grant writes its own marks, before and after it.
         if self.local.active() || self.missing.is_some() {
             return;
         }
@@ -84,7 +84,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    /// The namespace is being deleted: whatever is created in it is refused.
+    /// Set while the namespace is being deleted: nothing can be created in it.
     pub(super) fn namespace_ends(&self) -> Option<&Reason> {
         self.hindered.values().find(|reason| reason.code == Code::NamespaceTerminating)
     }

@@ -1,4 +1,4 @@
-//! Somebody wants everything saved that the etcd holds at this moment.
+//! On-demand backup of everything that etcd holds at this moment.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use super::message::Event;
 use crate::ports::{Etcd as _, World};
 
 impl<W: World> Federation<W> {
-    /// Finds out what "everything" is. A member that has given a linearizable answer has whatever was acknowledged before; at a site
-    /// without one it is what was heard of the others last.
+    /// Determines the revision to back up. A member that has given a linearizable answer has everything that was
+    /// acknowledged before; a site without one uses the newest revision that other sites have reported.
     pub(super) fn save(&self, how: Work, answer: oneshot::Sender<Option<Revision>>) {
         if self.settings.vault.is_none() {
-            // Whoever asked may have gone.
+            // The caller may have given up.
             let _ = answer.send(None);
             return;
         }
@@ -32,7 +32,7 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// It is wanted from now on, also if nobody waits for it any more.
+    /// The backup is requested from now on, even if the caller no longer waits for it.
     pub(super) fn wanted_until(
         &self,
         newest: Revision,

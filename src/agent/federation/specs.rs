@@ -1,6 +1,6 @@
-//! Specs that other sites hold and this one does not: asked for by digest, and believed because the digest fits. So that
-//! an executor can activate what a quorum's CRs say although its own says something else, and so that a site that missed
-//! an activation can take it over whatever its own CR says.
+//! Specs that other sites hold and this one does not. They are requested by digest, which also verifies them. An
+//! executor needs them to activate what a quorum's CRs contain although its own differs, and a site that missed an
+//! activation needs them to catch up, whatever its own CR contains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,40 +20,39 @@ use crate::ports::{Peers as _, World};
 const AGAIN_MS: u64 = 2_000;
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What was asked for.
+/// The requested specs.
 #[derive(Debug, Default)]
 pub(super) struct Specs {
     known: BTreeMap<[u8; 32], Arc<Spec>>,
     asking: bool,
     again_at: u64,
-    /// One is needed that does not lie here.
+    /// Whether one is needed that is not here.
     wanting: bool,
 }
 
 impl Specs {
-    /// Whether others have to be asked, now or again.
+    /// Whether other sites have to be asked, now or again.
     pub(super) const fn wanting(&self) -> bool {
         self.wanting
     }
 }
 
 impl<W: World> Federation<W> {
-    /// The spec with this digest, if it lies here: in the own CR, as the effective one, or asked for.
+    /// The spec with this digest, if it is here: in the local CR, as the effective one, or requested.
     pub(super) fn spec_of(&self, digest: Digest) -> Option<Arc<Spec>> {
         let own = self.own.as_ref().filter(|own| own.digest == digest).map(|own| &own.spec);
         let effective = self.record.effective.as_ref().filter(|e| e.digest == digest).map(|e| &e.spec);
         own.or(effective).or_else(|| self.specs.known.get(&digest.0)).cloned()
     }
 
-    /// The newest effective digest that this record or anybody who is heard holds.
+    /// The newest effective digest in this record and those of the other sites.
     fn newest_digest(&self) -> Option<Digest> {
         let heard = self.tracker.heard(self.now());
         let told = heard.iter().map(|(_, h)| h.observation.record.as_ref());
         self.record.newest_effective(told).map(|(_, digest)| digest)
     }
 
-    /// The spec that waits for its activation: the one that a quorum's CRs hold, else the own CR's while nobody else's
-    /// has a quorum.
+    /// The spec that waits for its activation: the one in a quorum's CRs or, while there is none, that of the local CR.
     pub(super) fn pending(&self, lost_members: &[MemberId]) -> Option<Pending> {
         let newest = self.newest_digest()?;
         let view = self.last.view.as_ref();
@@ -79,7 +78,7 @@ impl<W: World> Federation<W> {
         Some(Pending { digest, sites, slots, allow_single_voter, lost_sites, timing, adopts, other_cluster })
     }
 
-    /// Asks for a spec that is needed and not here.
+    /// Requests a spec that is needed and not here.
     pub(super) fn fetch_specs(&mut self) {
         let now = self.now();
         if self.record.effective.is_none() || self.specs.asking || now < self.specs.again_at {
@@ -108,7 +107,7 @@ impl<W: World> Federation<W> {
         });
     }
 
-    /// A spec came, or did not.
+    /// Handles the answer to a request for a spec.
     pub(super) fn fetched(&mut self, digest: Digest, spec: Option<Arc<Spec>>) {
         self.specs.asking = false;
         let fits = |spec: &Arc<Spec>| spec.digest(&self.names.federation) == digest && spec.layout().is_ok();

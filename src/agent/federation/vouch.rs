@@ -1,5 +1,5 @@
-//! What the agents know of an own directory before etcd is started on it again (rule I5): whoever puts back a whole host
-//! puts back the marks beside the directory too, and only the other sites have seen more.
+//! What the agents know of a local data directory before etcd is started on it again (rule I5). If a whole host was
+//! restored, the marks beside the directory are old too, and only the other sites have seen newer ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,29 +10,28 @@ use quorate_core::id::Slot;
 use super::{Event, Federation};
 use crate::ports::{Runtime as _, World};
 
-/// How long the other agents may take to be heard for the first time, after a supervisor has asked; it waits for twice
-/// as long.
+/// How long to wait for the first observations of other sites after a supervisor has asked; it waits for twice as long.
 const PATIENCE_MS: u64 = 1_000;
 
-/// The supervisors that ask.
+/// The requests of supervisors.
 #[derive(Debug, Default)]
 pub(super) struct Vouching(BTreeMap<Slot, Asked>);
 
 #[derive(Debug)]
 struct Asked {
-    /// Which of its starts it is about.
+    /// The number of the start that it is about.
     starts: u64,
     since: u64,
     answered: bool,
 }
 
 impl Vouching {
-    /// Some answer waits for others to be heard.
+    /// Whether an answer still waits for other sites.
     pub(super) fn waits(&self) -> bool {
         self.0.values().any(|asked| !asked.answered)
     }
 
-    /// What a report that asks waits for, if it was not answered yet.
+    /// The request in a report, unless it was answered.
     fn asked(&mut self, report: &MemberReport, now: u64) -> Option<&mut Asked> {
         let fresh = || Asked { starts: report.starts, since: now, answered: false };
         let asked = self.0.entry(report.slot.clone()).or_insert_with(fresh);
@@ -44,7 +43,7 @@ impl Vouching {
 }
 
 impl<W: World> Federation<W> {
-    /// Answers the supervisors that ask, once every other site was heard or had its time. Needs no record.
+    /// Answers the supervisors that ask, once every other site has sent an observation or timed out. Needs no record.
     pub(super) fn vouch(&mut self) {
         let now = self.now();
         let heard = self.tracker.heard(now);
@@ -63,7 +62,7 @@ impl<W: World> Federation<W> {
             let (runtime, slot) = (Arc::clone(&self.ports.runtime), report.slot);
             self.spawn(async move {
                 if let Err(error) = runtime.vouch(&slot, id, mark).await {
-                    tracing::debug!(%slot, %error, "the supervisor did not take what was seen of its directory");
+                    tracing::debug!(%slot, %error, "the supervisor did not accept the mark for its directory");
                 }
                 Event::Vouched
             });

@@ -1,5 +1,5 @@
-//! When the high-water mark of an own member is written (decisions.md 2): on a new term, and at most every ten minutes
-//! while only the index moves; only an index below a later one, since etcd shows an index before its own fsync of it.
+//! When the high-water mark of a local member is written (docs/design/agreement.md): on a new term, else at most every
+//! ten minutes. Only an index below a later one is written, since etcd shows an index before its own fsync of it.
 
 use quorate_core::federation::member::Mark;
 
@@ -18,7 +18,7 @@ impl Watermark {
         Self { written, written_ms: now_ms, unproven: Mark::default() }
     }
 
-    /// Takes what a Status showed; the mark that has to be written now.
+    /// Takes the mark of a status; returns the mark that has to be written now.
     pub(super) fn observe(&mut self, seen: Mark, now_ms: u64) -> Option<Mark> {
         if seen.index <= self.unproven.index {
             return None;

@@ -1,4 +1,4 @@
-//! The JSON API: the status of each federation, its plan and its events. All that can be asked for is a backup.
+//! The JSON API: status, plan and events of each federation. The only action is a backup.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ async fn log(State(registry): State<Arc<Registry>>) -> Response {
     axum::Json(registry.log()).into_response()
 }
 
-/// Who reaches `host:port`; the answer of each site is what is in the way.
+/// Which sites reach `host:port`: null, or the error of a site that does not.
 async fn reach(State(registry): State<Arc<Registry>>, Path(address): Path<String>) -> Response {
     let found = registry.mesh().reach(&address).await;
     let found: std::collections::BTreeMap<String, Option<String>> =
@@ -114,7 +114,7 @@ async fn plan(State(registry): State<Arc<Registry>>, Path(path): Path<(String, S
     })
 }
 
-/// Saves everything now; the answer is up to which revision. It is done when the status says so.
+/// Requests a backup now; the answer contains its last revision. It is complete when the status has that revision.
 async fn save(
     State(registry): State<Arc<Registry>>,
     Path((namespace, name)): Path<(String, String)>,

@@ -1,4 +1,4 @@
-//! What people and programs may read: `/livez`, `/readyz` and `/metrics` on a port, the JSON API on a UNIX socket.
+//! The HTTP servers: `/livez`, `/readyz` and `/metrics` on a port, the JSON API on a UNIX socket.
 
 mod api;
 pub(crate) mod snapshots;
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, UnixListener};
 use crate::registry::Registry;
 pub use api::router as api;
 
-/// The public part. `/livez` needs neither quorum nor peers: who answers is alive.
+/// The public part. `/livez` needs neither quorum nor peers: an agent that answers is alive.
 pub fn public(registry: Arc<Registry>) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
@@ -49,17 +49,17 @@ pub(crate) async fn metrics(State(registry): State<Arc<Registry>>) -> Response {
     ([(header::CONTENT_TYPE, kind)], registry.metrics().render()).into_response()
 }
 
-/// Serves a router on a TCP port until the end.
+/// Serves a router on a TCP port until `drain` is signalled.
 pub async fn serve(listener: TcpListener, router: Router, drain: Drain) {
     let end = drain.clone();
     let served =
         axum::serve(listener, router).with_graceful_shutdown(async move { end.signalled().await }).await;
     if let Err(error) = served {
-        tracing::error!(%error, "the health port is not served any more");
+        tracing::error!(%error, "the HTTP server has failed");
     }
 }
 
-/// The socket at `path`, for its owner only. A socket that was left behind is replaced: the state folder is locked.
+/// The socket at `path`, for its owner only. A leftover socket is replaced, which is safe: the state folder is locked.
 pub fn socket(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Ok(()) => {}
@@ -71,12 +71,12 @@ pub fn socket(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves a router on a UNIX socket until the end.
+/// Serves a router on a UNIX socket until `drain` is signalled.
 pub async fn serve_socket(listener: UnixListener, router: Router, drain: Drain) {
     let end = drain.clone();
     let served =
         axum::serve(listener, router).with_graceful_shutdown(async move { end.signalled().await }).await;
     if let Err(error) = served {
-        tracing::error!(%error, "the socket is not served any more");
+        tracing::error!(%error, "the server of the socket has failed");
     }
 }

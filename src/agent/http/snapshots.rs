@@ -1,5 +1,5 @@
-//! `/snapshot/full`, `/snapshot/delta` and `/snapshot/latest` in the words of etcd-backup-restore, so that whoever calls those, such as
-//! gardenlet, need not be changed. A call ends once enough sites hold what it wants.
+//! `/snapshot/full`, `/snapshot/delta` and `/snapshot/latest` as in etcd-backup-restore, so that its clients, such as
+//! gardenlet, work unchanged. A call returns once enough sites hold the backup.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use serde_json::json;
 
 use crate::federation::{Handle, Snapshot};
 
-/// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most callers give up before.
+/// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
 const PATIENCE: Duration = Duration::from_mins(15);
 
-/// One snapshot. Fields that say nothing here are there for callers that insist on them.
+/// One snapshot. Some fields have no meaning here, but clients require them.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct File<'a> {
     kind: &'static str,
     start_revision: Revision,
     last_revision: Revision,
-    /// Known of the newest one only.
+    /// Known only of the newest one.
     #[serde(skip_serializing_if = "Option::is_none")]
     created_on: Option<String>,
     snap_dir: &'static str,
@@ -38,7 +38,7 @@ struct Latest<'a> {
     delta_snapshots: Vec<File<'a>>,
 }
 
-/// The newest backup: a full snapshot, and all changes after it as one.
+/// The newest backup: a full snapshot, and all changes after it as one delta.
 fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
     let saved = i64::try_from(copies.at_s).ok().and_then(|at| Timestamp::from_second(at).ok());
     let file = |kind, start_revision, last_revision| File {
@@ -58,7 +58,7 @@ fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
     }
 }
 
-/// Whether enough sites hold everything up to a revision, in the way that was asked for.
+/// Whether enough sites hold a backup of the requested kind up to a revision.
 fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
     let full =
         || snapshot.view.as_ref().and_then(backup::newest).is_some_and(|copies| copies.full >= revision);
@@ -100,11 +100,11 @@ pub(crate) async fn answer(federation: Handle, asked: String) -> (u16, Vec<u8>) 
     )
 }
 
-/// What is in the way, as people read it in the status.
+/// What blocks backups, as the status describes it.
 fn trouble(snapshot: &Snapshot) -> String {
     let told =
         snapshot.status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
-    told.map_or_else(|| "nothing is known of backups".to_owned(), |condition| condition.message.clone())
+    told.map_or_else(|| "backup state unknown".to_owned(), |condition| condition.message.clone())
 }
 
 fn problem(status: u16, error: &str) -> (u16, Vec<u8>) {

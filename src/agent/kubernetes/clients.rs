@@ -1,6 +1,6 @@
-//! What an application needs to use this etcd, in one Secret: a certificate, the roots of all members, and their names.
+//! The Secret that an application needs to connect to this etcd: a certificate, the roots and URLs of all members.
 //!
-//! The members of a federation let in the applications of its own sites and of no others.
+//! The members of a federation admit the applications of its own sites only.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::{folder, names, objects};
 use crate::ports::Fault;
 
-/// The files of a Secret of type `kubernetes.io/tls`; `ca.crt` beside them is a custom that everybody follows.
+/// The files of a Secret of type `kubernetes.io/tls`; `ca.crt` is a common convention.
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 const ROOTS: &str = "ca.crt";
@@ -24,7 +24,7 @@ const ENDPOINTS: &str = "endpoints";
 /// The folder of these files.
 const FOLDER: &str = "client";
 
-/// The names of members in the Secret.
+/// The URLs of members in the Secret.
 pub(super) async fn listed(cluster: &Cluster, federation: &FederationKey) -> Result<BTreeSet<String>, Fault> {
     let secret = cluster.secret(federation, &names::client_secret(&federation.name)).await?;
     let listed = secret.and_then(|secret| secret.data?.remove(ENDPOINTS));
@@ -44,7 +44,7 @@ pub(super) async fn keep(
     let here = state.join(FOLDER);
     let before = cluster.secret(federation, &name).await?;
     if let Some(before) = before.as_ref().filter(|_| !here.join(KEY).exists()) {
-        // Of the agent before this one: applications need not be told of another key.
+        // Keep the key that an earlier agent created, so that applications do not need a new one.
         folder::write(&here, before)?;
     }
     let (pki, user, place) = (pki.clone(), name.clone(), here.clone());
@@ -69,7 +69,7 @@ pub(super) async fn keep(
     cluster.apply(federation, &objects::client_secret(&owner, files)).await.map(drop)
 }
 
-/// Who an application of this site is, and whom it believes.
+/// The certificate of this site's applications, and the roots that they trust.
 pub(super) fn identity(state: &Path) -> Result<EtcdTls, Fault> {
     let here = state.join(FOLDER);
     EtcdTls::load(here.join(ROOTS), pair(&here)).map_err(|error| Fault::from_error(&error))

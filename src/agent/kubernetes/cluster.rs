@@ -1,4 +1,4 @@
-//! What the agent asks of its API server for a federation's members: applied, read, taken away.
+//! Reads, applies and deletes the Kubernetes objects of a federation's members.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -40,7 +40,7 @@ use crate::ports::Fault;
 pub(super) struct Cluster {
     client: Client,
     healing: Healing,
-    /// What was logged of objects that cannot be kept up.
+    /// Suppresses repeated log messages about objects that cannot be updated.
     pub(super) repeats: Arc<Repeats>,
 }
 
@@ -49,14 +49,14 @@ pub(super) struct Workload<'a> {
     pub(super) federation: &'a FederationKey,
     pub(super) slot: &'a Slot,
     pub(super) described: &'a Described,
-    /// What [`Described::section`] gives for it.
+    /// The result of [`Described::section`] for it.
     pub(super) section: &'a Kubernetes,
 }
 
-/// The cause that an API server names for what it does not create any more.
+/// The cause in a refusal to create an object, because its namespace is being deleted.
 const TERMINATING: &str = "NamespaceTerminating";
 
-/// What an API server refuses. A namespace that is being deleted is a trouble of its own: nothing in it can be made again.
+/// Converts an API server error. A namespace that is being deleted has its own reason, since it accepts no objects.
 pub(super) fn refusal(error: &kube::Error) -> Fault {
     let mut fault = Fault::from_error(error);
     if let kube::Error::Api(status) = error {
@@ -68,23 +68,23 @@ pub(super) fn refusal(error: &kube::Error) -> Fault {
     fault
 }
 
-/// The resource of `FederatedEtcd`. Objects are read without a schema: one that is malformed must not hide the others.
+/// The resource of `FederatedEtcd`, read without a schema, so that a malformed object does not hide the others.
 pub(super) fn resource() -> ApiResource {
     let (group, version) = crd::API_VERSION.split_once('/').unwrap_or((crd::GROUP, "v1alpha1"));
     let kind = GroupVersionKind::gvk(group, version, crd::KIND);
     ApiResource::from_gvk_with_plural(&kind, crd::PLURAL)
 }
 
-/// What is known of the `FederatedEtcd` of a member.
+/// The parts of a `FederatedEtcd` that the objects of its members depend on.
 #[derive(Default)]
 pub(super) struct Described {
     owner: Option<OwnerReference>,
     version: Option<String>,
-    /// None without an object, or with one that cannot be understood: what is there stays as it is then.
+    /// None if the object is missing or invalid: then existing workloads stay unchanged.
     workloads: Option<Workloads>,
 }
 
-/// Whether an operator lets a `FederatedEtcd` go without its members.
+/// Whether the operator wants to delete a `FederatedEtcd` without its members.
 pub(super) fn orphans(object: &DynamicObject) -> bool {
     object.annotations().get(names::ORPHAN).is_some_and(|value| value == "true")
 }
@@ -92,7 +92,7 @@ pub(super) fn orphans(object: &DynamicObject) -> bool {
 impl Described {
     fn of(object: &DynamicObject) -> Self {
         let metadata = &object.metadata;
-        // What belonged to an object that goes without its members would go with it.
+        // With an owner reference, members that are to keep running would be deleted together with the object.
         let leaves = metadata.deletion_timestamp.is_some() && orphans(object);
         let named = metadata.uid.clone().zip(metadata.name.clone()).filter(|_| !leaves);
         let owner = named.map(|(uid, name)| OwnerReference {
@@ -109,18 +109,18 @@ impl Described {
         Self { owner, version: version.map(str::to_owned), workloads }
     }
 
-    /// How members of it run at a site with this configuration.
+    /// The configuration for its members at a site: that of the site, overridden by the spec.
     pub(super) fn section(&self, site: &SiteName, section: &Kubernetes) -> Kubernetes {
         self.workloads.as_ref().map_or_else(|| section.clone(), |workloads| workloads.at(site, section))
     }
 }
 
-/// The image of etcd that was asked for with this metadata; a pod of an earlier version does not tell.
+/// The etcd image that was requested, from the annotation; pods of earlier versions have none.
 fn asked(metadata: &ObjectMeta) -> Option<String> {
     metadata.annotations.as_ref()?.get(names::IMAGE).cloned()
 }
 
-/// The image of etcd in a template, as it was asked for.
+/// The etcd image that was requested in the template of a StatefulSet.
 fn image(set: &StatefulSet) -> Option<String> {
     let template = &set.spec.as_ref()?.template;
     let containers = &template.spec.as_ref()?.containers;
@@ -152,7 +152,7 @@ impl Cluster {
         let parameters = PatchParams::apply(names::MANAGER).force();
         let applied = self.api::<K>(federation).patch(&name, &parameters, &Patch::Apply(object)).await;
         let applied = applied.map_err(|error| refusal(&error))?;
-        // What is written into it goes with it, and nobody would make it again.
+        // Changes to an object that is being deleted are lost with it, and nothing would create it again.
         if applied.meta().deletion_timestamp.is_some() {
             return Err(Fault::new(format!("{} {name} is still being deleted", K::kind(&()))));
         }
@@ -167,17 +167,17 @@ impl Cluster {
         Ok(found.as_ref().map(Described::of).unwrap_or_default())
     }
 
-    /// The reference to the `FederatedEtcd`, if there is one.
+    /// The owner reference to the `FederatedEtcd`, if it exists.
     pub(super) async fn owner(&self, federation: &FederationKey) -> Result<Option<OwnerReference>, Fault> {
         Ok(self.described(federation).await?.owner)
     }
 
-    /// Keeps the addresses of an own member with their number, on its Service.
+    /// Stores the addresses of a local member with their sequence number, in an annotation of its Service.
     pub(super) async fn tell(&self, federation: &FederationKey, told: &MemberEndpoint) -> Result<(), Fault> {
         let text = serde_json::to_string(told).map_err(|error| Fault::from_error(&error))?;
         let name = told.slot.name(&federation.name);
         let patch = json!({"metadata": {"annotations": {names::ENDPOINT: text}}});
-        // Not applied: that would make a Service of it where there is none any more.
+        // A merge patch, since server-side apply would create a Service that was deleted meanwhile.
         let parameters =
             PatchParams { field_manager: Some(names::TELLER.to_owned()), ..PatchParams::default() };
         let told =
@@ -185,7 +185,7 @@ impl Cluster {
         told.map(drop).map_err(|error| refusal(&error))
     }
 
-    /// Leads the name of a remote member to its addresses, and nowhere else.
+    /// Points the name of a remote member to its current addresses only.
     pub(super) async fn alias(
         &self,
         federation: &FederationKey,
@@ -200,25 +200,25 @@ impl Cluster {
         let seq =
             |slice: &EndpointSlice| slice.metadata.annotations.as_ref()?.get(names::SEQ)?.parse::<u64>().ok();
         if before.items.iter().filter_map(seq).any(|known| known > told.seq) {
-            return Ok(()); // told before this agent was started, and newer
+            return Ok(()); // newer, and published before this agent started
         }
         self.apply(federation, service).await?;
         for slice in &slices {
             self.apply(federation, slice).await?;
         }
         self.prune(federation, &before.items, &slices).await?;
-        tracing::info!(%federation, slot = %told.slot, seq = told.seq, addresses = ?told.addresses, "a remote member is led to");
+        tracing::info!(%federation, slot = %told.slot, seq = told.seq, addresses = ?told.addresses, "endpoint updated");
         Ok(())
     }
 
-    /// Takes away the Services that expose members here in another way than these do.
+    /// Deletes the Services that expose local members, except those in `stay`.
     pub(super) async fn unexpose(&self, federation: &FederationKey, stay: &[Service]) -> Result<(), Fault> {
         let ours = ListParams::default().labels(&names::of_kind(&federation.name, names::EXPOSURE));
         let there = self.api::<Service>(federation).list(&ours).await.map_err(|error| refusal(&error))?;
         self.prune(federation, &there.items, stay).await
     }
 
-    /// Takes away what leads to remote members at other slots than these.
+    /// Deletes the Services and slices of remote members, except for the slots in `stay`.
     pub(super) async fn unalias(&self, federation: &FederationKey, stay: &[Slot]) -> Result<(), Fault> {
         let ours = ListParams::default().labels(&names::of_kind(&federation.name, names::ALIAS));
         let stay: Vec<String> = stay.iter().map(|slot| slot.name(&federation.name).to_string()).collect();
@@ -230,12 +230,12 @@ impl Cluster {
             let slices = self.api::<EndpointSlice>(federation).list(&slices).await;
             self.prune(federation, &slices.map_err(|error| refusal(&error))?.items, &[]).await?;
             self.delete::<Service>(federation, name).await?;
-            tracing::info!(%federation, service = name, "a member that has left is led to no more");
+            tracing::info!(%federation, service = name, "Service of a removed remote member deleted");
         }
         Ok(())
     }
 
-    /// Takes away the objects that are there and do not stay.
+    /// Deletes the objects in `there` that are not in `stay`.
     async fn prune<K>(&self, federation: &FederationKey, there: &[K], stay: &[K]) -> Result<(), Fault>
     where
         K: k8s_openapi::Resource
@@ -251,7 +251,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the Service for clients.
+    /// Applies the client Service. Without a valid `FederatedEtcd` an existing one stays unchanged.
     pub(super) async fn clients(
         &self,
         federation: &FederationKey,
@@ -271,7 +271,7 @@ impl Cluster {
         self.apply(federation, &objects::clients(&owner, &section)).await.map(drop)
     }
 
-    /// Leads clients to the pod of a slot, or away from it before its member is removed.
+    /// Routes clients to the pod of a slot, or away from it before its member is removed.
     pub(super) async fn lead_clients(
         &self,
         federation: &FederationKey,
@@ -289,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Lets a remote member stand by for the clients here.
+    /// Adds a remote member as a fallback for local clients.
     pub(super) async fn offer(&self, federation: &FederationKey, told: &MemberEndpoint) -> Result<(), Fault> {
         let reference = self.owner(federation).await?;
         let owner = Owner { federation, reference: reference.as_ref() };
@@ -302,11 +302,11 @@ impl Cluster {
         let of_slot = |slice: &EndpointSlice| slice.labels().get(names::MEMBER) == Some(&name.to_string());
         let there: Vec<EndpointSlice> = there.into_iter().filter(of_slot).collect();
         self.prune(federation, &there, &slices).await?;
-        tracing::info!(%federation, slot = %told.slot, addresses = ?told.clients, "a remote member stands by for the clients here");
+        tracing::info!(%federation, slot = %told.slot, addresses = ?told.clients, "remote member added as a fallback");
         Ok(())
     }
 
-    /// Lets no remote member stand by but those of these slots.
+    /// Removes all remote members as fallbacks, except those of the slots in `stay`.
     pub(super) async fn withdraw(&self, federation: &FederationKey, stay: &[&Slot]) -> Result<(), Fault> {
         let stay: Vec<String> = stay.iter().map(|slot| slot.name(&federation.name).to_string()).collect();
         let stays =
@@ -322,7 +322,7 @@ impl Cluster {
         there.map(|list| list.items).map_err(|error| refusal(&error))
     }
 
-    /// Makes the Service of a slot, and tells its address.
+    /// Applies the Service of a slot, and returns its address.
     pub(super) async fn service(&self, federation: &FederationKey, slot: &Slot) -> Result<IpAddr, Fault> {
         let described = self.described(federation).await?;
         let owner = Owner { federation, reference: described.owner.as_ref() };
@@ -331,7 +331,7 @@ impl Cluster {
         address.ok_or_else(|| Fault::new(format!("Service {} has no address", slot.name(&federation.name))))
     }
 
-    /// Says who may talk to the members of a federation.
+    /// Applies the NetworkPolicy for the members of a federation.
     pub(super) async fn policy(
         &self,
         federation: &FederationKey,
@@ -344,7 +344,7 @@ impl Cluster {
         self.apply(federation, &objects::members_policy(&owner, &peers, section)).await.map(drop)
     }
 
-    /// The own slots of a federation that have a Service, with its address and what was told of it.
+    /// The local slots of a federation that have a Service, with its address and the last published addresses.
     pub(super) async fn slots(
         &self,
         federation: &FederationKey,
@@ -370,7 +370,7 @@ impl Cluster {
         self.api::<Secret>(federation).get_opt(name).await.map_err(|error| refusal(&error))
     }
 
-    /// Applies what stands beside a member and its StatefulSet. Without a version the image stays as it is.
+    /// Applies the Secret, the budget and the StatefulSet of a member. Without a version the image stays unchanged.
     pub(super) async fn member(
         &self,
         workload: &Workload<'_>,
@@ -387,7 +387,7 @@ impl Cluster {
         self.apply(federation, &secret).await?;
         let running =
             self.api::<StatefulSet>(federation).get_opt(&slot_name).await.map_err(|error| refusal(&error))?;
-        // Before there is a pod that could be evicted.
+        // The budget has to exist before a pod that could be evicted.
         self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
         let storage = running.as_ref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
         let made = Kubernetes { storage, ..(*section).clone() };
@@ -401,15 +401,15 @@ impl Cluster {
         if described.workloads.is_some() || !same {
             let applied = self.apply(federation, &objects::member_set(&owner, &made, slot, &image)).await;
             match applied {
-                // A mistake in what is asked of pods, or a webhook that is away, keeps no member from starting again as it was.
+                // Invalid pod settings or a failing webhook must not keep a member from restarting as before.
                 Err(error) if same && version.is_some() => {
-                    tracing::warn!(%federation, %slot, %error, "the pod starts as it was");
+                    tracing::warn!(%federation, %slot, %error, "cannot update the StatefulSet; its old template stays");
                 }
                 applied => drop(applied?),
             }
             self.grow(federation, &slot_name, &section.storage.size).await?;
         }
-        // The agent is permitted to restart it only with a version: a grant comes with it.
+        // The agent may restart the pod only with a version, because then a grant follows.
         if version.is_some()
             && let Some(pod) = self.pod(federation, &slot_name).await?
             && asked(&pod.metadata).or(running).is_some_and(|runs| runs != image)
@@ -429,7 +429,7 @@ impl Cluster {
         Ok(pods.items.into_iter().find(|pod| pod.name_any() == names::pod(slot)))
     }
 
-    /// Lets a node that is drained take the member of `admitted` and no other one.
+    /// Permits a node drain to evict the member of `admitted`, and no other one.
     pub(super) async fn admit(
         &self,
         federation: &FederationKey,
@@ -438,7 +438,7 @@ impl Cluster {
     ) -> Result<(), Fault> {
         let reference = self.owner(federation).await?;
         let owner = Owner { federation, reference: reference.as_ref() };
-        // What is forbidden is forbidden first.
+        // Forbid first, so that two evictions are never permitted at the same time.
         let (may, must_not): (Vec<&Slot>, Vec<&Slot>) =
             slots.iter().partition(|slot| admitted == Some(*slot));
         for slot in must_not.into_iter().chain(may) {
@@ -447,7 +447,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a member its budget if it has none. One that is there may just permit an eviction.
+    /// Creates the budget of a member if it has none. An existing one may permit an eviction at the moment.
     async fn guard(&self, federation: &FederationKey, budget: &PodDisruptionBudget) -> Result<(), Fault> {
         let parameters =
             PostParams { field_manager: Some(names::MANAGER.to_owned()), ..PostParams::default() };
@@ -458,11 +458,11 @@ impl Cluster {
         }
     }
 
-    /// Ends a pod of another version: the StatefulSet makes the next one, and a grant is for that.
+    /// Deletes a pod of another version. The StatefulSet creates the next one, and the grant is for that one.
     async fn replace(&self, federation: &FederationKey, pod: &Pod) -> Result<(), Fault> {
         let name = pod.name_any();
         if pod.metadata.deletion_timestamp.is_none() {
-            // This very pod: the next one has the same name.
+            // Delete exactly this pod: the next one has the same name.
             let this = Preconditions { uid: pod.uid(), resource_version: None };
             let parameters = DeleteParams { preconditions: Some(this), ..DeleteParams::default() };
             self.api::<Pod>(federation).delete(&name, &parameters).await.map_err(|error| refusal(&error))?;
@@ -470,19 +470,19 @@ impl Cluster {
         Err(Fault::new(format!("pod {name} is replaced by one with another version of etcd")))
     }
 
-    /// Lets kubelet bring a changed Secret into the pod at once. Best effort: it comes within two minutes anyway.
+    /// Makes kubelet refresh a changed Secret in the pod immediately. Best effort: it takes at most two minutes anyway.
     pub(super) async fn look(&self, federation: &FederationKey, slot: &str, secret: &Secret) {
         let digest = quorate_core::id::Digest::of(&serde_json::to_vec(&secret.data).unwrap_or_default());
         let patch = json!({"metadata": {"annotations": {names::LOOK: digest.short()}}});
         let pods = self.api::<Pod>(federation);
         if let Err(error) = pods.patch(&names::pod(slot), &PatchParams::default(), &Patch::Merge(patch)).await
         {
-            tracing::debug!(slot, %error, "the pod is not told of its changed Secret");
+            tracing::debug!(slot, %error, "cannot make kubelet refresh the Secret of the pod");
         }
     }
 
-    /// Lets everything that belongs to a `FederatedEtcd` outlive it: what has an owner goes with it. Whether there are policies
-    /// for the network decides whether the agent may look at them.
+    /// Removes the owner references to a `FederatedEtcd`, so that its objects outlive it. The agent may read
+    /// NetworkPolicies only if `policies` is set.
     pub(super) async fn disown(&self, federation: &FederationKey, policies: bool) -> Result<(), Fault> {
         self.free::<StatefulSet>(federation).await?;
         self.free::<Secret>(federation).await?;
@@ -507,7 +507,7 @@ impl Cluster {
                 let name = object.meta().name.as_deref().unwrap_or_default();
                 match api.patch_metadata(name, &PatchParams::default(), &patch).await {
                     Ok(_) => {}
-                    // Its namespace is being deleted, and it with that.
+                    // The object was deleted meanwhile, together with its namespace.
                     Err(kube::Error::Api(status)) if status.code == 404 => {}
                     Err(error) => return Err(refusal(&error)),
                 }
@@ -516,10 +516,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes away everything of a slot but its volume.
+    /// Deletes all objects of a slot except its volume.
     pub(super) async fn retire(&self, federation: &FederationKey, slot: &Slot) -> Result<(), Fault> {
         let slot = slot.name(&federation.name);
-        // The pod first: nothing may run while what it stands on goes.
+        // The pod goes first. It stops meanwhile, and keeps what it has mounted until then.
         self.delete::<StatefulSet>(federation, &slot).await?;
         self.delete::<PodDisruptionBudget>(federation, &slot).await?;
         self.delete::<Secret>(federation, &names::member(&slot)).await?;
@@ -564,7 +564,7 @@ fn slot(federation: &FederationKey, service: &Service) -> Option<Slot> {
     Some(Slot { site, ordinal, zone: ZoneName::new(zone).ok()? })
 }
 
-/// What was told of the addresses of the member behind a Service.
+/// The last published addresses of the member behind a Service.
 fn told(service: &Service) -> Option<MemberEndpoint> {
     serde_json::from_str(service.metadata.annotations.as_ref()?.get(names::ENDPOINT)?).ok()
 }

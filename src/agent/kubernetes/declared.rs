@@ -1,4 +1,4 @@
-//! The `FederatedEtcd`s of this cluster: watched, read like files, and held until their etcd may go.
+//! Watches and parses the `FederatedEtcd`s, and keeps each with a finalizer until its etcd may be deleted.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -26,7 +26,7 @@ use super::{names, status};
 use crate::manifests::misfit;
 use crate::registry::Registry;
 
-/// How often, and how long after each other, a refused write of the finalizer is tried again.
+/// Number of attempts to write the finalizer, and the delay between them.
 const TRIES: usize = 5;
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -36,11 +36,11 @@ pub(super) struct Declared {
     cluster: Cluster,
     registry: Arc<Registry>,
     here: (SiteName, Vec<ZoneName>),
-    /// Whether members have policies for the network.
+    /// Whether NetworkPolicies are enabled for members.
     policies: bool,
     drain: Drain,
     events: Events,
-    /// What each object said last, and whose status is written.
+    /// The last state of each object, and the federations whose status is written.
     known: Mutex<Known>,
 }
 
@@ -49,21 +49,21 @@ struct Known {
     manifests: BTreeMap<FederationKey, Arc<Manifest>>,
     problems: BTreeMap<FederationKey, String>,
     reporting: BTreeMap<FederationKey, watch::Sender<Option<String>>>,
-    /// What was written last by who wanted it looked at.
+    /// The last value of the annotation that requests a full reconcile.
     asked: BTreeMap<FederationKey, Option<String>>,
 }
 
-/// The objects that a watch has told of, and whether each may go without its members. A new list tells of no deletions: what it does
-/// not name went while nobody watched.
+/// The objects of a watch, and whether each may be deleted without its members. A new list reports no deletions:
+/// objects missing from it were deleted while the watch was interrupted.
 #[derive(Default)]
 struct Listed {
     there: BTreeMap<FederationKey, bool>,
-    /// Those that the new list has not named yet.
+    /// Those that the new list has not contained yet.
     before: BTreeMap<FederationKey, bool>,
 }
 
 impl Listed {
-    /// A list that breaks off is read again from its begin.
+    /// An interrupted list is read again from the beginning.
     fn begins(&mut self) {
         self.before.append(&mut self.there);
     }
@@ -76,20 +76,20 @@ impl Listed {
     }
 }
 
-/// What an object asks for.
+/// What an object requests.
 enum Wish {
-    /// This, with the generation of the object.
+    /// A valid manifest.
     Be(Box<Manifest>),
-    /// To go.
+    /// Its deletion.
     Go {
-        /// Whatever becomes of its members.
+        /// Without its members, which keep running.
         orphan: bool,
     },
-    /// Nothing that can be understood.
+    /// An invalid object, with its problems.
     Wrong(String),
 }
 
-/// The object as if it had been a file: the same words, the same checks, the same messages.
+/// Parses the object like a file: with the same fields, the same checks and the same messages.
 fn wish(object: &DynamicObject) -> Wish {
     if object.metadata.deletion_timestamp.is_some() {
         return Wish::Go { orphan: orphans(object) };
@@ -187,9 +187,9 @@ impl Declared {
         let Some(key) = key(object) else { return };
         let asked = object.annotations().get(names::RECONCILE).cloned();
         let before = self.known.lock().await.asked.insert(key.clone(), asked.clone());
-        // What is seen for the first time is looked at anyway.
+        // A new object is reconciled anyway.
         if asked.is_some() && before.is_some_and(|before| before != asked) {
-            tracing::info!(federation = %key, asked, "everything of it is looked at");
+            tracing::info!(federation = %key, asked, "full reconcile requested");
             self.registry.reconcile(&key).await;
         }
         match wish(object) {
@@ -199,11 +199,11 @@ impl Declared {
             },
             Wish::Wrong(problem) => self.wrong(&key, problem).await,
             Wish::Go { orphan: true } => {
-                tracing::warn!(federation = %key, "the FederatedEtcd goes as its annotation says; its members stay");
+                tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
                 match self.cluster.disown(&key, self.policies).await {
                     Ok(()) => self.hold(object, false).await,
-                    // It stays, and so do they; the next change of the object, or of the annotation, tries again.
-                    Err(error) => self.wrong(&key, format!("its members still belong to it: {error}")).await,
+                    // The object and its members stay; the next change of the object or its annotations tries again.
+                    Err(error) => self.wrong(&key, format!("cannot release its members: {error}")).await,
                 }
             }
             Wish::Go { orphan: false } => {
@@ -223,7 +223,7 @@ impl Declared {
             let mut known = self.known.lock().await;
             known.problems.remove(key);
             self.tell(&known);
-            // An object that took the place of another one while nobody watched is a new one, whatever it says.
+            // An object that replaced another one while the watch was interrupted is new, even with the same content.
             let same = known.reporting.get(key).is_some_and(|last| *last.borrow() == object.uid());
             if same && known.manifests.get(key) == Some(&manifest) {
                 return;
@@ -232,20 +232,20 @@ impl Declared {
             before.is_some_and(|before| before.workloads != manifest.workloads)
         };
         tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
-        // Before anything of it runs: it must not go without us.
+        // The finalizer comes first: once members run, the object must not disappear without the agent.
         self.hold(object, true).await;
         self.registry.manifest(manifest).await;
-        // What is there belongs to the object before it, or to none, and has to belong to this one.
+        // Existing objects have the previous `FederatedEtcd` as their owner, or none, and need this one.
         if self.report(key, object).await || placed_anew {
             self.registry.reconcile(key).await;
         }
     }
 
-    /// What cannot be understood changes nothing; what was understood before goes on.
+    /// An invalid object changes nothing; the last valid state stays in force.
     async fn wrong(&self, key: &FederationKey, problem: String) {
         let mut known = self.known.lock().await;
         if known.problems.get(key) != Some(&problem) {
-            tracing::error!(federation = %key, problem, "a FederatedEtcd cannot be followed; nothing is changed");
+            tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
             known.problems.insert(key.clone(), problem);
             self.tell(&known);
         }
@@ -256,7 +256,7 @@ impl Declared {
         self.registry.set_problems(told.collect());
     }
 
-    /// The object is not there any more: its finalizer was taken away, by us or by a person.
+    /// Processes a deleted object: its finalizer was removed, by the agent or by the operator.
     async fn gone(&self, key: &FederationKey, orphan: bool) {
         let mut known = self.known.lock().await;
         known.manifests.remove(key);
@@ -264,7 +264,7 @@ impl Declared {
         known.asked.remove(key);
         self.tell(&known);
         drop(known);
-        // Let go without its members: that it goes is no wish to stop anything. The last state of the object says so.
+        // The last state of the object decides: if it was deleted without its members, they keep running.
         if orphan {
             self.registry.undeclared(key).await;
         } else {
@@ -272,8 +272,8 @@ impl Declared {
         }
     }
 
-    /// Writes the status from now on, once for each federation. An object that took the place of another one has none yet;
-    /// whether this is one.
+    /// Starts writing the status, once for each federation. Returns whether the object has replaced another one, and so
+    /// has no status yet.
     async fn report(&self, key: &FederationKey, object: &DynamicObject) -> bool {
         let uid = object.uid();
         let mut known = self.known.lock().await;
@@ -293,7 +293,7 @@ impl Declared {
         false
     }
 
-    /// Takes or gives back the finalizer. Refusals pass: an API server that is away for longer is noticed elsewhere too.
+    /// Adds or removes the finalizer, with a few attempts: a longer outage of the API server is reported elsewhere too.
     async fn hold(&self, object: &DynamicObject, held: bool) {
         let Some(key) = key(object) else { return };
         let api: Api<DynamicObject> =
@@ -305,7 +305,7 @@ impl Declared {
                 Err(error) => {
                     let error = crate::chain(&error);
                     if failing.is_new(&error) {
-                        tracing::warn!(federation = %key, held, error, "the finalizer is not as it should be");
+                        tracing::warn!(federation = %key, held, error, "cannot update the finalizer");
                     }
                 }
             }
@@ -314,7 +314,7 @@ impl Declared {
     }
 }
 
-/// Server-side apply owns the one entry of the list, and no other. The uid keeps it from making an object that is gone.
+/// Server-side apply changes only the agent's own entry. The uid prevents it from creating a deleted object again.
 pub(super) async fn finalizer(
     api: &Api<DynamicObject>,
     object: &DynamicObject,
@@ -336,7 +336,7 @@ pub(super) async fn finalizer(
     }
 }
 
-/// Whether an object is not there any more, or another one has its name. That one has another uid, which nobody can change.
+/// Whether an object was deleted or replaced by another one of the same name, which has another uid.
 fn is_another(status: &Status) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     [404, 409].contains(&status.code) || causes.any(|cause| cause.field == "metadata.uid")
@@ -360,7 +360,7 @@ mod tests {
         }
         listed.begins();
         listed.names(&object("main"));
-        // It broke off.
+        // The list was interrupted.
         listed.begins();
         listed.names(&object("other"));
         listed.names(&object("main"));

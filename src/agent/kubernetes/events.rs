@@ -1,4 +1,4 @@
-//! What `kubectl describe` and `kubectl get events` tell: each change of a condition, once.
+//! The Kubernetes events of a `FederatedEtcd`: one for each change of a condition.
 
 use kube::api::DynamicObject;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
@@ -13,7 +13,7 @@ use super::names;
 /// The API server refuses notes of this many bytes and more.
 const NOTE: usize = 1023;
 
-/// Tells of all federations; cheap to clone.
+/// Publishes the events of all federations; cheap to clone.
 #[derive(Clone)]
 pub(super) struct Events(Recorder);
 
@@ -23,24 +23,24 @@ impl Events {
         Self(Recorder::new(client, Reporter { controller: names::MANAGER.to_owned(), instance }))
     }
 
-    /// Best effort: an event that cannot be written is not worth a second try, the status says the same.
+    /// Publishes events. Best effort, without a retry: the status contains the same information.
     pub(super) async fn tell(&self, object: &DynamicObject, changes: Vec<Event>) {
         let about = object.object_ref(&resource());
         for event in changes {
             if let Err(error) = self.0.publish(&event, &about).await {
-                tracing::debug!(reason = event.reason, error = crate::chain(&error), "no event");
+                tracing::debug!(reason = event.reason, error = crate::chain(&error), "event not published");
             }
         }
     }
 }
 
-/// The conditions that are not as they were `before`. A changed sentence is no change, and nothing is told of an object
-/// that had no status: it begins with everything missing.
+/// The events for conditions that differ from `before`. A changed message alone is no change. An object without a
+/// status gets no events, since all its conditions are new.
 pub(super) fn changes(before: Option<&FederatedEtcdStatus>, now: &[Condition]) -> Vec<Event> {
     let told = |condition: &&Condition| {
         let (kind, status) = (format!("{:?}", condition.kind), format!("{:?}", condition.status));
         let old = before.and_then(|before| before.conditions.iter().find(|old| old.kind == kind));
-        // `Ready` is made of the others.
+        // `Ready` is derived from the others.
         condition.kind != ConditionType::Ready
             && old.is_some_and(|old| old.status != status || old.reason != condition.reason)
     };

@@ -1,4 +1,4 @@
-//! Where other sites reach the members of this one: pure, from what stands in the cluster (networking.md 2.3).
+//! Determines the addresses at which other sites reach the local members. Pure (docs/design/networking.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -9,14 +9,14 @@ use quorate_api::config::{Exposure, ExposureMode};
 use super::names;
 use super::objects::Port;
 
-/// The condition of pods and nodes that says so.
+/// The condition type of pods and nodes that are ready.
 pub(super) const READY: &str = "Ready";
 
-/// Every node leads to a member, and each that comes or goes changes slices in all clusters. So many over all zones are enough, and an
-/// `EndpointSlice` takes no more than 1000.
+/// Maximum number of nodes published for a member, over all zones. Every node forwards to it, but each added or removed
+/// one changes slices in all Kubernetes clusters, and an `EndpointSlice` holds at most 1000 endpoints.
 const NODES: usize = 20;
 
-/// What is known of one member's exposure.
+/// The inputs for the addresses of one member.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seen<'a> {
     /// How members are exposed.
@@ -25,14 +25,14 @@ pub(super) struct Seen<'a> {
     pub(super) pod: Option<&'a Pod>,
     /// The Service that exposes it.
     pub(super) service: Option<&'a Service>,
-    /// Which of its ports is asked for, and its number in that Service.
+    /// The requested port of the member, and its number in that Service.
     pub(super) port: (Port, u16),
-    /// The nodes of the cluster.
+    /// The nodes of the Kubernetes cluster.
     pub(super) nodes: &'a [&'a Node],
 }
 
-/// The addresses of a member, sorted; empty while the cluster has not given one. Host names of load balancers are in
-/// [`hosts`].
+/// The addresses of a member, sorted; empty until the Kubernetes cluster has assigned one. For host names of load
+/// balancers see [`hosts`].
 pub(super) fn addresses(seen: &Seen<'_>) -> Vec<SocketAddr> {
     let own: Option<IpAddr> = seen.exposure.address.as_ref().and_then(|address| address.parse().ok());
     let found: BTreeSet<SocketAddr> = match seen.exposure.mode {
@@ -61,7 +61,7 @@ pub(super) fn addresses(seen: &Seen<'_>) -> Vec<SocketAddr> {
     found.into_iter().collect()
 }
 
-/// The host names that have to be looked up, with their port: of load balancers that have no address of their own.
+/// The host names to resolve, with their port: a configured one, or those of load balancers without an IP address.
 pub(super) fn hosts(seen: &Seen<'_>) -> Vec<(String, u16)> {
     let named = |mode| matches!(mode, ExposureMode::SharedLoadBalancer | ExposureMode::LoadBalancerPerMember);
     let own = seen.exposure.address.as_ref().filter(|address| address.parse::<IpAddr>().is_err());
@@ -74,8 +74,8 @@ pub(super) fn hosts(seen: &Seen<'_>) -> Vec<(String, u16)> {
     }
 }
 
-/// Whether applications of other sites may be led to a pod: it has to have a port for them, which those of earlier versions lack;
-/// and as for a Service, it has to say that it is ready, and must not be about to go.
+/// Whether applications of other sites may use a pod. It needs a port for them, which pods of earlier versions lack,
+/// has to be ready as for a Service, and must not be about to stop.
 pub(super) fn serves(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let ready =
@@ -89,7 +89,7 @@ pub(super) fn serves(pod: &Pod) -> bool {
     door && ready && !leaves(pod) && pod.metadata.deletion_timestamp.is_none()
 }
 
-/// Whether clients are led away from a pod because its member is about to be removed.
+/// Whether clients are routed away from a pod because its member is about to be removed.
 pub(super) fn leaves(pod: &Pod) -> bool {
     pod.metadata
         .labels
@@ -102,7 +102,7 @@ fn pod_address(pod: Option<&Pod>) -> Option<IpAddr> {
     pod?.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
 }
 
-/// A node that is ready, by the address at which other sites may reach it: the external one if it has one.
+/// The address of a ready node for other sites: the external one if it has one.
 fn node_address(node: &Node) -> Option<IpAddr> {
     let status = node.status.as_ref()?;
     let ready = |condition: &k8s_openapi::api::core::v1::NodeCondition| {
@@ -115,7 +115,7 @@ fn node_address(node: &Node) -> Option<IpAddr> {
     of("ExternalIP").or_else(|| of("InternalIP"))?.address.parse().ok()
 }
 
-/// The addresses of nodes in each zone in turn, and no more than are enough.
+/// The addresses of at most [`NODES`] nodes, from each zone in turn.
 fn few(nodes: &[&Node]) -> Vec<IpAddr> {
     let mut zones: BTreeMap<Option<&String>, BTreeSet<IpAddr>> = BTreeMap::new();
     for node in nodes {

@@ -1,6 +1,6 @@
-//! Files that outlive the pod: a folder in memory and the Secret that it is read from and written to.
+//! Copies files between a folder in memory and a Secret, so that they outlive the pod.
 //!
-//! The code below this works on files, the same in every runtime; here they are brought and kept.
+//! The code that uses these files is the same in every runtime.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use quorate_link::durable;
 
 use crate::ports::Fault;
 
-/// The files of a folder by name. A Secret's keys cannot hold a slash: only the files of the folder itself.
+/// The files of a folder by name, without subfolders: the keys of a Secret cannot contain a slash.
 pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, ByteString>, Fault> {
     let fault = |error: std::io::Error| Fault::new(format!("cannot read {}: {error}", folder.display()));
     let mut files = BTreeMap::new();

@@ -1,7 +1,7 @@
-//! Keeps etcd within reach of the applications of this cluster: the Service for clients, the Secret that they need, and the members
-//! of other sites that stand by for the time when no local one is ready.
+//! Keeps etcd available to the applications of this Kubernetes cluster: the client Service, the Secret that they need,
+//! and the members of other sites as fallbacks while no local one is ready.
 //!
-//! The proxies of the cluster switch between them, not an agent: it may be away together with the member.
+//! The proxies of the Kubernetes cluster switch between them, not the agent: it may be down together with the member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,17 +23,17 @@ use super::{clients, exposure, names};
 use crate::host::Site;
 use crate::ports::Fault;
 
-/// How often the certificate of the applications is looked at; it is renewed at two thirds of ninety days.
+/// Interval of checks of the applications' certificate; it is renewed at two thirds of its ninety days.
 const RENEW: Duration = Duration::from_mins(30);
-/// After a failure, and at most so long after several: a remote member may let this site in only after its next restart.
+/// Delay after a failure, and the maximum after several: a remote member may admit this site only after a restart.
 const AGAIN: Duration = Duration::from_secs(5);
 const AGAIN_MAX: Duration = Duration::from_mins(5);
-/// How long a remote member may take for an answer.
+/// Timeout for a request to a remote member.
 const ANSWER: Duration = Duration::from_secs(5);
-/// How long after a member of another site serves again its applications are sent home: the proxies there know of it by then.
+/// Delay between the return of a remote member and that of its site's clients: the proxies there know it by then.
 const HOME: Duration = Duration::from_secs(5);
 
-/// What applications here need of one federation.
+/// Keeps one federation available to the applications here.
 pub(super) struct Front {
     pub(super) site: Site,
     pub(super) section: Arc<Kubernetes>,
@@ -42,26 +42,26 @@ pub(super) struct Front {
     pub(super) sight: Sight,
     /// The federation's folder in memory.
     pub(super) folder: PathBuf,
-    /// Counts the reasons to look at everything that is there.
+    /// Counts the requests to check all objects.
     pub(super) renewals: watch::Receiver<u64>,
     pub(super) known: Known,
-    /// Counts the reasons to send applications of other sites home.
+    /// Counts the requests to move applications of other sites back to their own members.
     pub(super) releases: watch::Sender<u64>,
 }
 
-/// What the federation's task says.
+/// The state that the federation's task publishes.
 pub(super) struct Known {
-    /// The sites whose applications use this etcd; none while it is not there or about to go.
+    /// The sites whose applications use this etcd; none while it does not exist or is about to be deleted.
     pub(super) sites: watch::Receiver<Option<Vec<SiteName>>>,
-    /// The own slots.
+    /// The local slots.
     pub(super) slots: watch::Receiver<Vec<Slot>>,
     /// The slots of all sites, once they are known.
     pub(super) all: watch::Receiver<Option<Vec<Slot>>>,
-    /// What the other sites say of their members' addresses.
+    /// The addresses that other sites publish for their members.
     pub(super) told: watch::Receiver<Vec<MemberEndpoint>>,
     /// The slots whose members vote and are alive, once that is known.
     pub(super) alive: watch::Receiver<Option<Vec<Slot>>>,
-    /// The own slots whose members are about to be removed.
+    /// The local slots whose members are about to be removed.
     pub(super) leaves: watch::Receiver<Vec<Slot>>,
 }
 
@@ -88,7 +88,7 @@ impl Known {
     }
 }
 
-/// The same at one moment.
+/// The values of [`Known`] at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Now {
     slots: Vec<Slot>,
@@ -99,14 +99,14 @@ struct Now {
 }
 
 impl Now {
-    /// The remote members that stand by: they let applications of other sites in, and are not known to be away.
+    /// The remote members that can be fallbacks: they admit applications of other sites, and are not known to be down.
     fn stand_by(&self) -> impl Iterator<Item = &MemberEndpoint> {
         let alive = |slot: &Slot| self.alive.as_ref().is_none_or(|alive| alive.contains(slot));
         self.told.iter().filter(move |told| !told.clients.is_empty() && alive(&told.slot))
     }
 
-    /// The names of all members that applications here may use. One that is away for a while keeps its place in lists: clients
-    /// pass it over by themselves, and read the list rarely.
+    /// The URLs of all members that applications here may use. A member that is down for a while stays in the list:
+    /// clients skip it by themselves, and rarely read the list again.
     fn names(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
         let url = |slot: &Slot| {
             let host = names::host(federation, &slot.name(&federation.name));
@@ -125,17 +125,17 @@ impl Now {
     }
 }
 
-/// What was done, as far as it need not be done again.
+/// Completed work that need not be repeated.
 #[derive(Default)]
 struct Done {
     service: bool,
-    /// When the Secret was looked at, and with which names.
+    /// When the Secret was checked last, and with which URLs.
     secret: Option<(Clock, BTreeSet<String>)>,
-    /// The remote members that stand by, with the number of their addresses.
+    /// The remote members that are fallbacks, with the sequence number of their addresses.
     offered: BTreeMap<Slot, u64>,
-    /// Whether the slices that were there before this agent are sorted out.
+    /// Whether outdated slices of an earlier agent were deleted.
     sorted: bool,
-    /// The remote members that served last time.
+    /// The remote members that served at the last check.
     served: BTreeSet<Slot>,
 }
 
@@ -151,7 +151,7 @@ impl Front {
                 self.known.sites.borrow_and_update().iter().flatten().any(|s| *s == self.site.config.site);
             let mut failed = false;
             seen.mark_unchanged();
-            // By their numbers: the wait below has taken note of the change already.
+            // Compares the numbers, because the wait below has already consumed the notification.
             let asked = (*self.renewals.borrow_and_update(), *roots.borrow_and_update());
             if std::mem::replace(&mut renewed, asked) != asked {
                 done = Done { served: done.served, ..Done::default() };
@@ -165,11 +165,11 @@ impl Front {
                     home = Some(clock.elapsed() + HOME);
                 }
                 done.served = served;
-                // In a box: this task waits most of the time, and there are a thousand of them.
+                // Boxed: this task waits most of the time, and there may be a thousand of them.
                 if let Err(error) = Box::pin(self.serve(&now, &mut done)).await {
                     failed = true;
                     if repeats.is_new(error.to_string()) {
-                        tracing::warn!(federation = %self.federation, %error, "clients here may lack a member that stands by");
+                        tracing::warn!(federation = %self.federation, %error, "a fallback member may be missing");
                     }
                 }
                 drop(turn);
@@ -185,7 +185,7 @@ impl Front {
                 changed = self.known.changed() => if changed.is_err() { return },
                 changed = self.renewals.changed() => if changed.is_err() { return },
                 changed = roots.changed() => if changed.is_err() { return },
-                // A pod that comes in the place of another one is led to again.
+                // A pod that replaces another one may need its label changed again.
                 _ = seen.changed() => {}
                 () = tokio::time::sleep(next) => {}
             }
@@ -193,7 +193,7 @@ impl Front {
     }
 
     async fn serve(&self, now: &Now, done: &mut Done) -> Result<(), Fault> {
-        // First: the removal does not wait for it.
+        // First, because the removal of the member does not wait for this.
         for slot in &now.slots {
             let pod = names::pod(&slot.name(&self.federation.name));
             let pod = self.sight.pods.get(self.federation.namespace.as_str(), &pod);
@@ -219,7 +219,7 @@ impl Front {
         self.offer(now, done).await
     }
 
-    /// Lets remote members stand by, each once it has let this site in, and takes back those that do not any more.
+    /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
     async fn offer(&self, now: &Now, done: &mut Done) -> Result<(), Fault> {
         let wanted: BTreeMap<&Slot, &MemberEndpoint> =
             now.stand_by().map(|told| (&told.slot, told)).collect();
@@ -242,19 +242,19 @@ impl Front {
                     self.cluster.offer(&self.federation, &admitted).await?;
                     done.offered.insert(slot.clone(), told.seq);
                 }
-                // The others are not kept waiting.
+                // The other members are still tried.
                 Err(error) => result = Err(error),
             }
         }
         result
     }
 
-    /// Asks a remote member as an application does. It may not know the root of this site yet, since etcd reads roots at its
-    /// start only, or a firewall may be in the way: whoever was led there would find nothing.
+    /// Tests a remote member with the request of an application. It may not know the root of this site yet, since etcd
+    /// reads roots only at its start, or a firewall may block the connection: then it is no usable fallback.
     async fn tried(&self, told: &MemberEndpoint) -> Result<(), Fault> {
         let address = told.clients.first().ok_or_else(|| {
             let slot = &told.slot;
-            Fault::new(format!("{slot} lets clients in at no address within peerCIDRs and outside this host"))
+            Fault::new(format!("{slot} has no address for clients within peerCIDRs and outside this host"))
         })?;
         let host = names::host(&self.federation, &told.slot.name(&self.federation.name));
         let url = format!("https://{host}:{}", port::MEMBER.client);
@@ -266,7 +266,7 @@ impl Front {
         match tokio::time::timeout(ANSWER, asked).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Fault::new(format!(
-                "{} does not let clients of this site in at {address}: {}; it reads their root at its next start",
+                "{} does not admit clients of this site at {address}: {}; it reads their root at its next start",
                 told.slot,
                 crate::chain(&error)
             ))),

@@ -1,4 +1,4 @@
-//! Opens federations whose members are pods of this cluster.
+//! Opens federations whose members are pods in this Kubernetes cluster.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct KubernetesHost {
 }
 
 impl Host for KubernetesHost {
-    /// Every slot has a Service of its own: nothing is scarce.
+    /// Nothing to reserve: every slot has its own Service, so ports cannot run out.
     fn reserve<'a>(&'a self, _: &'a FederationKey) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
@@ -39,7 +39,7 @@ impl Host for KubernetesHost {
                 SecretRecords::new(client, cluster.clone(), ledger.clone(), federation, site.drain.clone());
             let listens = Arc::new(runtime.listen());
             let runtime = Arc::new(runtime);
-            // Their names are those of Services of this cluster, whose EndpointSlices lead only where peers may be.
+            // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
             let opened = site.open(federation, Arc::clone(&runtime), records, listens, None).await;
             if section.backup_endpoints {
                 site.drain.spawn_until(runtime.answering(opened.handle.clone()));

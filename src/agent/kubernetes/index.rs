@@ -1,4 +1,4 @@
-//! What stands in the cluster, as its API server tells it: read once, then followed, and shared by all federations.
+//! A cache of Kubernetes objects that all federations share: read once, then kept current by a watch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -22,26 +22,26 @@ use super::exposure::READY;
 use super::objects::port;
 use super::{names, trouble};
 
-/// Objects that are read at once.
+/// Objects per page of a list.
 pub(super) const PAGE: u32 = 50;
 
-/// Namespace (empty for what has none) and name.
+/// Namespace (empty for cluster-wide objects) and name.
 type Place = (String, String);
 
-/// Wakes the federations that a change concerns; cheap to clone. There are a thousand of them, and each would look at
-/// everything that it has.
+/// Notifies the federations that a change affects; cheap to clone. With a thousand federations it would be too
+/// expensive if each checked all its objects after every change.
 #[derive(Clone, Default)]
 pub(super) struct Changes(Arc<Mutex<BTreeMap<Place, watch::Sender<u64>>>>);
 
 impl Changes {
-    /// Counts the changes of what belongs to a federation, and of what belongs to nobody.
+    /// Counts the changes of objects that belong to a federation, and of those that belong to none.
     pub(super) fn of(&self, federation: &FederationKey) -> watch::Receiver<u64> {
         let place = (federation.namespace.to_string(), federation.name.to_string());
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry(place).or_default().subscribe()
     }
 
-    /// Tells the federations to which an object can belong by its name alone, and whether there are any.
+    /// Notifies the federations that an object can belong to by its name alone; returns whether there are any.
     pub(super) fn tell_owner(&self, namespace: &str, object: &str) -> bool {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let from = (namespace.to_owned(), String::new());
@@ -56,7 +56,7 @@ impl Changes {
         any
     }
 
-    /// Tells the federation that an object belongs to, or all.
+    /// Notifies the federation that an object belongs to, or all.
     fn tell(&self, federation: Option<&Place>) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let wake = |changes: &watch::Sender<u64>| changes.send_modify(|count| *count += 1);
@@ -67,7 +67,7 @@ impl Changes {
     }
 }
 
-/// The federation that an object says it belongs to.
+/// The federation in the labels of an object.
 fn federation<K: Resource<DynamicType = ()>>(object: &K) -> Option<Place> {
     let name = object.labels().get(names::FEDERATION)?;
     Some((object.namespace().unwrap_or_default(), name.clone()))
@@ -89,9 +89,9 @@ fn place<K: Resource<DynamicType = ()>>(object: &K) -> Place {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// What is kept of an object: a thousand pods as a whole would take more room than everything else of their federations.
+/// The part of an object that is cached: a thousand complete pods would need more memory than everything else.
 pub(super) trait Kept {
-    /// Forgets what nobody here asks for.
+    /// Drops the fields that the agent does not use.
     fn keep(&mut self);
 }
 
@@ -115,7 +115,7 @@ impl Kept for Pod {
         let PodSpec { node_name, containers, .. } = self.spec.take().unwrap_or_default();
         let containers = fitted(containers.into_iter().filter_map(door).collect());
         self.spec = Some(PodSpec { node_name, containers, ..PodSpec::default() });
-        // Of a pod that does not start everything is kept that says why.
+        // The status of a pod that does not start is kept completely, since it contains the cause.
         if trouble::of(self).is_none() {
             let PodStatus { pod_ip, conditions, .. } = self.status.take().unwrap_or_default();
             let ready = |condition: &PodCondition| condition.type_ == READY;
@@ -125,20 +125,20 @@ impl Kept for Pod {
     }
 }
 
-/// A list without the room that it had for what is forgotten.
+/// A list without unused capacity.
 fn fitted<T>(mut list: Vec<T>) -> Vec<T> {
     list.shrink_to_fit();
     list
 }
 
-/// A container that lets applications of other sites in: what is kept of it says just that.
+/// The part of a container that is cached: its port for applications of other sites, if it has one.
 fn door(container: Container) -> Option<Container> {
     let ours = |port: &ContainerPort| port.container_port == i32::from(port::REMOTE);
     let port = container.ports?.into_iter().find(ours)?;
     Some(Container { ports: Some(vec![port]), ..Container::default() })
 }
 
-/// The same of what every object has. Who manages which field is half of one.
+/// Drops unused metadata and fields. The list of managed fields alone is half of an object.
 fn keep<K: Resource + Kept>(object: &mut K) {
     let ObjectMeta { name, namespace, generation, annotations, labels, deletion_timestamp, .. } =
         std::mem::take(object.meta_mut());
@@ -163,7 +163,7 @@ impl<K> Index<K>
 where
     K: Resource<DynamicType = ()> + Kept + Clone + Debug + DeserializeOwned + Send + 'static,
 {
-    /// Knows nothing yet.
+    /// An empty cache.
     pub(super) fn new(changes: Changes) -> Self {
         Self { objects: Arc::default(), changes }
     }
@@ -193,9 +193,9 @@ where
         objects.get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
-    /// Follows the objects of some namespaces, or of the whole cluster, until dropped.
+    /// Watches the objects of some namespaces, or of the whole Kubernetes cluster, until dropped.
     pub(super) async fn follow(&self, apis: Vec<(Option<String>, Api<K>)>, labels: Option<&str>) {
-        // Small pages: what was read as a whole leaves its room behind.
+        // Small pages, because the memory for a large response is not released afterwards.
         let config = watcher::Config::default().page_size(PAGE);
         let config = match labels {
             Some(labels) => config.labels(labels),
@@ -220,7 +220,7 @@ where
                     self.put(object);
                 }
                 Ok(Some(watcher::Event::InitDone)) => {
-                    // What is not named any more went while nobody watched.
+                    // Objects missing from the new list were deleted while the watch was interrupted.
                     let ours = |of: &str| namespace.as_deref().is_none_or(|namespace| namespace == of);
                     let mut all = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
                     all.retain(|place, _| !ours(&place.0) || named.contains(place));

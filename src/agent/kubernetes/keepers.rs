@@ -1,4 +1,4 @@
-//! The agents of this cluster that wait for the Lease keep copies of its backups (backup.md 4).
+//! The standby replicas: agents that wait for the Lease keep copies of the site's backups (docs/design/backup.md).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,10 +20,10 @@ use super::site;
 use crate::host::Site;
 use crate::ports::Fault;
 
-/// How often the pods are looked at, and how often a start is tried again.
+/// Interval between two lists of the pods, and between two attempts to start.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Keeps copies until `drain` is signalled; never ends by itself. This replica waits for the Lease whatever comes of it.
+/// Keeps copies until `drain` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
 pub(super) async fn keep(
     client: &Client,
     section: &Kubernetes,
@@ -38,14 +38,14 @@ pub(super) async fn keep(
     let failing = Failing::default();
     while let Err(fault) = begin().await {
         if failing.is_new(&fault.to_string()) {
-            tracing::warn!(%fault, "no copies of backups are kept here yet");
+            tracing::warn!(%fault, "this standby replica cannot keep copies of backups yet");
         }
         tokio::time::sleep(LOOK).await;
     }
     future::pending::<()>().await;
 }
 
-/// Tells the mesh which agents of this cluster wait; ends never.
+/// Keeps the mesh's list of standby replicas current; never ends.
 pub(super) async fn follow(client: Client, section: Kubernetes, site: Site) {
     let pods: Api<Pod> = Api::namespaced(client, section.namespace.as_str());
     let agents = ListParams::default().labels("app.kubernetes.io/component=agent").match_any();
@@ -61,7 +61,7 @@ pub(super) async fn follow(client: Client, section: Kubernetes, site: Site) {
                     known = found;
                 }
             }
-            Err(error) => tracing::debug!(error = crate::chain(&error), "the agents that wait are not known"),
+            Err(error) => tracing::debug!(error = crate::chain(&error), "cannot list the standby replicas"),
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -82,7 +82,7 @@ fn way(site: &Site, (pod, address): (&String, &IpAddr)) -> Option<(String, Chann
     let identity = Identity::agent(site.config.site.to_string());
     let channel = dial::connect(&address, &site.tls, identity);
     channel
-        .inspect_err(|error| tracing::warn!(pod, error = crate::chain(error), "no way to an agent"))
+        .inspect_err(|error| tracing::warn!(pod, error = crate::chain(error), "cannot connect"))
         .ok()
         .map(|channel| (pod.clone(), channel))
 }

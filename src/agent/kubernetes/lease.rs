@@ -1,4 +1,4 @@
-//! The Lease of the agent's replicas: what is decided stands in `quorate_core::lease`.
+//! The Lease of the agent's replicas; the decisions are in `quorate_core::lease`.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use kube::api::{Api, PostParams};
 use quorate_core::lease::{Claim, LIFE_MS, Move, RENEW_MS, Watcher};
 use quorate_link::clock::Clock;
 
-/// An API server that died without a word would hold a renewal up for a minute, and the Lease is gone after 15 seconds. The next attempt
-/// takes another connection.
+/// Timeout for an attempt. An API server that disappeared would block a renewal for a minute, and the Lease expires
+/// after 15 seconds. The next attempt uses another connection.
 const ANSWER: Duration = Duration::from_secs(4);
 
-/// One replica's hand on the Lease.
+/// The Lease from the view of one replica.
 pub(super) struct Holding {
     api: Api<Lease>,
     name: String,
@@ -22,19 +22,19 @@ pub(super) struct Holding {
     clock: Clock,
 }
 
-/// How an attempt ended.
+/// The outcome of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// The Lease is ours until it was not renewed for its life.
+    /// This replica holds the Lease until it expires without a renewal.
     Held,
-    /// Somebody else holds it.
+    /// Another replica holds it.
     Other(String),
-    /// The API server did not say; whoever held it holds it.
+    /// The API server did not answer; the holder stays the same.
     Unknown(String),
 }
 
 impl Holding {
-    /// Nothing is asked yet. `me` begins with the name of the pod.
+    /// Creates the state without a request. `me` begins with the name of the pod.
     pub(super) fn new(api: Api<Lease>, name: &str, me: &str) -> Self {
         Self {
             api,
@@ -45,7 +45,7 @@ impl Holding {
         }
     }
 
-    /// Looks at the Lease and takes or renews it if that may be.
+    /// Reads the Lease, and acquires or renews it if that is permitted.
     pub(super) async fn attempt(&mut self) -> Attempt {
         let silent = || Attempt::Unknown("the API server does not answer".to_owned());
         tokio::time::timeout(ANSWER, self.asked()).await.unwrap_or_else(|_| silent())
@@ -67,7 +67,7 @@ impl Holding {
         }
         match self.write(found, Some(self.me.clone())).await {
             Ok(()) => Attempt::Held,
-            // Somebody else was faster.
+            // Another replica was faster.
             Err(kube::Error::Api(status)) if status.code == 409 => Attempt::Other(holder.unwrap_or_default()),
             Err(error) => Attempt::Unknown(crate::chain(&error)),
         }
@@ -103,7 +103,7 @@ impl Holding {
         Ok(())
     }
 
-    /// Waits until the Lease is ours.
+    /// Waits until this replica holds the Lease.
     pub(super) async fn acquire(&mut self) {
         let mut told = None;
         loop {
@@ -113,14 +113,14 @@ impl Holding {
                 return;
             }
             if told.as_ref() != Some(&attempt) {
-                tracing::info!(lease = %self.name, ?attempt, "another replica is the active one, or nobody knows");
+                tracing::info!(lease = %self.name, ?attempt, "another replica is active, or the holder is unknown");
                 told = Some(attempt);
             }
             tokio::time::sleep(Duration::from_millis(RENEW_MS)).await;
         }
     }
 
-    /// Renews the Lease; ends when somebody else has it.
+    /// Renews the Lease; ends when another replica holds it, and returns that one.
     pub(super) async fn keep(&mut self) -> String {
         loop {
             tokio::time::sleep(Duration::from_millis(RENEW_MS)).await;
@@ -134,12 +134,12 @@ impl Holding {
         }
     }
 
-    /// Gives the Lease back, so that nobody has to wait for its end.
+    /// Releases the Lease, so that the next replica does not have to wait until it expires.
     pub(super) async fn release(&mut self) {
         let Ok(Some(found)) = self.api.get_opt(&self.name).await else { return };
         let ours = found.spec.as_ref().and_then(|spec| spec.holder_identity.as_ref()) == Some(&self.me);
         if ours && let Err(error) = self.write(Some(found), None).await {
-            tracing::debug!(lease = %self.name, %error, "the Lease was not given back");
+            tracing::debug!(lease = %self.name, %error, "cannot release the Lease");
         }
     }
 }

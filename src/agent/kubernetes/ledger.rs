@@ -1,5 +1,5 @@
-//! What lay last in the Secret of each record, as the API server tells it without a gap: whoever wants to write a record again
-//! that was deleted has to know that nobody else has written since.
+//! Tracks the latest record in each Secret, from a watch without gaps. An agent that writes a deleted record again has
+//! to know that no other client has written since.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -28,15 +28,15 @@ type Place = (Box<str>, Box<str>);
 /// One record's Secret.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Entry {
-    /// The federation, by its label.
+    /// The federation, from the label.
     federation: Box<str>,
-    /// The Secret that is there now.
+    /// The uid of the Secret that exists now.
     uid: Option<Box<str>>,
-    /// The one that was deleted last.
+    /// The uid of the Secret that was deleted last.
     deleted: Option<Box<str>>,
-    /// The record that was written last, in whichever Secret of this name; none if that is not known for sure.
+    /// The digest of the record that was written last, to any Secret of this name; none if that is uncertain.
     text: Option<Digest>,
-    /// Named by the list that is being read.
+    /// The list that is being read contains it.
     listed: bool,
 }
 
@@ -69,15 +69,15 @@ impl Ledger {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A Secret is there, new or changed. After a `gap` nobody knows what came before it. Whether another one of its name was
-    /// deleted meanwhile.
+    /// Processes a new or changed Secret. After a `gap` in the watch earlier versions are unknown. Returns whether
+    /// another Secret of this name was deleted meanwhile.
     pub(super) fn applied(&self, secret: &Secret, gap: bool) -> bool {
         let mut entries = self.lock();
         let entry = entries.entry(place(secret)).or_default();
         let now = uid(secret);
         let before = entry.text.filter(|_| !gap || entry.uid == now);
         entry.federation = federation(secret);
-        // One without a record only keeps the place.
+        // A Secret without a record is only a placeholder.
         entry.text = text(secret).or(before);
         entry.listed = true;
         let another = entry.uid.is_some() && entry.uid != now;
@@ -90,7 +90,7 @@ impl Ledger {
         another
     }
 
-    /// It was deleted; `secret` is what it was in the end.
+    /// Processes a deletion; `secret` is the last state.
     pub(super) fn deleted(&self, secret: &Secret) {
         let mut entries = self.lock();
         let entry = entries.entry(place(secret)).or_default();
@@ -106,7 +106,7 @@ impl Ledger {
         ours.for_each(|(_, entry)| entry.listed = false);
     }
 
-    /// What was not named was deleted while nobody watched, and may have been written before.
+    /// Secrets missing from the list were deleted while the watch was interrupted, perhaps after further writes.
     fn list_ends(&self, namespace: Option<&str>) -> Vec<(Place, Box<str>)> {
         let mut entries = self.lock();
         let ours = entries.iter_mut().filter(|((of, _), _)| namespace.is_none_or(|name| name == &**of));
@@ -123,15 +123,15 @@ impl Ledger {
         gone
     }
 
-    /// Whether this very Secret was deleted.
+    /// Whether the Secret with this uid was deleted.
     pub(super) fn is_deleted(&self, namespace: &str, name: &str, uid: &str) -> bool {
         let entries = self.lock();
         let entry = entries.get(&(namespace.into(), name.into()));
         entry.is_some_and(|entry| entry.deleted.as_deref() == Some(uid))
     }
 
-    /// The record that was written last before this Secret came, or in it; none if that is not known for sure, or not within
-    /// `patience`.
+    /// The digest of the last record that was written before this Secret was created, or to it; none if that is
+    /// uncertain, or not known within `patience`.
     pub(super) async fn last(
         &self,
         namespace: &str,
@@ -149,14 +149,14 @@ impl Ledger {
                 if let Some(entry) = found {
                     return entry.text;
                 }
-                // The sender lives as long as this.
+                // Never fails: `self` holds the sender.
                 let _ = changes.changed().await;
             }
         };
         tokio::time::timeout(patience, seen).await.ok().flatten()
     }
 
-    /// Follows the records of the namespaces of the configuration until dropped.
+    /// Watches the records in the configured namespaces until dropped.
     pub(super) async fn follow(&self, client: &Client, section: &Kubernetes, healing: &Healing) {
         let apis = super::apis::<Secret>(client, section).into_iter();
         futures::future::join_all(apis.map(|(namespace, api)| self.one(namespace, api, healing))).await;
@@ -176,7 +176,7 @@ impl Ledger {
                     if failing.is_new(&error) {
                         tracing::warn!(
                             error,
-                            "records cannot be watched; one that is deleted is missed when it is written"
+                            "cannot watch records; a deletion is noticed only at the next write"
                         );
                     }
                     continue;
@@ -247,7 +247,7 @@ mod tests {
         ledger.applied(&secret("b", None), false);
         assert_eq!(last(&ledger, "b").await, newest, "an empty one only keeps the place");
 
-        // It went and came while nobody watched.
+        // Deleted and created again while the watch was interrupted.
         ledger.list_begins(None);
         assert!(ledger.applied(&secret("c", None), true), "another one is gone");
         assert_eq!(ledger.list_ends(None), []);

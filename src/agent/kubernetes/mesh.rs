@@ -1,17 +1,41 @@
-//! The mesh Service reaches the active agent only: its `EndpointSlice` is written by that one (decisions.md 4).
+//! Routes the mesh Service to the active agent, which writes its `EndpointSlice` (docs/design/networking.md).
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_link::repeats::Failing;
 use serde_json::json;
 
 use super::names;
 
-/// Leads the mesh Service to this pod.
-pub(super) async fn point(client: &Client, section: &Kubernetes, config: &SiteConfig) -> kube::Result<()> {
+/// Interval of writes. With scope Cluster a policy protects the slice; elsewhere a change by others must not last long.
+const AGAIN: Duration = Duration::from_mins(5);
+
+/// Points the mesh Service to this pod; retries until that succeeds.
+pub(super) async fn lead(client: &Client, section: &Kubernetes, config: &SiteConfig) {
+    let failing = Failing::default();
+    while let Err(error) = point(client, section, config).await {
+        let error = crate::chain(&error);
+        if failing.is_new(&error) {
+            tracing::warn!(error, "cannot point the mesh Service to this pod yet");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Repeats [`lead`] periodically.
+pub(super) async fn keep(client: &Client, section: &Kubernetes, config: &SiteConfig) {
+    loop {
+        tokio::time::sleep(AGAIN).await;
+        lead(client, section, config).await;
+    }
+}
+
+async fn point(client: &Client, section: &Kubernetes, config: &SiteConfig) -> kube::Result<()> {
     let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), section.namespace.as_str());
     let service = section.service.as_str();
     let kind = match config.address {
@@ -19,7 +43,7 @@ pub(super) async fn point(client: &Client, section: &Kubernetes, config: &SiteCo
         IpAddr::V6(_) => "IPv6",
     };
     let mut endpoint = json!({"addresses": [config.address], "conditions": {"ready": true}});
-    // Load balancers that lead to pods without a node port in between look for the pod, and pass over an address without one.
+    // Load balancers that route directly to pods, without a node port, skip an address that does not name its pod.
     if let (Ok(pod), Ok(uid)) = (std::env::var("POD_NAME"), std::env::var("POD_UID")) {
         endpoint["targetRef"] =
             json!({"kind": "Pod", "namespace": section.namespace, "name": pod, "uid": uid});

@@ -1,7 +1,7 @@
-//! The runtime `kubernetes`: members are pods of the cluster that the agent runs in.
+//! The runtime `kubernetes`: members are pods in the Kubernetes cluster that the agent runs in.
 //!
-//! The code above works on records, grants and files, as with every runtime; here they are Secrets, StatefulSets and
-//! Services. What is applied is built by pure functions in [`objects`].
+//! The rest of the agent works on records, grants and files, as with every runtime; here they are stored as Secrets,
+//! StatefulSets and Services. Pure functions in [`objects`] build what is applied.
 
 mod clients;
 mod cluster;
@@ -45,7 +45,6 @@ use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_link::drain::Drain;
 use quorate_link::pki::SitePki;
-use quorate_link::repeats::Failing;
 use tokio::net::TcpListener;
 use tower::limit::ConcurrencyLimitLayer;
 use tower::timeout::TimeoutLayer;
@@ -54,14 +53,14 @@ use crate::host::{Host, Site};
 use crate::ports::Fault;
 use crate::registry::Registry;
 
-/// An API server that answers at all does so within this.
+/// Timeout for connecting and writing to the API server: one that is reachable accepts both within this time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest that the API server itself works on a request (`--request-timeout`).
+/// Timeout for an answer: the API server's own default limit for a request (`--request-timeout`).
 const ANSWER: Duration = Duration::from_mins(1);
-/// Requests at the same time.
+/// Concurrent requests per client.
 const AT_ONCE: usize = 32;
 
-/// The cluster, with this agent as its active one.
+/// The Kubernetes cluster, with this agent as the active replica.
 pub(crate) struct Active {
     client: Client,
     section: Kubernetes,
@@ -74,18 +73,18 @@ pub(crate) struct Active {
 }
 
 impl Active {
-    /// Waits until this replica is the active one, and brings what the site must not forget into the state folder. Until
-    /// then the probes of the pod are answered: a replica that waits is well.
+    /// Waits until this replica is the active one, then loads the site's persistent data into the state folder. A
+    /// waiting replica is healthy, so it answers the probes of its pod.
     pub(crate) async fn become_active(
         section: &Kubernetes,
         config: &Arc<SiteConfig>,
         executable: &Path,
     ) -> Result<Self, Fault> {
-        // The Lease must not wait for what federations ask.
+        // The Lease has its own client, so that its renewal does not queue behind the requests of federations.
         let (client, apart) = (client().await?, client().await?);
         let leases: Api<Lease> = Api::namespaced(apart, section.namespace.as_str());
         let pod = std::env::var("POD_NAME").unwrap_or_else(|_| config.address.to_string());
-        // A pod that comes in the place of another one has its name.
+        // A replaced pod has the same name as the old one; the uid tells them apart.
         let me = format!("{pod}_{}", std::env::var("POD_UID").unwrap_or_default());
         let mut holding = lease::Holding::new(leases, section.service.as_str(), &me);
         let address = config.http();
@@ -109,7 +108,7 @@ impl Active {
         Ok(Self { client, section, config, holding, sight, healing, ledger, cluster })
     }
 
-    /// Opens federations here.
+    /// Creates the host that opens federations in this Kubernetes cluster.
     pub(crate) fn host(&self, site: Site) -> Arc<dyn Host> {
         let (section, client, sight) =
             (Arc::new(self.section.clone()), self.client.clone(), self.sight.clone());
@@ -118,7 +117,7 @@ impl Active {
         Arc::new(host::KubernetesHost { site, section, client, sight, cluster, ledger })
     }
 
-    /// The federations that have a record in this cluster.
+    /// The federations that have a record in this Kubernetes cluster.
     pub(crate) async fn known(&self) -> Result<Vec<FederationKey>, Fault> {
         let records = ListParams::default().labels(&format!("{}=record", names::KIND));
         let mut found = Vec::new();
@@ -134,7 +133,7 @@ impl Active {
         Ok(found)
     }
 
-    /// Does the work of the active agent beside the federations until dropped; ends when another replica is active.
+    /// Runs the site-wide tasks of the active agent until dropped; ends when another replica is active.
     pub(crate) async fn work(mut self, registry: Arc<Registry>, pki: SitePki, drain: Drain) {
         let here = (self.config.site.clone(), self.config.zones.clone());
         let policies = self.section.network_policy;
@@ -144,25 +143,19 @@ impl Active {
         let declared =
             declared::Declared::new(client, cluster, Arc::clone(&registry), here, policies, drained);
         let beside = async {
-            let failing = Failing::default();
-            while let Err(error) = mesh::point(&self.client, &self.section, &self.config).await {
-                let error = crate::chain(&error);
-                if failing.is_new(&error) {
-                    tracing::warn!(error, "the mesh Service does not lead here yet");
-                }
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
+            mesh::lead(&self.client, &self.section, &self.config).await;
+            let led = mesh::keep(&self.client, &self.section, &self.config);
             let trust = site::trust(self.client.clone(), self.section.clone(), pki);
             let sight = self.sight.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);
-            let made = futures::future::join(healing, records);
+            let made = futures::future::join3(healing, records, led);
             futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
         };
         tokio::select! {
             () = beside => {}
             holder = self.holding.keep() => {
-                tracing::error!(holder, "another replica is the active one; this one ends");
+                tracing::error!(holder, "another replica is active; this one stops");
                 drain.start();
             }
             () = drain.signalled() => self.holding.release().await,
@@ -170,7 +163,7 @@ impl Active {
     }
 }
 
-/// The namespaces of the configuration, or the whole cluster.
+/// One API handle for each configured namespace, or one for the whole Kubernetes cluster.
 fn apis<K>(client: &Client, section: &Kubernetes) -> Vec<(Option<String>, Api<K>)>
 where
     K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
@@ -184,13 +177,13 @@ where
     section.watch.iter().map(one).collect()
 }
 
-/// A client with connections of its own. Requests wait for each other: a thousand federations that begin at once would keep
-/// a thousand connections.
+/// A client with its own connections. The number of concurrent requests is limited: a thousand federations that start
+/// at the same time would keep a thousand connections.
 async fn client() -> Result<Client, Fault> {
     let mut config = kube::Config::infer().await.map_err(|error| Fault::from_error(&error))?;
     (config.connect_timeout, config.write_timeout) = (Some(PATIENCE), Some(PATIENCE));
     let builder = ClientBuilder::try_from(config).map_err(|error| Fault::from_error(&error))?;
-    // Until an answer begins, which a watch does at once too.
+    // Limits the time until an answer begins. A watch answers immediately too, so it is not cut off.
     let answers = TimeoutLayer::new(ANSWER);
     Ok(builder.with_layer(&answers).with_layer(&ConcurrencyLimitLayer::new(AT_ONCE)).build())
 }

@@ -9,57 +9,57 @@ use quorate_core::id::{FederationKey, ObjectName, Slot};
 pub(super) const MANAGER: &str = "quorate-agent";
 /// The finalizer of a `FederatedEtcd`.
 pub(super) const FINALIZER: &str = "quorate.dev/leave";
-/// Written on a `FederatedEtcd` by a person: let it go although members are left. They go on running.
+/// Annotation set by the operator on a `FederatedEtcd`: delete the object without its members, which keep running.
 pub(super) const ORPHAN: &str = "quorate.dev/orphan";
-/// Written on a pod, so that kubelet looks at its Secrets at once instead of within a minute or two.
+/// Annotation on a pod. A new value makes kubelet refresh its Secrets immediately instead of within a minute or two.
 pub(super) const LOOK: &str = "quorate.dev/look";
-/// Written on a pod: the image of etcd that it was made for. Admission may have put another one into its place, with a digest or from a
-/// mirror.
+/// Annotation on a pod: the etcd image that was requested for it. Admission may have replaced the image itself, by a
+/// digest or a mirror.
 pub(super) const IMAGE: &str = "quorate.dev/image";
-/// Written on a pod by whoever wants its member away for a while, where the agent may not see that its node is drained.
+/// Annotation on a pod that announces a temporary stop of its member, for agents that may not read nodes.
 pub(super) const LEAVE: &str = "quorate.dev/leave";
-/// On the pods that may be clients of a federation, by its name, where there are policies for the network.
+/// Label of pods that may connect to a federation as clients, with its name; used where NetworkPolicies are enabled.
 pub(super) const CLIENT: &str = "quorate.dev/client";
-/// Written on a `FederatedEtcd` by a person: with each other value everything of it is looked at and put back at once.
+/// Annotation set by the operator on a `FederatedEtcd`: each new value triggers a full reconcile of all its objects.
 pub(super) const RECONCILE: &str = "quorate.dev/reconcile";
-/// The federation of an object, by the name of the `FederatedEtcd`.
+/// Label with the federation of an object: the name of its `FederatedEtcd`.
 pub(super) const FEDERATION: &str = "quorate.dev/federation";
-/// The slot of an object, by its name.
+/// Label with the name of the slot that an object belongs to.
 pub(super) const MEMBER: &str = "quorate.dev/member";
-/// What a Secret of ours is for: `member`, `record`, `highwater` or `site`.
+/// Label with the purpose of an object; for a Secret `member`, `record`, `highwater`, `client` or `site`.
 pub(super) const KIND: &str = "quorate.dev/kind";
-/// The label of what we manage.
+/// The label of all objects that quorate manages.
 pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Its value.
 pub(super) const QUORATE: &str = "quorate";
-/// The volume of a member.
+/// The name of a member's volume.
 pub(super) const VOLUME: &str = "data";
-/// The field manager of the finalizer alone.
+/// The field manager that owns only the finalizer.
 pub(super) const HOLDER: &str = "quorate-agent-finalizer";
-/// What a Service or slice of a remote member is.
+/// [`KIND`] of the Service and the `EndpointSlice`s of a remote member.
 pub(super) const ALIAS: &str = "alias";
-/// What a slice is that leads clients here to a member of another site while no local one is ready.
+/// [`KIND`] of an `EndpointSlice` that routes local clients to a member of another site while no local one is ready.
 pub(super) const FALLBACK: &str = "fallback";
-/// What a Service is that leads other sites to members here.
+/// [`KIND`] of a Service that exposes local members to other sites.
 pub(super) const EXPOSURE: &str = "exposure";
-/// The sequence number of a remote member's addresses.
+/// Annotation with the sequence number of a remote member's addresses.
 pub(super) const SEQ: &str = "quorate.dev/seq";
-/// The addresses of a local member that were told last, with their sequence number.
+/// Annotation with the last published addresses of a local member and their sequence number.
 pub(super) const ENDPOINT: &str = "quorate.dev/endpoint";
-/// The field manager of that annotation alone.
+/// The field manager that owns only that annotation.
 pub(super) const TELLER: &str = "quorate-agent-endpoint";
-/// What an object is a part of.
+/// Label with the component that an object belongs to.
 pub(super) const COMPONENT: &str = "app.kubernetes.io/component";
-/// A pod that the Service for clients leads to.
+/// [`COMPONENT`] of a pod that the client Service routes to.
 pub(super) const SERVING: &str = "member";
-/// A pod whose member is about to be removed: clients are led elsewhere at once.
+/// [`COMPONENT`] of a pod whose member is about to be removed: clients are routed to other members immediately.
 pub(super) const LEAVING: &str = "leaving-member";
-/// The zone of a node.
+/// Label with the zone of a node.
 pub(super) const NODE_ZONE: &str = "topology.kubernetes.io/zone";
-/// The zone of a slot; written on its Service, because the name of a slot does not say it.
+/// Annotation on the Service of a slot with its zone, which the name of a slot does not contain.
 pub(super) const ZONE: &str = "quorate.dev/zone";
 
-/// The domain of this cluster, as kubelet writes it into each pod. The agent needs it for full names only.
+/// The DNS domain of this Kubernetes cluster, as kubelet writes it into each pod. Only fully qualified names need it.
 pub(super) static DOMAIN: LazyLock<String> =
     LazyLock::new(|| domain(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default()).to_owned());
 
@@ -69,12 +69,12 @@ fn domain(resolver: &str) -> &str {
     services.unwrap_or("cluster.local").trim_end_matches('.')
 }
 
-/// The Secret with a federation's record; it has no owner, so it outlives the `FederatedEtcd` (decisions.md 4).
+/// The Secret with a federation's record. Without an owner it outlives the `FederatedEtcd` (docs/design/agreement.md).
 pub(super) fn record(federation: &ObjectName) -> String {
     format!("{federation}-quorate-record")
 }
 
-/// The Secret with what a supervisor has to know.
+/// The Secret with the configuration and certificates of a supervisor.
 pub(super) fn member(slot_name: &str) -> String {
     format!("{slot_name}-quorate")
 }
@@ -84,12 +84,12 @@ pub(super) fn highwater(slot_name: &str) -> String {
     format!("{slot_name}-highwater")
 }
 
-/// The name of a slot's Service in the cluster's DNS, the same in every cluster (networking.md 2.2).
+/// The DNS name of a slot's Service, the same in every Kubernetes cluster (docs/design/networking.md).
 pub(super) fn host(federation: &FederationKey, slot_name: &str) -> String {
     format!("{slot_name}.{}.svc", federation.namespace)
 }
 
-/// The labels of what belongs to a federation.
+/// The labels of all objects of a federation.
 pub(super) fn labels(federation: &ObjectName) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "etcd"),
@@ -102,7 +102,7 @@ pub(super) fn labels(federation: &ObjectName) -> BTreeMap<String, String> {
     .into()
 }
 
-/// The labels of what belongs to one slot.
+/// The labels of all objects of one slot.
 pub(super) fn slot_labels(federation: &ObjectName, slot: &Slot) -> BTreeMap<String, String> {
     let mut labels = labels(federation);
     labels.insert(MEMBER.to_owned(), slot.name(federation).to_string());
@@ -110,22 +110,22 @@ pub(super) fn slot_labels(federation: &ObjectName, slot: &Slot) -> BTreeMap<Stri
     labels
 }
 
-/// What chooses the pods of one slot.
+/// The selector for the pods of one slot.
 pub(super) fn selector(federation: &ObjectName, slot: &Slot) -> BTreeMap<String, String> {
     BTreeMap::from([(MEMBER.to_owned(), slot.name(federation).to_string())])
 }
 
-/// What chooses all objects of one kind of a federation.
+/// The label selector for all objects of one [`KIND`] of a federation.
 pub(super) fn of_kind(federation: &ObjectName, kind: &str) -> String {
     format!("{FEDERATION}={federation},{KIND}={kind}")
 }
 
-/// The Service for clients.
+/// The client Service.
 pub(super) fn clients(federation: &ObjectName) -> String {
     format!("{federation}-client")
 }
 
-/// The Secret with what clients need.
+/// The Secret with the certificates and endpoints for clients.
 pub(super) fn client_secret(federation: &ObjectName) -> String {
     format!("{federation}-client-tls")
 }

@@ -1,7 +1,7 @@
-//! Tells other sites where the own members are, and leads to theirs under the names of their peer URLs.
+//! Publishes the addresses of local members to other sites, and routes the names in peer URLs to the members there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,30 +19,31 @@ use super::index::{Changes, Index};
 use super::objects::Port;
 use super::refusals::Refusals;
 use super::{names, objects};
+use crate::peers::leads_out;
 use crate::ports::Fault;
 
-/// Host names of load balancers are looked up again, and refused writes are tried again.
+/// Delay before host names of load balancers are resolved again, and failed writes are retried.
 const AGAIN: Duration = Duration::from_secs(10);
-/// Federations whose things are put in order at the same time.
+/// Federations that are reconciled at the same time.
 const AT_ONCE: usize = 32;
-/// Other sites lead elsewhere within seconds of being told: so long stays what exposed members before.
+/// How long Services of an earlier exposure stay. Other sites switch to new addresses within seconds.
 const STAYS: Duration = Duration::from_mins(1);
 
-/// With these an autoscaler says that it empties a node: Cluster Autoscaler, Karpenter, and Karpenter before its version 1.
+/// The taints of a node that an autoscaler drains: Cluster Autoscaler, Karpenter, and Karpenter before its version 1.
 const EMPTIED: [&str; 3] =
     ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "karpenter.sh/disruption"];
 
-/// Whether a node takes no pods any more, as at the begin of a drain.
+/// Whether a node accepts no new pods, as at the beginning of a drain.
 fn is_emptied(node: &Node) -> bool {
     let Some(spec) = &node.spec else { return false };
     let mut taints = spec.taints.iter().flatten();
     spec.unschedulable == Some(true) || taints.any(|taint| EMPTIED.contains(&taint.key.as_str()))
 }
 
-/// What all federations of the site see of the cluster.
+/// The state of the Kubernetes cluster that all federations of the site share.
 #[derive(Clone)]
 pub(super) struct Sight {
-    /// Those that expose members.
+    /// The Services that expose members.
     services: Index<Service>,
     pub(super) pods: Index<Pod>,
     pub(super) nodes: Index<Node>,
@@ -64,14 +65,14 @@ impl Sight {
         }
     }
 
-    /// Waits for the turn to put things in order that can wait. All federations have reason to at the same time, as after a
-    /// start, and what each needs for it would be there a thousand times.
+    /// Waits for a permit for work that is not urgent. After a start all federations have such work, and a thousand at
+    /// the same time would need too much memory.
     pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.turns).acquire_owned().await.ok() // an error says that it was closed, which nobody does
+        Arc::clone(&self.turns).acquire_owned().await.ok() // fails only if it was closed, which never happens
     }
 
-    /// Whether somebody wants to take away the pod of a slot for a while: its node is being emptied, or a person has written so
-    /// on it.
+    /// Whether the pod of a slot is about to stop for a while: its node is being drained, or the pod is annotated
+    /// accordingly.
     pub(super) fn leaves(&self, federation: &FederationKey, slot: &Slot) -> bool {
         let pod = self.pods.get(federation.namespace.as_str(), &names::pod(&slot.name(&federation.name)));
         let Some(pod) = pod else { return false };
@@ -80,7 +81,7 @@ impl Sight {
         asked || node.is_some_and(|node| is_emptied(&node))
     }
 
-    /// What keeps the pod of a slot from running, or from being made.
+    /// What keeps the pod of a slot from running, or from being created.
     pub(super) fn trouble(&self, federation: &FederationKey, slot: &Slot) -> Option<String> {
         let (namespace, set) = (federation.namespace.as_str(), slot.name(&federation.name));
         let Some(pod) = self.pods.get(namespace, &names::pod(&set)) else {
@@ -90,7 +91,7 @@ impl Sight {
         super::trouble::of(&pod)
     }
 
-    /// Follows what is ours in the namespaces of the configuration, and the nodes if they may be seen, until dropped.
+    /// Watches quorate's objects in the configured namespaces, and the nodes if that is permitted, until dropped.
     pub(super) async fn follow(&self, client: &Client, section: &Kubernetes) {
         let ours = format!("{}={}", names::MANAGED_BY, names::QUORATE);
         let nodes = async {
@@ -113,20 +114,20 @@ pub(super) struct Reach {
     pub(super) federation: FederationKey,
     pub(super) cluster: Cluster,
     pub(super) sight: Sight,
-    /// Counts the reasons to look at everything that is there.
+    /// Counts the requests to check all objects.
     pub(super) renewals: watch::Receiver<u64>,
-    /// The own slots.
+    /// The local slots.
     pub(super) slots: watch::Receiver<Vec<Slot>>,
-    /// What the other sites say.
+    /// The addresses that other sites publish for their members.
     pub(super) told: watch::Receiver<Vec<MemberEndpoint>>,
     /// The slots of all sites, once they are known.
     pub(super) all: watch::Receiver<Option<Vec<Slot>>>,
-    /// What is said of the own members.
+    /// The published addresses of the local members.
     pub(super) said: watch::Sender<Vec<MemberEndpoint>>,
 }
 
 impl Reach {
-    /// Keeps both current until dropped.
+    /// Keeps local and remote addresses current until dropped.
     pub(super) async fn keep(mut self) {
         let mut seen = self.sight.changes.of(&self.federation);
         let mut led: BTreeMap<Slot, MemberEndpoint> = BTreeMap::new();
@@ -140,14 +141,14 @@ impl Reach {
             let all = self.all.borrow_and_update().clone();
             seen.mark_unchanged();
             let mut again = false;
-            // By its number: the wait below has taken note of the change already.
+            // Compares the number, because the wait below has already consumed the notification.
             let asked = *self.renewals.borrow_and_update();
             if std::mem::replace(&mut renewed, asked) != asked {
                 exposed = None;
                 led.clear();
             }
             if exposed.as_ref() != Some(&slots) {
-                // Each in a box: this task waits most of the time, and there are a thousand of them.
+                // Boxed: this task waits most of the time, and there may be a thousand of them.
                 again |= self.tried("expose", &Box::pin(self.expose(&slots)).await);
                 if !again {
                     exposed = Some(slots.clone());
@@ -198,12 +199,12 @@ impl Reach {
         }
     }
 
-    /// Whether it has to be tried again.
+    /// Logs a new error. Returns whether a retry is necessary.
     fn tried<T>(&self, what: &str, result: &Result<T, Fault>) -> bool {
         if let Err(error) = result
             && self.cluster.repeats.is_new(format!("{} {what}: {error}", self.federation))
         {
-            tracing::warn!(federation = %self.federation, what, %error, "addresses of members are not as they should be");
+            tracing::warn!(federation = %self.federation, what, %error, "cannot update the addresses of members");
         }
         result.is_err()
     }
@@ -217,7 +218,7 @@ impl Reach {
         Ok(())
     }
 
-    /// Takes away what exposed members in another way, or members that have left, and what led to those of other sites.
+    /// Deletes the Services of removed members, local and remote, and those that exposed members in another way.
     async fn clear(&self, slots: &[Slot], all: Option<&[Slot]>) -> Result<(), Fault> {
         if let Some(all) = all {
             self.cluster.unalias(&self.federation, all).await?;
@@ -227,7 +228,7 @@ impl Reach {
         self.cluster.unexpose(&self.federation, &stay).await
     }
 
-    /// Tells what changed, after its number is durable; whether the cluster has given every member its addresses.
+    /// Publishes changed addresses, after their number is durable. Returns whether every member has addresses.
     async fn tell(&self, slots: &[Slot]) -> Result<bool, Fault> {
         let mut said = self.said.borrow().clone();
         let mut all_known = true;
@@ -239,15 +240,15 @@ impl Reach {
                 if self.serves_others(slot) { self.addresses(slot, Port::Client).await } else { Vec::new() };
             let old = said.iter_mut().find(|endpoint| endpoint.slot == *slot);
             let same = |old: &MemberEndpoint| old.addresses == addresses && old.clients == clients;
-            // Nothing is known: what was told stays.
+            // Without an address the last published ones stay valid.
             if addresses.is_empty() || old.as_deref().is_some_and(same) {
                 continue;
             }
-            // A slot that comes back has a Service without memory, and must not count less than it did.
+            // A slot that is used again has a new Service without the old number, which must not decrease.
             let seq = (old.as_ref().map_or(0, |old| old.seq) + 1).max(Clock::unix_seconds());
             let endpoint = MemberEndpoint { slot: slot.clone(), seq, addresses, clients };
             self.cluster.tell(&self.federation, &endpoint).await?;
-            tracing::info!(federation = %self.federation, %slot, seq, addresses = ?endpoint.addresses, "reached by other sites");
+            tracing::info!(federation = %self.federation, %slot, seq, addresses = ?endpoint.addresses, "published");
             match old {
                 Some(old) => *old = endpoint,
                 None => said.push(endpoint),
@@ -288,18 +289,18 @@ impl Reach {
         for (host, port) in exposure::hosts(&seen) {
             match tokio::net::lookup_host((host.as_str(), port)).await {
                 Ok(addresses) => found.extend(addresses),
-                Err(error) => tracing::debug!(host, %error, "the name of a load balancer is not known"),
+                Err(error) => tracing::debug!(host, %error, "cannot resolve the name of a load balancer"),
             }
         }
         found.into_iter().collect()
     }
 
-    /// Leads to a remote member, if its site may be where it says that it is and no other member of `all` is there.
+    /// Routes to a remote member, if its addresses are permitted and no other member of `all` has one of them.
     async fn lead(&self, told: &MemberEndpoint, all: &[MemberEndpoint]) -> Result<(), Fault> {
         if let Some((other, address)) = shared(told, all) {
             let slot = &told.slot;
             let text = format!(
-                "{slot} and {other} are both said to be at {address}: what is meant for one would reach the other; give each \
+                "{slot} and {other} are both published at {address}: traffic for one would reach the other; give each \
                  an address or a port of its own (mesh.exposure of their clusters)"
             );
             return Err(Fault::new(text));
@@ -311,7 +312,7 @@ impl Reach {
         if endpoint.addresses.is_empty() {
             let (slot, addresses) = (&told.slot, &told.addresses);
             let text = format!(
-                "{slot} is said to be at {addresses:?}: none is within peerCIDRs and outside this host"
+                "{slot} is published at {addresses:?}: none is within peerCIDRs and outside this host"
             );
             return Err(Fault::new(text));
         }
@@ -323,25 +324,16 @@ impl Reach {
     }
 }
 
-/// Another member that is said to be at an address of this one (networking.md 2.1).
+/// Another member that is published at an address of this one (docs/design/networking.md).
 fn shared<'a>(told: &MemberEndpoint, all: &'a [MemberEndpoint]) -> Option<(&'a Slot, SocketAddr)> {
     let others = all.iter().filter(|other| other.slot != told.slot);
     let places = others.flat_map(|other| other.addresses.iter().map(|address| (&other.slot, *address)));
     places.into_iter().find(|(_, address)| told.addresses.contains(address))
 }
 
-/// Keeps the addresses to which a slice may lead, whatever another site reports.
+/// Removes the addresses that a slice must not contain, whatever another site reports.
 pub(super) fn admit(config: &SiteConfig, addresses: &mut Vec<SocketAddr>) {
     addresses.retain(|address| config.admits(address.ip()) && leads_out(address.ip()));
-}
-
-/// A slice must not lead to this host or its link: whoever writes slices could reach what is not his (CVE-2021-25740).
-fn leads_out(ip: IpAddr) -> bool {
-    let local = match ip {
-        IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local() || ip.is_multicast(),
-        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast(),
-    };
-    !local && !ip.is_unspecified()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The record of a federation and the marks of its slots, in Secrets (decisions.md 2).
+//! The record of a federation and the marks of its slots, in Secrets (docs/design/agreement.md).
 
 mod deleted;
 #[cfg(test)]
@@ -26,42 +26,42 @@ use super::names;
 use crate::ports::{Fault, Loaded, Records};
 use crate::store::{MARK, RECORD};
 
-/// A write without an answer for so long is one whose end is unknown.
+/// The outcome of a write without an answer within this time is unknown.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two attempts to read.
+/// Delay between two attempts to read.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Why nothing is written at the moment.
-const DELETED: &str = "the record was deleted by somebody; it is restored first";
+/// The error while the record is missing and nothing is written.
+const DELETED: &str = "the record was deleted; it is restored first";
 /// The key of the record in its Secret.
 pub(super) const RECORD_KEY: &str = "record.json";
 /// The key of a mark in its Secret; the file that the supervisor reads.
 pub(super) const MARK_KEY: &str = "mark.json";
 
-/// See the module. Only the version that was read may be replaced: another replica that wrote is noticed, never
-/// overwritten.
+/// See the module. A write replaces only the version that was read, so that a write by another replica is detected and
+/// never overwritten.
 pub(super) struct SecretRecords {
     secrets: Api<Secret>,
     claims: Api<PersistentVolumeClaim>,
     cluster: Cluster,
-    /// What the pod of each slot was told to look at.
+    /// The incarnation and state with which kubelet was last made to refresh the mark in the pod of each slot.
     told: Mutex<BTreeMap<Slot, (IncarnationId, IncarnationState)>>,
     ledger: Ledger,
     federation: FederationKey,
-    /// Ends the agent.
+    /// Stops the agent.
     drain: Drain,
     state: Mutex<State>,
 }
 
-/// What is known of the Secret.
+/// The known state of the Secret.
 #[derive(Default)]
 struct State {
-    /// Our own count of the versions.
+    /// The agent's own count of the versions.
     count: u64,
-    /// The Secret; none = there is none.
+    /// The version of the Secret; none if it does not exist.
     at: Option<At>,
-    /// The record that lay there when it was read or written last.
+    /// The digest of the record at the last read or write.
     text: Option<Digest>,
-    /// A record that was sent, and nobody knows whether it arrived. Nobody was told of it, so it may be replaced.
+    /// The digest of a record whose write had no answer. It was not reported to any site, so it may be replaced.
     unsure: Option<Digest>,
     /// A write found no Secret.
     gone: bool,
@@ -81,20 +81,20 @@ impl At {
     }
 }
 
-/// What a look at the Secret found.
+/// The result of reading the Secret.
 struct Read {
     loaded: Loaded,
     at: Option<At>,
     text: Option<Digest>,
 }
 
-/// How a write ended.
+/// The outcome of a write.
 enum Sent {
     /// It is durable.
     Written(Option<At>),
-    /// Its version was not the newest.
+    /// The Secret has a newer version.
     Conflict,
-    /// There is no Secret any more.
+    /// The Secret does not exist any more.
     Gone,
 }
 
@@ -103,12 +103,12 @@ fn data(data: Option<BTreeMap<String, ByteString>>, key: &str) -> Option<Vec<u8>
     data?.remove(key).map(|ByteString(text)| text)
 }
 
-/// Written by the agent.
+/// Names the agent as the field manager.
 fn parameters() -> PostParams {
     PostParams { field_manager: Some(names::MANAGER.to_owned()), ..PostParams::default() }
 }
 
-/// How errors call a key of a Secret.
+/// The name of a key of a Secret in error messages.
 fn place(secret: &str, key: &str) -> String {
     format!("Secret {secret}/{key}")
 }
@@ -134,7 +134,7 @@ impl SecretRecords {
         }
     }
 
-    /// None although there are volumes: a record was lost (safety.md 4).
+    /// Without a Secret: if there are volumes, the record was lost (docs/design/agreement.md).
     async fn absent(&self) -> kube::Result<Loaded> {
         let label = format!("{}={}", names::FEDERATION, self.federation.name);
         let claims = self.claims.list(&ListParams::default().labels(&label).limit(1)).await?;
@@ -158,9 +158,9 @@ impl SecretRecords {
         Ok(Read { loaded, at, text: Some(Digest::of(&text)) })
     }
 
-    /// The version over which may be written, although it is not the one that was known: what stands there was written by
-    /// this agent, and only labels or annotations have changed since. Anything else means that another agent is at work, and
-    /// whatever this one believes has to be read again from the beginning.
+    /// The version that may be overwritten after a conflict: the Secret contains a record of this agent, and only
+    /// labels or annotations have changed. Anything else means that another agent is active; this one stops, and has to
+    /// read all its state again after the next start.
     async fn conflict(&self, ours: [Option<Digest>; 3]) -> Result<Option<At>, Fault> {
         match self.read().await {
             Ok(Read { at, text: Some(text), .. }) if ours.contains(&Some(text)) => Ok(at),
@@ -169,9 +169,9 @@ impl SecretRecords {
         }
     }
 
-    /// Another agent of this cluster has written: this one ends.
+    /// Stops this agent, because another one of this Kubernetes cluster has written.
     fn end(&self) -> Fault {
-        tracing::error!(federation = %self.federation, "another agent of this cluster changed the record; this one ends");
+        tracing::error!(federation = %self.federation, "another agent of this site changed the record; this one stops");
         self.drain.start();
         Fault::new("the record was changed by another agent of this cluster")
     }
@@ -181,7 +181,7 @@ impl SecretRecords {
         durable::encode(Path::new(&place), RECORD, record).map_err(|error| Fault::from_error(&error))
     }
 
-    /// Sends a record over a version of the Secret, or makes it.
+    /// Writes a record over a version of the Secret, or creates the Secret.
     async fn send(&self, text: &[u8], over: Option<&At>) -> Result<Sent, Fault> {
         let name = names::record(&self.federation.name);
         let mut secret = self.secret(&name, "record", Some((RECORD_KEY, text.to_vec())));
@@ -201,7 +201,7 @@ impl SecretRecords {
         }
     }
 
-    /// The Secret as it is written.
+    /// Builds the Secret to write.
     fn secret(&self, name: &str, kind: &str, content: Option<(&str, Vec<u8>)>) -> Secret {
         let mut labels = names::labels(&self.federation.name);
         labels.insert(names::KIND.to_owned(), kind.to_owned());
@@ -218,7 +218,7 @@ impl SecretRecords {
 }
 
 impl Records for SecretRecords {
-    /// An API server that does not answer says nothing about the record: it is asked until it does.
+    /// An error of the API server does not mean that the record is missing, so the read is retried until it succeeds.
     async fn load(&self) -> Loaded {
         let mut state = self.state.lock().await;
         let failing = Failing::default();
@@ -238,7 +238,7 @@ impl Records for SecretRecords {
                 Err(error) => {
                     let (federation, error) = (&self.federation, crate::chain(&error));
                     if failing.is_new(&error) {
-                        tracing::warn!(%federation, error, "the record cannot be read; it is tried again");
+                        tracing::warn!(%federation, error, "cannot read the record; retrying");
                     }
                     tokio::time::sleep(AGAIN).await;
                 }
@@ -249,7 +249,7 @@ impl Records for SecretRecords {
     async fn store(&self, record: &Record, expected: u64) -> Result<u64, Fault> {
         let mut state = self.state.lock().await;
         if state.count != expected {
-            return Err(Fault::new("the record was changed by somebody else; it is read again"));
+            return Err(Fault::new("the record was changed concurrently; it is read again"));
         }
         if self.is_gone(&state) {
             return Err(Fault::new(DELETED));
@@ -298,7 +298,7 @@ impl Records for SecretRecords {
         let parameters = PatchParams::apply(names::MANAGER).force();
         let written = self.secrets.patch(&name, &parameters, &Patch::Apply(&secret)).await;
         written.map_err(|error| refusal(&error))?;
-        // Its supervisor starts nothing before it sees this; a mark that only rises may take its time.
+        // The supervisor starts nothing before it sees a new incarnation or state; a higher mark is not urgent.
         let now = (mark.incarnation, mark.state);
         if self.told.lock().await.insert(slot.clone(), now) != Some(now) {
             self.cluster.look(&self.federation, &slot_name, &secret).await;

@@ -1,4 +1,4 @@
-//! Why a member has no pod: what a quota, a policy or a webhook said to the controller that would make it. Only events tell.
+//! Why a member has no pod: the refusal of a quota, a policy or a webhook to create it. Only events contain it.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -31,12 +31,12 @@ impl Refusals {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What was said of the pod of this StatefulSet.
+    /// Why the pod of this StatefulSet was refused.
     pub(super) fn of(&self, namespace: &str, set: &str) -> Option<String> {
         self.lock().get(&(namespace.to_owned(), set.to_owned())).cloned()
     }
 
-    /// Its pod is there: what was said before is over.
+    /// Forgets the refusal, because the pod exists now.
     pub(super) fn over(&self, namespace: &str, set: &str) {
         self.lock().remove(&(namespace.to_owned(), set.to_owned()));
     }
@@ -46,13 +46,13 @@ impl Refusals {
         let (Some(namespace), Some(set), Some(message)) = (about.namespace, about.name, event.message) else {
             return;
         };
-        // The StatefulSets of others are none of our business, and there may be many.
+        // Ignore the StatefulSets of others, of which there may be many.
         if self.changes.tell_owner(&namespace, &set) {
             self.lock().insert((namespace, set), message);
         }
     }
 
-    /// Follows the events of some namespaces, or of the whole cluster, until dropped.
+    /// Watches the events of some namespaces, or of the whole Kubernetes cluster, until dropped.
     pub(super) async fn follow(&self, apis: Vec<(Option<String>, Api<Event>)>) {
         futures::future::join_all(apis.into_iter().map(|(_, api)| self.one(api))).await;
     }
@@ -68,7 +68,7 @@ impl Refusals {
                 Err(error) => {
                     let error = crate::chain(&error);
                     if failing.is_new(&error) {
-                        tracing::warn!(error, "why pods are refused is not known");
+                        tracing::warn!(error, "cannot watch events; the causes of refused pods are unknown");
                     }
                 }
             }

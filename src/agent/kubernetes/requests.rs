@@ -1,4 +1,4 @@
-//! The `EtcdSnapshot`s of this cluster: each is answered once everything that its etcd held lies at enough sites.
+//! Handles `EtcdSnapshot`s: each is complete once enough sites hold everything that its etcd contained.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +22,12 @@ use super::status::now;
 use super::{apis, names};
 use crate::registry::Registry;
 
-/// How often it is looked whether everything is saved.
+/// Interval of checks whether the backup is complete.
 const LOOK: Duration = Duration::from_secs(1);
-/// Until a federation that is not here is asked for again.
+/// Delay before a federation that is not found is looked up again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Answers those of the namespaces of the configuration until dropped.
+/// Handles the objects of the configured namespaces until dropped.
 pub(super) async fn answer(client: Client, section: &Kubernetes, registry: Arc<Registry>, drain: Drain) {
     let follow = |(_, api)| follow(api, client.clone(), Arc::clone(&registry), drain.clone());
     futures::future::join_all(apis::<EtcdSnapshot>(&client, section).into_iter().map(follow)).await;
@@ -35,7 +35,7 @@ pub(super) async fn answer(client: Client, section: &Kubernetes, registry: Arc<R
 
 async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>, drain: Drain) {
     let mut events = pin!(watcher(api, watcher::Config::default()).default_backoff());
-    // Whoever waits for one ends when its sender goes: another object may have the same name by then.
+    // Dropping the sender ends the task of an object: another one may have the same name by then.
     let (mut begun, mut trouble) = (BTreeMap::new(), String::new());
     let mut named = BTreeSet::new();
     loop {
@@ -61,7 +61,7 @@ async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>,
                 drop(begun.remove(&object.uid()));
             }
             Ok(Some(watcher::Event::Init)) => named.clear(),
-            // A new list tells of no deletions: what it does not name went while nobody watched.
+            // A new list reports no deletions: objects missing from it were deleted while the watch was interrupted.
             Ok(Some(watcher::Event::InitDone)) => begun.retain(|uid, _| named.contains(uid)),
             Ok(None) => return,
             Err(error) => {
@@ -82,7 +82,7 @@ fn saved(object: &EtcdSnapshot) -> bool {
     object.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.status == "True")
 }
 
-/// From the request to its end; over when the object is gone.
+/// Handles one request until the backup is complete or the object is gone.
 async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
     let namespace = object.namespace().unwrap_or_default();
     let (Ok(space), Ok(name)) = (ObjectName::new(&namespace), ObjectName::new(&object.spec.federation))
@@ -104,11 +104,11 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
         if told.as_ref() != Some(&next) {
             match write(&api, &object, &next).await {
                 Ok(()) if held.is_some() => {
-                    tracing::info!(federation = %key, ?revision, "an EtcdSnapshot is answered");
+                    tracing::info!(federation = %key, ?revision, "EtcdSnapshot complete");
                     return;
                 }
                 Ok(()) => told = Some(next),
-                // It was deleted, or another one has its name.
+                // The object was deleted, or replaced by another one of the same name.
                 Err(kube::Error::Api(error)) if error.code == 404 || error.code == 409 => return,
                 Err(error) => tracing::debug!(federation = %key, error = crate::chain(&error), "no status"),
             }
@@ -117,7 +117,7 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
     }
 }
 
-/// What people see; `sites` are those that hold everything, once there are enough.
+/// The status for users; `sites` are those that hold everything, once there are enough.
 fn answered(
     key: &FederationKey,
     revision: Option<Revision>,

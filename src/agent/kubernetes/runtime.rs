@@ -1,4 +1,4 @@
-//! The runtime whose members are pods: one StatefulSet, one Service and one Secret for each own slot.
+//! The runtime whose members are pods: one StatefulSet, one Service and one Secret for each local slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -35,46 +35,46 @@ use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{self, Certificates, Lasting, Member, Subject};
 
-/// How often leaves are looked at; they are renewed at two thirds of ninety days.
+/// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW: Duration = Duration::from_mins(30);
-/// After the API server has refused something.
+/// Delay before a refused request is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What all slots of one federation share.
+/// The state that all slots of one federation share.
 pub(super) struct Shared {
     site: Site,
     section: Arc<Kubernetes>,
     cluster: Cluster,
     sight: Sight,
     federation: FederationKey,
-    /// The files of the members, in memory; the Secrets are what lasts.
+    /// The files of the members, in memory; the Secrets are the durable copy.
     folder: PathBuf,
     supervisors: Supervisors,
     /// The addresses of the slots' Services.
     addresses: Mutex<BTreeMap<Slot, IpAddr>>,
     /// The slots whose objects were applied since this agent started.
     applied: Mutex<BTreeSet<Slot>>,
-    /// Those whose Services were, and nobody has asked for them again.
+    /// The slots whose Services were applied since the last renewal request.
     served: Mutex<BTreeSet<Slot>>,
     lasting: Lasting,
-    /// Counts the reasons to look at all certificates at once.
+    /// Counts the requests to check all certificates and objects immediately.
     renewals: watch::Sender<u64>,
-    /// The sites whose peer roots are in the Secrets, as they were last written.
+    /// The sites whose peer roots are in the Secrets, as last written.
     trusts: Mutex<Vec<SiteName>>,
     foreign: ForeignPeers,
-    /// The own slots, as [`Reach`] has to know them.
+    /// The local slots that have a Service.
     slots: watch::Sender<Vec<Slot>>,
-    /// What other sites say of their members' addresses.
+    /// The addresses that other sites publish for their members.
     told: watch::Sender<Vec<MemberEndpoint>>,
     /// The slots of all sites, once they are known.
     all: watch::Sender<Option<Vec<Slot>>>,
-    /// Those whose members vote and are alive, once that is known.
+    /// The slots whose members vote and are alive, once that is known.
     alive: watch::Sender<Option<Vec<Slot>>>,
-    /// The own slots whose members are about to be removed.
+    /// The local slots whose members are about to be removed.
     leaves: watch::Sender<Vec<Slot>>,
-    /// The sites whose applications the members let in, once they are known.
+    /// The sites whose applications may connect to the members, once they are known.
     shares: watch::Sender<Option<Vec<SiteName>>>,
-    /// What is said of the own ones.
+    /// The published addresses of the local members.
     said: watch::Sender<Vec<MemberEndpoint>>,
 }
 
@@ -96,7 +96,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl KubernetesRuntime {
-    /// Supervises nothing yet.
+    /// Creates a runtime that supervises no slot yet.
     pub(super) fn new(
         site: &Site,
         section: &Arc<Kubernetes>,
@@ -132,7 +132,7 @@ impl KubernetesRuntime {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Where the etcd of a slot listens, from this cluster.
+    /// The address and ports at which the agent reaches the etcd of a slot.
     pub(super) fn listen(&self) -> impl Fn(&Slot) -> Option<Listen> + Send + Sync + 'static {
         let shared = Arc::clone(&self.shared);
         move |slot| {
@@ -142,13 +142,13 @@ impl KubernetesRuntime {
         }
     }
 
-    /// Learns which Services there are. Without an answer they are made again where they are needed, with the same address.
+    /// Reads which Services exist. If that fails, they are applied again when needed, and keep their addresses.
     pub(super) async fn know(&self) {
         let shared = &self.shared;
         let found = match shared.cluster.slots(&shared.federation).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(federation = %shared.federation, error = crate::chain(&error), "Services are not known");
+                tracing::warn!(federation = %shared.federation, error = crate::chain(&error), "cannot list Services");
                 return;
             }
         };
@@ -158,7 +158,7 @@ impl KubernetesRuntime {
         shared.placed();
     }
 
-    /// Keeps the addresses of members known, here and elsewhere, until dropped.
+    /// Keeps the addresses of local members current at other sites, and those of remote members here, until dropped.
     pub(super) fn reaching(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let shared = Arc::clone(&self.shared);
         let reach = Reach {
@@ -215,7 +215,7 @@ impl KubernetesRuntime {
                 while homecoming.changed().await.is_ok() {
                     for slot in shared.own_slots() {
                         if let Err(error) = shared.supervisors.release(&slot).await {
-                            tracing::debug!(federation = %shared.federation, %slot, %error, "remote clients stay");
+                            tracing::debug!(federation = %shared.federation, %slot, %error, "clients not moved back");
                         }
                     }
                 }
@@ -225,7 +225,7 @@ impl KubernetesRuntime {
         }
     }
 
-    /// Lets clients ask for backups at a port of each member, until dropped.
+    /// Serves backup requests of clients at a port of each member, until dropped.
     pub(super) fn answering(&self, federation: Handle) -> impl Future<Output = ()> + Send + 'static + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
@@ -235,14 +235,14 @@ impl KubernetesRuntime {
                 let all = own.iter().map(|slot| shared.answered(slot, &federation));
                 tokio::select! {
                     () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
-                    // The sender lives as long as this.
+                    // Never fails: `shared` holds the sender.
                     _ = slots.changed() => {}
                 }
             }
         }
     }
 
-    /// Begins to talk to the supervisor of a slot and to keep what stands beside it.
+    /// Connects to the supervisor of a slot, and starts the tasks that follow its reports and keep its objects current.
     fn enter(&self, wanted: &Supervised) -> Result<(), Fault> {
         let shared = &self.shared;
         let channel = shared.supervisors.connect(wanted, &shared.member_api(&wanted.slot)?)?;
@@ -258,7 +258,7 @@ impl KubernetesRuntime {
     }
 }
 
-/// Wakes those who wait only if something changed.
+/// Sets the value, and notifies receivers only if it changed.
 fn replace<T: PartialEq>(sender: &watch::Sender<T>, next: T) {
     sender.send_if_modified(|now| {
         let changed = *now != next;
@@ -268,17 +268,17 @@ fn replace<T: PartialEq>(sender: &watch::Sender<T>, next: T) {
 }
 
 impl Shared {
-    /// The own slots that have a Service.
+    /// The local slots that have a Service.
     fn own_slots(&self) -> Vec<Slot> {
         lock(&self.addresses).keys().cloned().collect()
     }
 
-    /// The own slots whose pod somebody wants away for a while.
+    /// The local slots whose pods are about to stop for a while, for example because their node is drained.
     fn leaving(&self) -> Vec<Slot> {
         self.own_slots().into_iter().filter(|slot| self.sight.leaves(&self.federation, slot)).collect()
     }
 
-    /// Says what keeps pods from running, in place of their supervisors.
+    /// Reports why pods do not run, since their supervisors cannot.
     fn explain(&self) {
         for slot in self.own_slots() {
             if let Some(trouble) = self.sight.trouble(&self.federation, &slot) {
@@ -287,24 +287,24 @@ impl Shared {
         }
     }
 
-    /// Answers at the port of one member, for ever.
+    /// Serves backup requests at the port of one member; never ends.
     async fn answered(&self, slot: &Slot, federation: &Handle) {
         loop {
             let answer = |asked| snapshots::answer(federation.clone(), asked);
             if let Err(error) = self.supervisors.borrow(slot, port::BACKUPS, answer).await {
-                tracing::debug!(federation = %self.federation, %slot, %error, "clients cannot ask for backups here");
+                tracing::debug!(federation = %self.federation, %slot, %error, "cannot serve backup requests");
             }
             tokio::time::sleep(AGAIN).await;
         }
     }
 
-    /// Gives a slot its Service, and all slots what stands beside it. Once after each start: it may have been changed meanwhile.
+    /// Applies a slot's Service and the NetworkPolicy, once after each start or renewal: they may have changed.
     async fn served(&self, slot: &Slot) -> Result<(), Fault> {
         if lock(&self.served).contains(slot) {
             return Ok(());
         }
         if self.section.network_policy {
-            // Before the first pod is there.
+            // The policy has to exist before the first pod.
             self.cluster.policy(&self.federation, &self.section, &self.site.config.peer_cidrs).await?;
         }
         let address = self.cluster.service(&self.federation, slot).await?;
@@ -313,7 +313,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes away the Services of slots that nobody supervises, of a federation that has ended: a version before this one left them.
+    /// Deletes the Services of unsupervised slots of a deleted federation, which earlier versions left behind.
     fn tidy(&self) {
         let stray: Vec<Slot> =
             self.own_slots().into_iter().filter(|slot| !self.supervisors.has(slot)).collect();
@@ -327,13 +327,13 @@ impl Shared {
         self.site.drain.spawn_until(async move {
             for slot in stray {
                 if let Err(error) = cluster.retire(&federation, &slot).await {
-                    tracing::warn!(%federation, %slot, %error, "what belonged to a member is still there");
+                    tracing::warn!(%federation, %slot, %error, "cannot delete the objects of a removed member");
                 }
             }
         });
     }
 
-    /// The own slots changed.
+    /// Publishes the local slots after a change.
     fn placed(&self) {
         replace(&self.slots, self.own_slots());
     }
@@ -360,14 +360,14 @@ impl Shared {
         PeerUrl(format!("https://{host}:{}", port::MEMBER.peer).into())
     }
 
-    /// What the certificates of a slot name, with further names of the Service for clients.
+    /// The names in the certificates of a slot; `further` are additional names of the client Service.
     fn subject(&self, wanted: &Supervised, address: IpAddr, further: &[String]) -> Subject {
         let federation = &self.federation;
         let slot = self.slot_name(&wanted.slot);
         let host = names::host(federation, &slot);
         let clients = names::host(federation, &names::clients(&federation.name));
         let full = [&host, &clients].map(|host| format!("{host}.{}", *names::DOMAIN));
-        // As pods of the same namespace say it, and of another one.
+        // The short names that pods of the same namespace and of other namespaces use.
         let short = names::clients(&federation.name);
         let short = [format!("{short}.{}", federation.namespace), short];
         let addresses = further.iter().filter_map(|name| name.parse().ok());
@@ -381,7 +381,7 @@ impl Shared {
         }
     }
 
-    /// What the supervisor in the pod has to know.
+    /// The content of `member.json`, the configuration of the supervisor in the pod.
     fn member(&self, wanted: &Supervised, address: IpAddr) -> Member {
         let slot_name = self.slot_name(&wanted.slot);
         let host = names::host(&self.federation, &slot_name);
@@ -404,7 +404,7 @@ impl Shared {
         }
     }
 
-    /// Makes certificates, with further names of the Service for clients, and `member.json` in memory.
+    /// Creates the certificates and `member.json` in memory; `further` are additional names of the client Service.
     fn write(
         &self,
         wanted: &Supervised,
@@ -428,16 +428,16 @@ impl Shared {
         folder::read(&folder)
     }
 
-    /// Makes everything that the pod of a slot needs, and the pod.
+    /// Applies everything that the pod of a slot needs, then its StatefulSet.
     async fn prepared(self: &Arc<Self>, wanted: &Supervised, version: Option<&str>) -> Result<(), Fault> {
         self.served(&wanted.slot).await?;
         self.restored(&wanted.slot).await?;
         let described = self.cluster.described(&self.federation).await?;
-        // In a box: whoever waits for this would keep room for it.
+        // Boxed, so that the futures that await this one stay small.
         let section = Box::new(described.section(&wanted.slot.site, &self.section));
         let further = section.client_service.names.clone().unwrap_or_default();
         let (shared, of) = (Arc::clone(self), wanted.clone());
-        // Keys are made: not on a thread that others wait for.
+        // Generates keys, so it runs on a blocking thread.
         let made = tokio::task::spawn_blocking(move || shared.write(&of, &further)).await;
         let files = made.map_err(|error| Fault::from_error(&error))??;
         let workload = Workload {
@@ -451,7 +451,7 @@ impl Shared {
         Ok(())
     }
 
-    /// After a restart of the agent the files of a member come from its Secret: keys are not made anew for nothing.
+    /// After an agent restart the files of a member are read from its Secret, so that its keys stay the same.
     async fn restored(&self, slot: &Slot) -> Result<(), Fault> {
         let folder = self.volume(slot);
         if folder.join(files::FILE).exists() {
@@ -463,32 +463,32 @@ impl Shared {
         }
     }
 
-    /// Keeps everything of a slot as it has to be, and renews certificates in time; never ends by itself.
+    /// Keeps the objects of a slot up to date and renews its certificates in time; never ends by itself.
     async fn renewing(self: &Arc<Self>, wanted: &Supervised) {
         let (mut asked, failing) = (self.renewals.subscribe(), Failing::default());
-        // The federation's task has a look at once, and says then whom the members let in.
+        // The first reconcile of the federation determines the sites whose applications may connect.
         let _ = tokio::time::timeout(AGAIN, self.shares.subscribe().wait_for(Option::is_some)).await;
         loop {
-            // After a start of the agent at once: it may be another version, and has not seen what went on meanwhile.
+            // Apply immediately after an agent start: its version may be new, and it has missed all changes meanwhile.
             if lock(&self.applied).contains(&wanted.slot) {
-                // The sender lives as long as this slot; at the latest after a while it is looked at anyway.
+                // `self` holds the sender, so this never fails. Without a request the slot is checked after `RENEW`.
                 if tokio::time::timeout(RENEW, asked.changed()).await.is_ok() {
                     lock(&self.served).remove(&wanted.slot);
                 }
             }
-            // In a box: the task waits here for months, and would keep room for it all the time.
+            // Boxed: the task waits here for months, and would keep the memory for it all the time.
             let ordered = async || {
                 let _turn = self.sight.turn().await;
                 Box::pin(self.prepared(wanted, None)).await
             };
             while let Err(error) = ordered().await {
                 if failing.is_new(&error.to_string()) {
-                    tracing::warn!(slot = %wanted.slot, %error, "what belongs to a member cannot be kept up");
+                    tracing::warn!(slot = %wanted.slot, %error, "cannot update the objects of a member");
                 }
                 tokio::time::sleep(AGAIN).await;
             }
             if failing.is_over() {
-                tracing::info!(slot = %wanted.slot, "what belongs to a member is kept up again");
+                tracing::info!(slot = %wanted.slot, "the objects of a member are up to date again");
             }
         }
     }
@@ -542,7 +542,7 @@ impl Runtime for KubernetesRuntime {
                     }
                 }
             }
-            Err(error) => tracing::warn!(federation = %shared.federation, %error, "members are not known"),
+            Err(error) => tracing::warn!(federation = %shared.federation, %error, "cannot list Secrets"),
         }
     }
 
@@ -590,7 +590,7 @@ impl Runtime for KubernetesRuntime {
         Ok(())
     }
 
-    /// Pods are the cluster's: they outlive every agent.
+    /// Only disconnects: the pods run independently of any agent.
     async fn stop_all(&self) {
         self.shared.supervisors.leave_all();
     }
@@ -628,6 +628,10 @@ impl Runtime for KubernetesRuntime {
         self.shared.leaving()
     }
 
+    fn autoscaled(&self) -> bool {
+        self.shared.section.autoscaling
+    }
+
     async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         let shared = &self.shared;
         let slots = shared.own_slots();
@@ -656,7 +660,7 @@ impl Runtime for KubernetesRuntime {
         replace(&self.shared.told, endpoints);
         replace(&self.shared.leaves, leaves);
         for (known, next) in [(&self.shared.all, slots), (&self.shared.alive, alive)] {
-            // What was said of a federation at rest says nothing of one that runs again.
+            // An unknown value keeps the last one, unless that was the empty list of a deleted federation.
             if next.is_some() || known.borrow().as_ref().is_some_and(Vec::is_empty) {
                 replace(known, next);
             }
@@ -668,7 +672,7 @@ impl Runtime for KubernetesRuntime {
         if before.as_ref() == Some(&sites) {
             return;
         }
-        // Those that are not there any more may have members still, which know whom they let in.
+        // An empty list triggers no renewal: members that still run keep the sites that they admit.
         let others = !sites.is_empty() && before.is_some();
         self.shared.shares.send_replace(Some(sites));
         if others {
@@ -687,7 +691,7 @@ impl Runtime for KubernetesRuntime {
 }
 
 impl KubernetesRuntime {
-    /// Takes up a member from its Secret; its pod runs, or its StatefulSet starts it.
+    /// Resumes the supervision of a member from its Secret; its pod runs, or its StatefulSet starts it.
     async fn resumed(&self, secret: &k8s_openapi::api::core::v1::Secret) -> Result<(), Fault> {
         let shared = &self.shared;
         let name = secret.metadata.labels.as_ref().and_then(|labels| labels.get(names::MEMBER));

@@ -1,4 +1,4 @@
-//! What the agent of a site must not forget, in its own namespace: its roots, and the roots that it believes.
+//! The persistent data of a site's agent, in its own namespace: the site's roots, and the roots that it trusts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,16 @@ use super::{folder, names};
 use crate::ports::Fault;
 use crate::store::{Fixed, StateFolder};
 
-/// How often the roots of other sites are looked for.
+/// Interval of checks for roots of other sites.
 const LOOK: Duration = Duration::from_secs(5);
-/// The file that says for ever which site this is.
+/// The file with the permanent identity of the site.
 const SITE: &str = "site.json";
 
 fn fault(error: &kube::Error) -> Fault {
     Fault::from_error(error)
 }
 
-/// The names of what the agent keeps for itself; all begin with that of its Service.
+/// The names of the agent's own objects; all begin with the name of its Service.
 pub(super) fn secret_name(section: &Kubernetes) -> String {
     format!("{}-site", section.service)
 }
@@ -38,19 +38,19 @@ fn client_roots_name(section: &Kubernetes) -> String {
     format!("{}-client-roots", section.service)
 }
 
-/// Brings everything that this site had before into the state folder: its own roots, and those that it believes. Without
-/// these no other agent could be heard for the first seconds.
+/// Loads the persistent data of this site into the state folder: its own roots, and those that it trusts. Without the
+/// latter no other agent would be reachable for the first seconds.
 pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteConfig) -> Result<(), Fault> {
     bring_own(client, section, config).await?;
     let pki = SitePki::open(&config.state_dir, config.site.as_str(), &config.trust_domain);
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), section.namespace.as_str());
-    // What is wrong is told by `trust`, which goes on looking.
+    // Problems are reported by `trust`, which repeats this.
     believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?).await;
     Ok(())
 }
 
-/// Brings the roots of the site into the state folder. The first time they are made, and whoever writes the Secret
-/// first has made them: a site has one set of roots for ever.
+/// Loads the roots of the site into the state folder. They are created at the first start, by the replica that writes
+/// the Secret first: a site has one permanent set of roots.
 async fn bring_own(client: &Client, section: &Kubernetes, config: &SiteConfig) -> Result<(), Fault> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), section.namespace.as_str());
     let name = secret_name(section);
@@ -61,15 +61,15 @@ async fn bring_own(client: &Client, section: &Kubernetes, config: &SiteConfig) -
         let secret = make(section, config)?;
         match secrets.create(&PostParams::default(), &secret).await {
             Ok(_) => {
-                tracing::info!(secret = name, "the roots of this site are made");
+                tracing::info!(secret = name, "roots of this site created");
                 return Ok(());
             }
-            // Somebody else has made them: ours were never used.
+            // Another replica was first; the roots created here were never used.
             Err(kube::Error::Api(status)) if status.code == 409 => forget(&config.state_dir)?,
             Err(error) => return Err(fault(&error)),
         }
     }
-    Err(Fault::new(format!("Secret {name} comes and goes")))
+    Err(Fault::new(format!("Secret {name} is created and deleted repeatedly")))
 }
 
 fn roots(state: &Path) -> PathBuf {
@@ -112,7 +112,7 @@ fn make(section: &Kubernetes, config: &SiteConfig) -> Result<Secret, Fault> {
     })
 }
 
-/// Brings what another agent of this site has made, and what follows from it: the trust in ourselves above all.
+/// Loads the roots that another agent of this site has created, and initializes the trust in the site itself.
 fn take(secret: &Secret, config: &SiteConfig) -> Result<(), Fault> {
     unpack(&config.state_dir, secret)?;
     let made = SitePki::init(&config.state_dir, config.site.as_str(), &config.trust_domain);
@@ -128,8 +128,8 @@ fn unpack(state: &Path, secret: &Secret) -> Result<(), Fault> {
     folder::write(&roots(state), &own)
 }
 
-/// Shows the own roots to whoever connects sites, and believes those of others as they come: from the chart's values (a
-/// folder) and from ConfigMaps (`kubectl quorate mesh connect`). Ends never.
+/// Publishes the site's roots for connections with other sites, and trusts the roots of others as they are added: from
+/// the chart's values (a folder) and from ConfigMaps (`kubectl quorate mesh connect`). Never ends.
 pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
     let maps: Api<ConfigMap> = Api::namespaced(client, section.namespace.as_str());
     let (mut shown, failing) = (false, Failing::default());
@@ -139,13 +139,13 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
             shown = match show(&maps, &section, &pki).await {
                 Ok(()) => {
                     if failing.is_over() {
-                        tracing::info!("the roots of this site are shown");
+                        tracing::info!("roots of this site published");
                     }
                     true
                 }
                 Err(error) => {
                     if failing.is_new(&error.to_string()) {
-                        tracing::warn!(%error, "the roots of this site are not shown");
+                        tracing::warn!(%error, "cannot publish the roots of this site");
                     }
                     false
                 }
@@ -156,7 +156,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
         if kept.as_ref() != Some(&learned) {
             match remember(&maps, &section, &learned).await {
                 Ok(()) => kept = Some(learned),
-                Err(error) => tracing::debug!(%error, "the client roots of other sites are not kept"),
+                Err(error) => tracing::debug!(%error, "cannot store the client roots of other sites"),
             }
         }
         if told != problems {
@@ -169,7 +169,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
     }
 }
 
-/// Believes the roots that were given; what is wrong with some of them.
+/// Trusts the roots that were added; returns the problems with some of them.
 async fn believe(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Vec<String> {
     let mut problems = Vec::new();
     for (site, text) in given(maps, section).await {
@@ -177,12 +177,12 @@ async fn believe(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> 
             .map_err(|error| error.to_string())
             .and_then(|roots| pki.trust().add(&site, &roots).map_err(|error| crate::chain(&error)));
         match added {
-            Ok(true) => tracing::info!(site, "the roots of another site are believed"),
+            Ok(true) => tracing::info!(site, "roots of another site are now trusted"),
             Ok(false) => {}
             Err(error) => problems.push(format!("roots of site {site}: {error}")),
         }
     }
-    // What their agents have sent to one before this one: without it, applications would lose these roots until the next greeting.
+    // Client roots that an earlier agent received: applications would otherwise lack them until the next hello.
     for (site, client) in remembered(maps, section).await {
         if matches!(pki.trust().read(&site), Ok(Some(SiteRoots { client: None, .. })))
             && let Err(error) = pki.trust().add_client(&site, &client)
@@ -241,7 +241,7 @@ async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Res
     applied.map(drop).map_err(|error| fault(&error))
 }
 
-/// The roots that were given, by site.
+/// The roots of other sites that were added, by site.
 async fn given(maps: &Api<ConfigMap>, section: &Kubernetes) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut take = |file: &str, text: String| {
@@ -286,7 +286,7 @@ mod tests {
     fn roots_of_somebody_else_are_taken() {
         let (theirs, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let given = SitePki::init(theirs.path(), "east", "t.test").unwrap();
-        // As cert-manager writes it: the issuer stands below its certificate.
+        // The format of cert-manager: the issuer follows its certificate.
         let agent = theirs.path().join("pki/agent-ca.crt");
         let chain =
             [std::fs::read(&agent).unwrap(), std::fs::read(theirs.path().join("pki/peer-ca.crt")).unwrap()];
@@ -306,7 +306,7 @@ mod tests {
         let (first, next) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (first, next) = (config(first.path()), config(next.path()));
         let secret = make(first.kubernetes.as_ref().unwrap(), &first).unwrap();
-        // It had begun to make roots itself, and became the active one before it knew that the other was faster.
+        // It had created roots itself before it noticed that the other agent was first.
         make(next.kubernetes.as_ref().unwrap(), &next).unwrap();
         take(&secret, &next).unwrap();
         let open = |config: &SiteConfig| SitePki::open(&config.state_dir, "east", "t.test").unwrap();

@@ -1,4 +1,4 @@
-//! The status of a `FederatedEtcd`, written when it differs from what was written last.
+//! Writes the status of a `FederatedEtcd` when it has changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use super::events::{self, Events};
 use super::names;
 use crate::federation::Snapshot;
 
-/// Several changes within this are one.
+/// Changes within this time are combined.
 const GATHER: Duration = Duration::from_millis(200);
-/// From one write to the next. While members come and go something changes several times a second, in each cluster, and the API
-/// server works on each write longer than the agent does.
+/// The minimum time between two writes. While members are added and removed the status changes several times a second
+/// at each site, and a write costs the API server more than the agent.
 const PACE: Duration = Duration::from_secs(1);
-/// After a refused write.
+/// Delay after a refused write.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// Writes the status of a federation's object until its task ends. `object` is the uid: a new object knows nothing of what the one
-/// before was told.
+/// Writes the status of a federation's object until its task ends. `object` is the uid: a new object does not have the
+/// status of the previous one.
 pub(super) async fn write(
     api: Api<DynamicObject>,
     key: FederationKey,
@@ -37,7 +37,7 @@ pub(super) async fn write(
     loop {
         let begun = Clock::start();
         let snapshot = Arc::clone(&snapshots.borrow_and_update());
-        // In a box: the task waits most of the time, and there are a thousand of them.
+        // Boxed: the task waits most of the time, and there may be a thousand of them.
         match Box::pin(pass(&api, &events, &key, &snapshot, &mut written)).await {
             Ok(()) => {
                 let goes_on = tokio::select! {
@@ -53,7 +53,7 @@ pub(super) async fn write(
                 tokio::time::sleep(GATHER.max(PACE.saturating_sub(begun.elapsed()))).await;
             }
             Err(error) => {
-                tracing::debug!(federation = %key, error = crate::chain(&error), "the status is not written");
+                tracing::debug!(federation = %key, error = crate::chain(&error), "cannot write the status");
                 tokio::time::sleep(AGAIN).await;
             }
         }
@@ -68,7 +68,7 @@ async fn pass(
     written: &mut Option<FederatedEtcdStatus>,
 ) -> kube::Result<()> {
     let now = now();
-    // What would be written if nothing else had changed it: most looks end here, without asking anybody.
+    // Compare with the last written status first: in most cases nothing changed, and no request is necessary.
     if let Some(last) = written.as_ref() {
         let next =
             FederatedEtcdStatus::from_core(&snapshot.status, last.observed_generation, Some(last), &now);
@@ -78,7 +78,7 @@ async fn pass(
     }
     let Some(object) = api.get_opt(key.name.as_str()).await? else { return Ok(()) };
     if object.metadata.deletion_timestamp.is_some() && snapshot.gone {
-        tracing::info!(federation = %key, "nothing of it is left here; the FederatedEtcd may go");
+        tracing::info!(federation = %key, "nothing left at this site; removing the finalizer of the FederatedEtcd");
         return finalizer(api, &object, false).await;
     }
     let previous: Option<FederatedEtcdStatus> =
@@ -97,7 +97,7 @@ async fn pass(
     Ok(())
 }
 
-/// The wall clock as conditions have it.
+/// The current time in the format of conditions.
 pub(super) fn now() -> String {
     let seconds = i64::try_from(Clock::unix_seconds()).unwrap_or_default();
     Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()

@@ -1,8 +1,8 @@
-//! Why a pod does not start, as Kubernetes says it: an operator should not have to ask it himself.
+//! Why a pod does not start, from its status, so that the operator need not query Kubernetes.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
-/// What a container waits for that does not come by itself; `PodInitializing` and `ContainerCreating` do.
+/// Waiting reasons of containers that do not resolve by themselves, unlike `PodInitializing` and `ContainerCreating`.
 const STUCK: [&str; 7] = [
     "CrashLoopBackOff",
     "CreateContainerConfigError",
@@ -13,15 +13,16 @@ const STUCK: [&str; 7] = [
     "RunContainerError",
 ];
 
-/// What keeps a pod from running; none while it runs or is on its way.
+/// What keeps a pod from running; none while it runs or starts.
 pub(super) fn of(pod: &Pod) -> Option<String> {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let status = pod.status.as_ref()?;
     if pod.metadata.deletion_timestamp.is_some() && status.conditions.iter().flatten().any(is_driven_out) {
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or("(not known)");
         return Some(format!(
-            "pod {name} has to end on node {node}, which is lost or tainted. Nothing takes its place before that; if the node is off \
-             for good, delete it or taint it with node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+            "pod {name} cannot terminate on node {node}, which is lost or tainted, and is not replaced before that; \
+             if the node is permanently off, delete it or taint it with \
+             node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
         ));
     }
     let placed = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled");
@@ -34,7 +35,7 @@ pub(super) fn of(pod: &Pod) -> Option<String> {
     containers.into_iter().find_map(stuck).map(|why| format!("pod {name}: {why}"))
 }
 
-/// Kubernetes deletes the pods of a lost node after five minutes, and they stay until that node says that they have ended.
+/// Kubernetes deletes the pods of a lost node after five minutes, but they stay until the node reports their end.
 fn is_driven_out(condition: &PodCondition) -> bool {
     condition.type_ == "DisruptionTarget" && condition.reason.as_deref() == Some("DeletionByTaintManager")
 }

@@ -1,4 +1,4 @@
-//! The volume of a member. A StatefulSet keeps what it was made with for ever; the claim itself can still grow.
+//! The volume of a member. The claim template of a StatefulSet is immutable; the claim itself can still grow.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&str> {
     requests.get(STORAGE).map(|Quantity(size)| size.as_str())
 }
 
-/// What the claim of a StatefulSet was made with: whoever asks for something else there is refused as a whole.
+/// The claim template of a StatefulSet: the API server rejects an update that contains another one.
 pub(super) fn made_with(set: &StatefulSet) -> Option<Storage> {
     let claim = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?.spec.as_ref();
     Some(Storage { class: claim?.storage_class_name.clone(), size: requested(claim)?.to_owned() })
@@ -43,13 +43,13 @@ fn amount(quantity: &str) -> Option<f64> {
     Some(number.parse::<f64>().ok()? * factor)
 }
 
-/// Whether a claim has to grow. What cannot be read is left as it is, and none ever shrinks.
+/// Whether a claim has to grow. One with an unreadable size stays unchanged, and none ever shrinks.
 fn grows(now: &str, wanted: &str) -> bool {
     amount(now).zip(amount(wanted)).is_some_and(|(now, wanted)| wanted > now)
 }
 
 impl Cluster {
-    /// Lets the volume of a slot grow to the size of the configuration. Its member needs no restart for that, and goes on if
+    /// Expands the volume of a slot to the configured size. Its member needs no restart for that, and keeps running if
     /// the storage class does not permit it.
     pub(super) async fn grow(&self, federation: &FederationKey, slot: &str, size: &str) -> Result<(), Fault> {
         let claims = self.api::<PersistentVolumeClaim>(federation);
@@ -61,11 +61,11 @@ impl Cluster {
         }
         let patch = json!({"spec": {"resources": {"requests": {STORAGE: size}}}});
         match claims.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            Ok(_) => tracing::info!(%federation, slot, from = now, to = size, "the volume grows"),
+            Ok(_) => tracing::info!(%federation, slot, from = now, to = size, "volume expansion requested"),
             Err(error) => {
                 let error = crate::chain(&error);
                 if self.repeats.is_new(format!("{federation} {slot} {size}: {error}")) {
-                    tracing::warn!(%federation, slot, from = now, to = size, error, "the volume does not grow");
+                    tracing::warn!(%federation, slot, from = now, to = size, error, "cannot expand the volume");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! What we say: one stream to one peer.
+//! Outgoing stream to one peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{Mesh, lock, parting};
 use crate::ports::Sender;
 
-/// Renews the age of all that did not change (decisions.md 3).
+/// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
 const PING: Duration = Duration::from_secs(2);
-/// The same until the distance is known: a birth waits for it.
+/// The same until the distance is known, because a bootstrap waits for it.
 const PING_SOON: Duration = Duration::from_millis(200);
-/// A ping that is not answered by then says nothing of the distance.
+/// A ping that is not answered by then does not count for the distance.
 const PONG: Duration = Duration::from_secs(10);
-/// Everything once more, in case something got lost.
+/// Interval for sending everything again, in case something got lost.
 const ALL: Duration = Duration::from_mins(1);
-/// Between two messages about one federation; what changes meanwhile goes with the next one.
+/// Minimum time between two messages about one federation; the next one contains all changes meanwhile.
 const SPACING_MS: u64 = 100;
-/// Between two looks for what changed, which are over all federations.
+/// Minimum time between two checks for changes, which cover all federations.
 const GATHER_MS: u64 = 20;
-/// Messages that are made at once: all of a thousand federations would take room that is never needed again.
+/// Messages that are created at once: those of a thousand federations would use memory that is never needed again.
 const AT_ONCE: usize = 32;
-/// Before the first message and after a broken stream; doubled with each failure.
+/// Delay before a broken stream is opened again; doubled with each failure.
 const BACK_OFF: Duration = Duration::from_millis(100);
 const BACK_OFF_MAX: Duration = Duration::from_secs(3);
-/// A stream that lasted so long did not fail at its start.
+/// A stream that lasted this long did not fail at its start.
 const SETTLED_MS: u64 = 5_000;
 
-/// Speaks to one peer until dropped.
+/// Keeps a stream to one peer until dropped.
 pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
     let mut wait = BACK_OFF;
     let mut told = String::new();
@@ -49,7 +49,7 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
             Err(status) => status.to_string(),
         };
         mesh.contacts.lost(&peer, &why);
-        // Once per cause: a peer that is away for a day would fill the log.
+        // Logged once per cause: a peer that is unreachable for a day would fill the log.
         if why != told {
             tracing::info!(peer = %peer, why, "no stream to the peer");
             told = why;
@@ -58,7 +58,7 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
             wait = BACK_OFF;
             told.clear();
         }
-        // Jitter, so that all peers of a site that comes back do not call at once.
+        // Jitter, so that the peers of a site that is reachable again do not all connect at the same time.
         let spread = u64::from(rand::random::<u8>());
         let pause = wait.mul_f64(0.75) + wait * u32::try_from(spread).unwrap_or(0) / 512;
         let called = async {
@@ -93,7 +93,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
     let mut sent = Sent::default();
     let mut wake = mesh.wake.subscribe();
     let mut ping = tokio::time::interval(PING_SOON);
-    // The last ping that is not answered, with the time when it went out. One answer in flight is enough.
+    // The last ping without an answer, with the time when it was sent. One measurement at a time is enough.
     let mut pinged: Option<(u64, Duration)> = None;
     let mut all = tokio::time::interval(ALL);
     all.reset();
@@ -159,17 +159,17 @@ async fn send(outgoing: &mpsc::Sender<SyncMessage>, message: Message) -> Result<
     outgoing.send(message).await.map_err(|_| tonic::Status::unavailable("the stream broke"))
 }
 
-/// What this stream has carried: versions, and when.
+/// The versions that were sent on this stream, and when.
 #[derive(Default)]
 struct Sent {
     looked_at: u64,
-    /// What was said up to this change is sent.
+    /// All changes up to this one were sent.
     through: u64,
     versions: BTreeMap<FederationKey, (u64, Sender, u64)>,
 }
 
 impl Sent {
-    /// What is new for this peer, and when to look again because something was too early.
+    /// The changes for this peer, and when to check again because some were too early.
     fn changed(&mut self, mesh: &Mesh, peer: &SiteName) -> (Vec<Message>, Option<u64>) {
         let now = mesh.clock.now_ms();
         let (mut messages, mut next) = (Vec::new(), None::<u64>);
@@ -202,7 +202,7 @@ impl Sent {
     }
 }
 
-/// A ping, with its number.
+/// A ping, with its sequence number.
 fn fresh(mesh: &Mesh, peer: &SiteName) -> (u64, Message) {
     let now = mesh.clock.now_ms();
     let fresh = lock(&mesh.said)

@@ -1,5 +1,5 @@
-//! What is known of the other agents beside what they say of federations: versions, round trips, clocks, certificates, and
-//! whom they hear. For people only (`quorate doctor`); nothing is decided by it.
+//! Diagnostic data of the other agents: versions, round trips, clocks, certificates, and which peers they can reach.
+//! For users only (`quorate doctor`); no decision depends on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -12,9 +12,9 @@ use quorate_link::clock;
 
 use super::lock;
 
-/// The clock of a peer seems late by the time that its message took. Of so many messages the fastest one counts.
+/// Messages to compare clocks: a peer's clock seems late by the time that a message took, so the fastest one counts.
 const CLOCKS: usize = 5;
-/// More sites than a mesh has.
+/// Limit for the peers in one message; more than a mesh has.
 const HEARS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Contacts {
         change(lock(&self.peers).entry(peer.clone()).or_default())
     }
 
-    /// A connection of ours stands.
+    /// The outgoing connection to a peer is established.
     pub(super) fn connected(&self, peer: &SiteName, version: &str) {
         self.with(peer, |known| {
             known.version = Some(version.chars().take(64).collect());
@@ -46,17 +46,17 @@ impl Contacts {
         });
     }
 
-    /// There is no connection of ours.
+    /// The outgoing connection to a peer was lost.
     pub(super) fn lost(&self, peer: &SiteName, why: &str) {
         self.with(peer, |known| known.trouble = Some(why.to_owned()));
     }
 
-    /// The peer opened a connection with a certificate that ends then.
+    /// The peer has connected with a certificate that expires then.
     pub(super) fn presented(&self, peer: &SiteName, not_after: SystemTime) {
         self.with(peer, |known| known.certificate_ends = Some(clock::seconds(not_after)));
     }
 
-    /// The peer's wall clock stood there when ours stood here, and it hears these.
+    /// Stores a ping: the wall clocks of both sides when it arrived, and the peers that the sender can reach.
     pub(super) fn pinged(&self, peer: &SiteName, (theirs, ours): (u64, u64), contacts: Vec<Contact>) {
         let hears = contacts.into_iter().take(HEARS_MAX).filter_map(|contact| {
             let Contact { site, age_ms, rtt_us } = contact;
@@ -77,7 +77,7 @@ impl Contacts {
         });
     }
 
-    /// Everything about one peer that is known here.
+    /// All diagnostic data about one peer.
     pub(super) fn report(&self, peer: &SiteName) -> PeerReport {
         self.with(peer, |known| PeerReport {
             name: peer.to_string(),

@@ -1,4 +1,4 @@
-//! Copies of backups between agents (backup.md 4).
+//! Copies of backups between agents (docs/design/backup.md).
 
 use std::time::Duration;
 
@@ -19,39 +19,39 @@ use uuid::Uuid;
 use super::{FederationPeers, Keepers, Rpc};
 use crate::ports::{Fault, Sender};
 
-/// Sent at once.
+/// Bytes per message.
 const PART: u64 = 256 << 10;
-/// A full snapshot over a slow link takes long; a link that is dead ends earlier by itself.
+/// A full snapshot takes long on a slow link; a broken connection is noticed earlier.
 const PATIENCE: Duration = Duration::from_hours(2);
 
-/// What somebody who keeps copies is asked.
+/// The question to an agent that keeps copies of backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// Files, by their ids.
     pub files: Vec<Uuid>,
-    /// How many bytes of the federation's backups may lie there; a site that knows the spec goes by that.
+    /// The maximum size of all backups of the federation there, in bytes; a site that knows the spec uses that instead.
     pub most: u64,
 }
 
 impl FederationPeers {
-    /// The way to the agent of another site.
+    /// The connection to the agent of another site.
     pub fn way(&self, site: &SiteName) -> Result<&Channel, Fault> {
         let channel = self.mesh.channels.get(site);
         channel.ok_or_else(|| Fault::new(format!("{site} is not a configured peer")))
     }
 
-    /// The agents of this site that wait, by their pods.
+    /// The standby replicas of this site, by pod name.
     pub fn keepers(&self) -> watch::Receiver<Keepers> {
         self.mesh.keepers.subscribe()
     }
 
-    /// Which of these files somebody does not hold.
+    /// Which of these files the other agent does not have.
     pub async fn lacks(&self, to: &Channel, from: Sender, offer: &Offer) -> Result<Vec<Uuid>, Fault> {
         let question = (format::COPIES, offer);
         self.call((to, from), Rpc::Copies, question, format::COPIES).await.map_err(Fault::new)
     }
 
-    /// Sends the file of an entry from a store; done when the other side names its SHA-256.
+    /// Sends the file of an entry from a store; complete when the other side returns its SHA-256.
     pub async fn keep(&self, to: &Channel, from: Sender, entry: &Entry, store: Store) -> Result<(), Fault> {
         let segment = entry.segment.clone().ok_or_else(|| Fault::new("the entry names no file"))?;
         let body = document::encode(entry).map_err(|error| Fault::from_error(&error))?;
@@ -59,7 +59,7 @@ impl FederationPeers {
         let entry_part = Document { envelope, format: format::COPY.to_owned(), body };
         let first = KeepPart { entry: Some(entry_part), data: Vec::new() };
         let place = format!("{}/{}", folder(&entry.federation), segment.key);
-        // A file that cannot be read ends the stream too early, and then the other side refuses it.
+        // A read error ends the stream early, and then the other side rejects the file.
         let parts = stream::unfold(0, move |offset| {
             let (store, place, end) = (store.clone(), place.clone(), (offset + PART).min(segment.size));
             async move {
@@ -74,7 +74,7 @@ impl FederationPeers {
             answer.map_err(|status| Fault::new(status.message()))?.into_inner();
         let sha256: String =
             document::decode(format::COPY, &given, &body).map_err(|error| Fault::from_error(&error))?;
-        if sha256 == segment.sha256 { Ok(()) } else { Err(Fault::new("something else was taken")) }
+        if sha256 == segment.sha256 { Ok(()) } else { Err(Fault::new("the stored checksum differs")) }
     }
 }
 

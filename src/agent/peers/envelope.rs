@@ -1,4 +1,4 @@
-//! Who speaks, and for what: claims are compared with the certificate that carried them.
+//! Compares the sender and the federation of a message with the certificate of its connection.
 
 use quorate_api::peer::Envelope;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName};
@@ -19,17 +19,17 @@ fn refuse<T>(reason: &'static str, detail: impl Into<String>) -> Result<T, Refus
     Err(Refusal { reason, detail: detail.into() })
 }
 
-/// A message whose sender is who it says.
+/// A message from a verified sender.
 pub(super) struct Checked {
     /// None in messages about the connection as a whole.
     pub(super) federation: Option<FederationKey>,
-    /// What the sender takes for its uid and epoch.
+    /// The uid and epoch of the federation, as the sender knows them.
     pub(super) from: Sender,
     pub(super) boot: Vec<u8>,
     pub(super) seq: u64,
 }
 
-/// The certificate's site.
+/// The site in the certificate.
 pub(super) fn certified(mesh: &Mesh, peer: Option<&PeerIdentity>) -> Result<SiteName, Refusal> {
     let Some(PeerIdentity { identity: Identity::Agent { site }, source, not_after: _ }) = peer else {
         return refuse("NotAnAgent", "the certificate names no agent");
@@ -82,7 +82,7 @@ pub(super) fn check(mesh: &Mesh, site: &SiteName, envelope: Option<&Envelope>) -
     Ok(Checked { federation, from, boot: boot_id.clone(), seq: *seq })
 }
 
-/// What a stranger wrote, at a length that a log can bear.
+/// Text of an unverified sender, truncated for the log.
 fn short(text: &str) -> String {
     text.chars().take(64).collect()
 }

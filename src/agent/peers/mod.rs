@@ -1,5 +1,5 @@
-//! The mesh: the agents of the other sites. One stream of our own to each peer carries what we see; the streams of the
-//! peers carry what they see; questions are single calls (networking.md 5).
+//! The mesh: the agents of the other sites. An outgoing stream to each peer carries the local observations, the streams
+//! of the peers carry theirs, and questions are single calls (docs/design/networking.md).
 
 mod client;
 mod contact;
@@ -49,20 +49,21 @@ use crate::federation::{Handle, Message};
 use crate::metrics::Metrics;
 use crate::ports::{Parting, Peers, Publication, Sender};
 pub use copies::Offer;
+pub(crate) use reach::leads_out;
 pub use server::router;
 
-/// The versions of this protocol that we speak.
+/// The supported versions of this protocol.
 pub(crate) const PROTOCOL: (u32, u32) = (1, 1);
-/// One call; the loop has shorter patience of its own.
+/// Timeout of a call; the reconcile loop has a shorter one of its own.
 const CALL: Duration = Duration::from_secs(6);
 const HIGHEST: &str = "quorate.peers/1";
 
-/// What a mesh needs to know.
+/// The settings of a mesh.
 #[derive(Debug)]
 pub struct Setup {
-    /// The own site.
+    /// The local site.
     pub site: SiteName,
-    /// The mesh.
+    /// The id of the mesh.
     pub mesh: String,
     /// The other agents: site and `host:port`.
     pub peers: Vec<(SiteName, String)>,
@@ -70,11 +71,11 @@ pub struct Setup {
     pub from: Vec<Cidr>,
     /// A fresh random value.
     pub boot: BootId,
-    /// Our identity and their roots.
+    /// The certificate of this agent, and the trusted roots.
     pub tls: TlsStore,
-    /// Our roots, and the folder for theirs.
+    /// The roots of this site, and the folder for those of other sites.
     pub pki: SitePki,
-    /// Where it is remembered which protocol a peer spoke.
+    /// The file with the highest protocol version of each peer.
     pub memory: PathBuf,
     /// The clock of the whole agent.
     pub clock: Clock,
@@ -92,18 +93,18 @@ pub struct Mesh {
     metrics: Arc<Metrics>,
     said: Mutex<BTreeMap<FederationKey, Said>>,
     wake: watch::Sender<u64>,
-    /// Counts what was newly said; only under the lock of `said`.
+    /// Counts the publications that changed; used only under the lock of `said`.
     changes: AtomicU64,
     federations: Mutex<BTreeMap<FederationKey, Handle>>,
-    /// The last view of each peer, also for federations that are not known here yet.
+    /// The last view from each peer, also for federations that are not known here yet.
     told: Mutex<BTreeMap<(SiteName, FederationKey), Told>>,
     arrivals: AtomicU64,
     heard: Mutex<BTreeMap<SiteName, u64>>,
-    /// How far the peers' agents are, by the pings of our streams.
+    /// The distance to the agents of the peers, measured by the pings on outgoing streams.
     distances: Mutex<BTreeMap<SiteName, Window>>,
-    /// A peer that calls is back: our own call need not wait any longer.
+    /// Notified when a peer connects: it is reachable again, so the delay before the next connection to it can end.
     called: BTreeMap<SiteName, Notify>,
-    /// Agents of this site that wait.
+    /// The standby replicas of this site.
     keepers: watch::Sender<Keepers>,
     pki: SitePki,
     /// Counts the client roots that peers have sent.
@@ -112,14 +113,14 @@ pub struct Mesh {
     contacts: contact::Contacts,
     memory: PathBuf,
     refusals: Repeats,
-    /// Not all records are read yet.
+    /// Whether some records are not read yet.
     opening: AtomicBool,
 }
 
-/// The agents of the own site that wait for their turn and keep copies of backups meanwhile, by their pods.
+/// The standby replicas of the local site, which keep copies of backups, by pod name.
 pub type Keepers = Arc<BTreeMap<String, Channel>>;
 
-/// The own observation of one federation, ready to be sent.
+/// The local observation of one federation, ready to be sent.
 struct Said {
     envelope: Sender,
     body: Arc<[u8]>,
@@ -127,7 +128,7 @@ struct Said {
     true_at: u64,
     sites: Vec<SiteName>,
     partings: Vec<Parting>,
-    /// Rises with each change of any of them.
+    /// The number of the last change of these fields.
     change: u64,
 }
 
@@ -139,11 +140,11 @@ struct Told {
     arrival: u64,
 }
 
-/// A peer may tell of so many federations that are not known here; a Gardener seed has about a thousand.
+/// Limit for the federations that a peer reports; a Gardener seed has about a thousand.
 const TOLD_MAX: usize = 4_096;
 
 impl Mesh {
-    /// Makes no connection yet.
+    /// Creates the mesh without a connection.
     pub fn new(setup: Setup, metrics: Arc<Metrics>) -> Result<Arc<Self>, dial::DialError> {
         let Setup { site, mesh, peers, from, boot, tls, pki, memory, clock } = setup;
         let mut channels = BTreeMap::new();
@@ -152,7 +153,7 @@ impl Mesh {
             channels.insert(peer, channel);
         }
         let highest = durable::read(&memory, HIGHEST).unwrap_or_else(|error| {
-            tracing::warn!(error = crate::chain(&error), "which protocols the peers spoke is forgotten");
+            tracing::warn!(error = crate::chain(&error), "cannot read the protocol versions of the peers");
             None
         });
         Ok(Arc::new(Self {
@@ -184,26 +185,26 @@ impl Mesh {
         }))
     }
 
-    /// Whether a federation without a task may still get one from its record. Peers that ask for it are told to wait then: that
-    /// it is not known here would be an answer.
+    /// Sets whether a federation without a task may still get one from its record. Then peers that ask for it have to
+    /// wait, since "not known here" would be a definite answer.
     pub fn opening(&self, opening: bool) {
         self.opening.store(opening, Ordering::Release);
     }
 
-    /// Keeps a stream to each peer until the end.
+    /// Keeps a stream to each peer until `drain` is signalled.
     pub fn start(self: &Arc<Self>, drain: &Drain) {
         for (peer, channel) in &self.channels {
             drain.spawn_until(client::speak(Arc::clone(self), peer.clone(), channel.clone()));
         }
     }
 
-    /// The own client root, for a greeting.
+    /// The client root of this site, for a hello.
     fn client_root(&self) -> String {
         self.pki.roots().ok().and_then(|roots| roots.client).unwrap_or_default()
     }
 
-    /// Takes the client root out of a peer's greeting. The connection has proven whose it is, and a site vouches for its own
-    /// applications only.
+    /// Trusts the client root in the hello of a peer. The connection has proven whose it is, and a site vouches for its
+    /// own applications only.
     fn greeted(&self, peer: &SiteName, client_root: &str) {
         if client_root.is_empty() {
             return; // an earlier version
@@ -215,17 +216,17 @@ impl Mesh {
         }
     }
 
-    /// Counts the client roots that peers have sent: bundles have to be made again.
+    /// Counts the client roots that peers have sent: after each one the bundles have to be written again.
     pub fn client_roots(&self) -> watch::Receiver<u64> {
         self.client_roots.subscribe()
     }
 
-    /// Which agents of this site wait now.
+    /// Sets the standby replicas of this site.
     pub fn set_keepers(&self, keepers: Keepers) {
         self.keepers.send_replace(keepers);
     }
 
-    /// From now on messages about a federation go to its task; what was told before is delivered.
+    /// Registers the task of a federation: it receives the stored views, and all messages from now on.
     pub async fn enter(&self, key: &FederationKey, handle: Handle) {
         lock(&self.federations).insert(key.clone(), handle.clone());
         let now = self.clock.now_ms();
@@ -245,7 +246,7 @@ impl Mesh {
         }
     }
 
-    /// The federation has no task any more.
+    /// Removes the task of a federation.
     pub fn leave(&self, key: &FederationKey) {
         lock(&self.federations).remove(key);
         lock(&self.said).remove(key);
@@ -256,12 +257,12 @@ impl Mesh {
         self.channels.keys()
     }
 
-    /// Milliseconds since a peer was heard.
+    /// Milliseconds since the last message of a peer.
     pub fn age_ms(&self, peer: &SiteName) -> Option<u64> {
         lock(&self.heard).get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
     }
 
-    /// A ping of ours was answered; whether the distance is known well enough now.
+    /// Stores the round trip of a ping. Returns whether the distance is known well enough.
     fn note_round_trip(&self, peer: &SiteName, rtt: Duration) -> bool {
         let rtt_us = u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX);
         let mut distances = lock(&self.distances);
@@ -270,12 +271,12 @@ impl Mesh {
         window.enough()
     }
 
-    /// How far a peer's agent is; none while that is not proven.
+    /// The distance to the agent of a peer; none without enough recent measurements.
     pub fn round_trip(&self, peer: &SiteName) -> Option<Distance> {
         lock(&self.distances).get(peer)?.proven(self.clock.now_ms())
     }
 
-    /// What is known of a peer's agent, for people.
+    /// The diagnostic data about the agent of a peer, for users.
     pub fn contact(&self, peer: &SiteName) -> PeerReport {
         let protocol = lock(&self.highest).get(peer).copied();
         let rtt_us = self.round_trip(peer).map(|distance| u64::from(distance.rtt_us));
@@ -301,7 +302,7 @@ impl Mesh {
         }
     }
 
-    /// Remembers the highest protocol of a peer; false if it spoke a higher one before.
+    /// Stores the highest protocol version of a peer; returns false if it used a higher one before.
     fn remember(&self, peer: &SiteName, protocol: u32) -> bool {
         let all = {
             let mut highest = lock(&self.highest);
@@ -313,7 +314,7 @@ impl Mesh {
             highest.clone()
         };
         if let Err(error) = durable::write(&self.memory, HIGHEST, &all) {
-            tracing::warn!(error = crate::chain(&error), "the protocol of a peer cannot be remembered");
+            tracing::warn!(error = crate::chain(&error), "cannot store the protocol version of a peer");
         }
         true
     }
@@ -338,7 +339,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The mesh as one federation sees it.
+/// The mesh for one federation.
 #[derive(Debug, Clone)]
 pub struct FederationPeers {
     mesh: Arc<Mesh>,

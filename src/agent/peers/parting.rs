@@ -1,4 +1,4 @@
-//! Tells sites that were taken out of a spec that they were, and hears it (networking.md 5, `Retired`).
+//! Notifies sites that were removed from a spec, and receives such notices (docs/design/networking.md, `Retired`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::{Mesh, lock};
 use crate::federation::Message;
 use crate::ports::Sender;
 
-/// Everything once more, in case it was not taken note of.
+/// Interval for sending all notices again, in case one was not processed.
 const ALL: Duration = Duration::from_mins(1);
 
-/// Tells a peer on the answering side of its stream, until that ends.
+/// Sends the notices to a peer on the answering side of its stream, until that ends.
 pub(super) async fn tell(
     mesh: Arc<Mesh>,
     peer: SiteName,
@@ -61,7 +61,7 @@ fn partings(mesh: &Mesh, peer: &SiteName) -> Vec<(FederationKey, Retired)> {
     said.iter().filter_map(|(key, said)| of(key, said)).collect()
 }
 
-/// Hands on what a peer says about the own site.
+/// Forwards the notice of a peer about the local site to the task of the federation.
 pub(super) async fn hear(
     mesh: &Mesh,
     peer: &SiteName,
@@ -79,7 +79,7 @@ pub(super) async fn hear(
         generation: Generation(retired.generation),
         removed: retired.removed.into_iter().map(MemberId).collect(),
     };
-    // A federation without a task holds nothing that could be retired.
+    // Without a task the federation has nothing here that could be removed.
     if let Some(handle) = mesh.handle(&key) {
         handle.tell(Message::Retired { site: peer.clone(), told: Box::new(told) }).await;
     }

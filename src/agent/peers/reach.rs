@@ -1,6 +1,7 @@
-//! Whether an address can be reached from each site: asked before an etcd that quorate did not create is taken over.
+//! Checks whether an address is reachable from each site, before an external etcd is adopted.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,17 +14,33 @@ use quorate_link::transport::Channel;
 use super::Mesh;
 use crate::ports::Sender;
 
-/// How long a connection may take.
+/// Timeout for a connection.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Dials an address (host:port); only where peers may be, so that nobody uses this agent to look around.
+/// Whether an address can belong to another site: never one of this host or its link, which are behind access controls of
+/// their own (CVE-2021-25740).
+pub(crate) fn leads_out(ip: IpAddr) -> bool {
+    let local = match ip {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local() || ip.is_multicast(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast(),
+    };
+    !local && !ip.is_unspecified()
+}
+
+/// Connects to an address (host:port), within peerCIDRs only, so that the agent cannot be misused to scan networks.
+/// Without peerCIDRs the address must lead out of this host.
 pub(super) async fn dial(allowed: &[Cidr], address: &str) -> Result<(), String> {
     let attempt = async {
         let found = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?;
         let mut last = "the name has no address".to_owned();
         for candidate in found {
-            if !allowed.is_empty() && !allowed.iter().any(|cidr| cidr.contains(candidate.ip())) {
-                last = format!("{} is outside peerCIDRs", candidate.ip());
+            let ip = candidate.ip();
+            if allowed.is_empty() && !leads_out(ip) {
+                last = format!("{ip} is no address of another site");
+                continue;
+            }
+            if !allowed.is_empty() && !allowed.iter().any(|cidr| cidr.contains(ip)) {
+                last = format!("{ip} is outside peerCIDRs");
                 continue;
             }
             match tokio::net::TcpStream::connect(candidate).await {
@@ -39,7 +56,7 @@ pub(super) async fn dial(allowed: &[Cidr], address: &str) -> Result<(), String> 
 }
 
 impl Mesh {
-    /// What is in the way from this site and from each peer to an address; none = nothing is.
+    /// The error of a connection from this site and from each peer to an address; none if it is reachable.
     pub async fn reach(self: &Arc<Self>, address: &str) -> BTreeMap<SiteName, Option<String>> {
         let ask = |(site, channel): (&SiteName, &Channel)| {
             let (site, channel) = (site.clone(), channel.clone());
@@ -69,12 +86,15 @@ mod tests {
     async fn an_open_port_is_reached_and_only_where_peers_may_be() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert_eq!(dial(&[], &address).await, Ok(()));
+        let here: [Cidr; 1] = ["127.0.0.0/8".parse().unwrap()];
+        assert_eq!(dial(&here, &address).await, Ok(()));
+        let refused = dial(&[], &address).await.unwrap_err();
+        assert!(refused.contains("no address of another site"), "{refused}");
         let elsewhere: Cidr = "10.0.0.0/8".parse().unwrap();
         let refused = dial(&[elsewhere], &address).await.unwrap_err();
         assert!(refused.contains("outside peerCIDRs"), "{refused}");
         drop(listener);
-        assert!(dial(&[], &address).await.is_err());
+        assert!(dial(&here, &address).await.is_err());
         assert!(dial(&[], "no-port").await.is_err());
     }
 }

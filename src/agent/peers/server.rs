@@ -1,4 +1,4 @@
-//! What we are told and asked.
+//! gRPC server for other agents.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,13 +28,13 @@ use crate::backup::vault::Vault;
 use crate::federation::{Message, Question, Reply};
 use crate::ports::Sender;
 
-/// Larger messages are refused before they are read (networking.md 5).
+/// Larger messages are refused before they are read (docs/design/networking.md).
 const LIMIT: usize = document::LIMIT + 64 * 1024;
 
 struct Service {
     mesh: Arc<Mesh>,
     drain: Drain,
-    /// Set while this agent only waits.
+    /// Set while this agent is a standby replica.
     keeper: Option<Keeper>,
 }
 
@@ -57,13 +57,13 @@ impl Service {
         Ok(site)
     }
 
-    /// The sender learns one word.
+    /// Logs the details; the sender receives only the reason.
     fn refused(&self, peer: &str, refusal: &Refusal) -> Status {
         self.mesh.refuse(peer, refusal.reason, &refusal.detail);
         Status::permission_denied(refusal.reason)
     }
 
-    /// Who asks, for what, and what.
+    /// Checks a request; returns its site, federation, sender and question.
     fn read<Q>(
         &self,
         request: Request<Document>,
@@ -101,7 +101,7 @@ impl Service {
         key: &FederationKey,
         question: Question,
     ) -> Result<Reply, Status> {
-        // Read before: the last one may be opened in between.
+        // Read before the lookup, since the last federation may be opened in between.
         let opening = self.mesh.opening.load(Ordering::Acquire);
         let handle = match self.mesh.handle(key) {
             None if opening => return Err(Status::unavailable("the agent is starting")),
@@ -114,7 +114,7 @@ impl Service {
         }
     }
 
-    /// Where the copies of a federation lie here, and which ones may come.
+    /// The local backup store for copies of a federation, with the uid and epoch that it accepts.
     async fn vault(
         &self,
         site: &SiteName,
@@ -153,7 +153,7 @@ impl Peer for Service {
         envelope::check(&self.mesh, &site, request.get_ref().envelope.as_ref())
             .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
         if let Some(called) = self.mesh.called.get(&site) {
-            // Not stored: a stream that is up already must not be followed by a call too soon after its end.
+            // `notify_waiters` stores nothing: a call during a running stream must not shorten the delay after its end.
             called.notify_waiters();
         }
         self.mesh.greeted(&site, &request.get_ref().client_root);
@@ -183,9 +183,9 @@ impl Peer for Service {
                     Ok(Some(SyncMessage { message: Some(message) })) => {
                         if let Err(refusal) = listen(&mesh, &site, message, &mut last, &answers).await {
                             mesh.refuse(site.as_str(), refusal.reason, &refusal.detail);
-                            // What follows in this stream is not worth more.
+                            // After any other violation the rest of the stream is not trusted.
                             if refusal.reason != "NotAMember" {
-                                // The peer may be gone already.
+                                // The peer may have disconnected already.
                                 let _ = answers.send(Err(Status::permission_denied(refusal.reason))).await;
                                 return;
                             }
@@ -302,7 +302,7 @@ fn pong(mesh: &Mesh, seq: u64) -> SyncMessage {
     SyncMessage { message: Some(Said::Pong(Pong { envelope, seq })) }
 }
 
-/// Takes one message of a stream.
+/// Processes one message of a stream.
 async fn listen(
     mesh: &Mesh,
     site: &SiteName,
@@ -326,12 +326,12 @@ async fn listen(
     match message {
         Said::View(view) => viewed(mesh, site, checked.federation, view).await,
         Said::Ping(ping) => {
-            // At once, for the round trip; a full channel holds answers enough.
+            // Answered immediately, for the round trip. A full channel contains enough answers already.
             let _ = answers.try_send(Ok(pong(mesh, checked.seq)));
             pinged(mesh, site, ping).await;
             Ok(())
         }
-        // Answers to nothing that was asked on this stream.
+        // Only the answering side of a stream sends these.
         Said::Retired(_) | Said::Pong(_) => Ok(()),
     }
 }
@@ -346,7 +346,7 @@ async fn viewed(
     let mut observation: SiteObservation = document::decode(format::OBSERVATION, &view.format, &view.body)
         .map_err(|error| Refusal { reason: "BadDocument", detail: crate::chain(&error) })?;
     own_only(site, &observation)?;
-    // It is kept for as long as nothing changes.
+    // The observation is kept until the next change.
     observation.members.shrink_to_fit();
     observation.links.shrink_to_fit();
     observation.reached.shrink_to_fit();
@@ -358,7 +358,7 @@ async fn viewed(
         let mut told = lock(&mesh.told);
         let same = |known: &&mut Told| known.version == view.version && known.observation == observation;
         if let Some(known) = told.get_mut(&place).filter(same) {
-            // Everything is told once more from time to time: only its age is new.
+            // Peers repeat everything from time to time: then only the age is new.
             known.true_at = true_at;
             Message::Fresh { site: site.clone(), arrival: known.arrival, age_ms }
         } else {
@@ -368,21 +368,21 @@ async fn viewed(
                     detail: format!("too many federations, {key} is one more"),
                 });
             }
-            // Under the lock, so that the number and the view that is kept belong together.
+            // Under the lock, so that the number and the stored view belong together.
             let arrival = mesh.arrivals.fetch_add(1, Ordering::Relaxed);
             let version = view.version;
             told.insert(place, Told { observation: Arc::clone(&observation), version, true_at, arrival });
             Message::View { site: site.clone(), observation, age_ms, arrival }
         }
     };
-    // Only now: a task that comes in between finds the view where it was kept.
+    // After storing it: a task that is registered in between reads the stored view.
     if let Some(handle) = mesh.handle(&key) {
         handle.tell(message).await;
     }
     Ok(())
 }
 
-/// An agent speaks only for its own site and members.
+/// An agent may report only its own site and members.
 fn own_only(site: &SiteName, observation: &SiteObservation) -> Result<(), Refusal> {
     let foreign =
         observation.members.iter().map(|m| &m.slot).chain(observation.offers.iter().map(|o| &o.slot));
@@ -407,7 +407,7 @@ async fn pinged(mesh: &Mesh, site: &SiteName, ping: Ping) {
         let current = {
             let mut told = lock(&mesh.told);
             match told.get_mut(&(site.clone(), key.clone())) {
-                // Of another version nothing is renewed: its view is on the way.
+                // Another version is not refreshed: its view is on the way.
                 Some(told) if told.version == fresh.version => {
                     told.true_at = now.saturating_sub(fresh.sample_age_ms);
                     Some(told.arrival)

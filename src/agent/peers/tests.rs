@@ -1,4 +1,4 @@
-//! Two agents' meshes over real TLS on loopback, and what they refuse.
+//! Tests the meshes of two agents over real TLS on loopback, and what they refuse.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ async fn pair() -> Pair {
 }
 
 impl Agent {
-    /// What this agent's certificate can reach at another one, without the manners of our own client.
+    /// A plain client with the certificate of this agent, without the checks of the real client.
     fn call(&self, other: &Self) -> PeerClient<Channel> {
         let expected = Identity::agent(other.site.to_string());
         PeerClient::new(dial::connect(&other.address, &self.tls, expected).unwrap())
@@ -145,7 +145,7 @@ async fn envelopes_must_say_what_the_certificate_says() {
         assert_eq!((status.code(), status.message()), (Code::PermissionDenied, reason));
         assert!(west.refused(reason), "{reason}");
     }
-    // It spoke a higher protocol once; a lower one later is a downgrade.
+    // A peer that once used a higher protocol version must not use a lower one.
     east.hello(&west, Some(Envelope { proto_max: 4, ..east.envelope() })).await.unwrap();
     let status = east.hello(&west, Some(east.envelope())).await.unwrap_err();
     assert_eq!(status.message(), "PeerDowngraded");
@@ -158,7 +158,7 @@ async fn a_federation_that_is_not_known_is_told_nothing() {
     let envelope = Some(east.mesh.envelope(Some(&key()), Sender::default()));
     let body = document::encode(&()).unwrap();
     let request = Document { envelope, format: format::RECORD_SUMMARY.to_owned(), body };
-    // "Not a member" would be an answer, and its record may not be read yet.
+    // "Not a member" would be a definite answer, and the record may not be read yet.
     west.mesh.opening(true);
     let status = east.call(&west).record(request.clone()).await.unwrap_err();
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "the agent is starting"));
@@ -194,7 +194,7 @@ async fn a_stream_is_cut_at_the_first_lie() {
         let mut answers = east.call(&west).sync(stream).await.unwrap().into_inner();
         let ended = async {
             loop {
-                // Only what was no lie is answered.
+                // Only valid messages are answered.
                 match answers.message().await {
                     Ok(Some(SyncMessage { message: Some(Said::Pong(answer)) })) => assert_eq!(answer.seq, 5),
                     other => return other,
@@ -227,7 +227,7 @@ async fn views_arrive_and_are_renewed() {
     let before = told(2).unwrap();
     let renewed = async {
         loop {
-            // The same view once more is not sent again; a ping says that it is still true.
+            // An unchanged view is not sent again; a ping refreshes its age.
             east.say(2);
             tokio::time::sleep(Duration::from_millis(100)).await;
             if told(2).unwrap() > before + 500 {

@@ -1,8 +1,8 @@
-//! Where the own members listen and under which peer URL the others reach them. Decided once for each slot, written
-//! down before anybody is told, and kept: an address that moved by itself would cut a living member off.
+//! The listen addresses and peer URLs of the local members. Each is chosen once for a slot, stored before it is
+//! published, and kept: an address that changed by itself would disconnect a running member.
 //!
-//! Each federation has `addresses.json` in its folder. The first one has the ports base + 10 × ordinal; each further
-//! one takes the next block of ports that is free as a whole (decisions.md 4).
+//! Each federation has `addresses.json` in its folder. The first one uses the ports base + 10 × ordinal; each further
+//! one uses the next block of ports that is completely free (docs/design/networking.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,8 +24,8 @@ const FILE: &str = "addresses.json";
 /// Why a slot has no address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file of a federation cannot be read; nobody knows which ports its members have.
-    #[error("{why}; without {} no ports can be given away", path.display())]
+    /// The file of a federation cannot be read, so the ports of its members are unknown.
+    #[error("{why}; cannot allocate ports without {}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -47,31 +47,31 @@ pub enum Error {
         slot: Slot,
         /// The port.
         port: u16,
-        /// Who has it.
+        /// The federation that uses it.
         other: FederationKey,
     },
 }
 
-/// The address of one own slot.
+/// The address of one local slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Address {
     /// The slot's ordinal.
     pub ordinal: u32,
-    /// Where everything binds.
+    /// The address on which all ports listen.
     pub bind: IpAddr,
-    /// On which ports.
+    /// The ports.
     pub ports: MemberPorts,
-    /// The peer URL that the member is listed with.
+    /// The peer URL of the member in etcd's member list.
     pub peer_url: PeerUrl,
-    /// Further URLs that are served: those that the member was to have since the list last showed another one. A change
-    /// that was given up may still come through, so its URL stays served until the next one is settled (safety.md 4).
+    /// Further URLs that are served: those that the member was to get since the member list last changed. An abandoned
+    /// change may still take effect, so its URL is served until the next one is resolved (docs/design/agreement.md).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<PeerUrl>,
 }
 
 impl Address {
-    /// The ports on which etcd has to listen for peers; none if it is only the one in `ports`.
+    /// The ports on which etcd has to listen for peers; empty if it is only the one in `ports`.
     pub fn peer_ports(&self) -> Vec<u16> {
         let mut all = vec![self.ports.peer];
         for port in self.also.iter().filter_map(PeerUrl::port) {
@@ -93,8 +93,8 @@ impl Address {
         all
     }
 
-    /// The address as it has to be for a voter that is listed with this URL, when the configuration wants another one:
-    /// what is wanted is served as well, and when it is listed the old one goes. None if it is so already.
+    /// The new address for a voter that has the URL `listed` in the member list, while the configuration gives it
+    /// `wanted`. Both are served until `wanted` is listed; then the old one is dropped. None if nothing changes.
     pub fn follow(&self, wanted: Option<&PeerUrl>, listed: &PeerUrl) -> Option<Self> {
         let mut next = self.clone();
         if *listed != next.peer_url && next.also.contains(listed) {
@@ -114,7 +114,7 @@ impl Address {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Plan {
-    /// The block of ports from which new slots get theirs; none until the first slot needs one.
+    /// The block of ports for new slots; none until the first slot needs one.
     block: Option<u16>,
     /// By ordinal.
     members: Vec<Address>,
@@ -143,7 +143,7 @@ fn path(site: &SiteConfig, key: &FederationKey) -> PathBuf {
 }
 
 impl Addresses {
-    /// Reads what was decided for these federations. One that cannot be read does not stop the others.
+    /// Reads the addresses of these federations. An unreadable file does not affect the members of the others.
     pub fn load(site: Arc<SiteConfig>, keys: &[FederationKey]) -> Self {
         let mut plans = BTreeMap::new();
         for key in keys {
@@ -154,7 +154,7 @@ impl Addresses {
             };
             plans.insert(key.clone(), plan);
         }
-        // Written before there was a plan: the first federation with members has the first block.
+        // Members from before `addresses.json` existed: the first federation with members has the first block.
         let block_0 = |plan: &Result<Plan, String>| plan.as_ref().is_ok_and(|plan| plan.block == Some(0));
         if !plans.values().any(block_0)
             && let Some(plan) =
@@ -174,19 +174,19 @@ impl Addresses {
         self.lock().get(key)?.as_ref().ok()?.of(slot.ordinal).cloned()
     }
 
-    /// The peer URL that the configuration gives a slot now, whatever it has.
+    /// The peer URL that the configuration gives a slot now, whichever it uses.
     pub fn wanted(&self, key: &FederationKey, slot: &Slot) -> Option<PeerUrl> {
         let block = self.lock().get(key)?.as_ref().ok()?.block?;
         let ports = self.site.ports.of_member(block, slot.ordinal)?;
         Some(self.site.peer_url(&slot.name(&key.name), ports.peer))
     }
 
-    /// What [`Address::follow`] asks for a voter that is listed with this URL; none if there is nothing to change.
+    /// The result of [`Address::follow`] for a voter with this URL in the member list; none if nothing changes.
     pub fn following(&self, key: &FederationKey, slot: &Slot, listed: &PeerUrl) -> Option<Address> {
         self.get(key, slot)?.follow(self.wanted(key, slot).as_ref(), listed)
     }
 
-    /// Does what [`Addresses::following`] says; durable when it returns. Writes to the disk.
+    /// Stores the result of [`Addresses::following`]; durable when it returns. Writes to the disk.
     pub fn follow(&self, key: &FederationKey, slot: &Slot, listed: &PeerUrl) -> Result<(), Error> {
         let Some(next) = self.following(key, slot, listed) else { return Ok(()) };
         let mut plans = self.lock();
@@ -205,13 +205,13 @@ impl Addresses {
         Ok(())
     }
 
-    /// Gives a federation its block of ports, if it has none; in which order federations ask decides who has which.
-    /// Writes to the disk.
+    /// Assigns a block of ports to a federation that has none. The order of these calls determines the blocks. Writes
+    /// to the disk.
     pub fn reserve(&self, key: &FederationKey) -> Result<(), Error> {
         self.place(key, &[])
     }
 
-    /// Gives each of these slots an address, if it has none; durable when it returns. Writes to the disk.
+    /// Assigns an address to each of these slots that has none; durable when it returns. Writes to the disk.
     pub fn place(&self, key: &FederationKey, slots: &[Slot]) -> Result<(), Error> {
         let mut plans = self.lock();
         let mut plan = match plans.get(key) {
@@ -240,7 +240,7 @@ impl Addresses {
                 peer_url: self.site.peer_url(&slot.name(&key.name), ports.peer),
                 also: Vec::new(),
             });
-            tracing::info!(federation = %key, %slot, ?ports, "the slot has its ports");
+            tracing::info!(federation = %key, %slot, ?ports, "ports assigned");
         }
         plan.members.sort_by_key(|address| address.ordinal);
         durable::write(&path(&self.site, key), FORMAT, &plan)?;
@@ -248,7 +248,7 @@ impl Addresses {
         Ok(())
     }
 
-    /// Nothing lives in the slot any more: the next member there gets what the configuration says then.
+    /// Frees the address of an unused slot: the next member there gets what the configuration contains then.
     pub fn forget(&self, key: &FederationKey, slot: &Slot) -> Result<(), Error> {
         let mut plans = self.lock();
         let Some(Ok(plan)) = plans.get_mut(key) else { return Ok(()) };
@@ -270,7 +270,7 @@ impl Addresses {
     ) -> Result<u16, Error> {
         let mut used = BTreeSet::new();
         for (other, plan) in plans {
-            // What one federation has must be known before another one gets something.
+            // New ports can be assigned only if those of all other federations are known.
             let plan = plan.as_ref().map_err(|why| self.unreadable(other, why))?;
             used.extend(plan.members.iter().flat_map(held));
             let reserved =
@@ -286,7 +286,7 @@ fn held(address: &Address) -> Vec<u16> {
     address.ports.named().map(|(_, port)| port).into_iter().chain(address.peer_ports()).collect()
 }
 
-/// Which federation has a port already, for another member, or for something else than peers of this very member.
+/// The federation that already uses a port, for another member or for another purpose than peers of this one.
 fn holder(
     key: &FederationKey,
     plans: &BTreeMap<FederationKey, Result<Plan, String>>,
@@ -305,7 +305,7 @@ fn holder(
         .map(|(federation, _)| federation.clone())
 }
 
-/// A port that a member of another federation has.
+/// A port of these that a member of another federation uses.
 fn taken(
     key: &FederationKey,
     plans: &BTreeMap<FederationKey, Result<Plan, String>>,
@@ -320,12 +320,12 @@ fn taken(
     })
 }
 
-/// The addresses of members that were started before addresses were written down: what their supervisors were told.
+/// The addresses of members from before `addresses.json` existed, read from the files of their supervisors.
 fn found(members: &Path) -> Plan {
     let Ok(entries) = fs::read_dir(members) else { return Plan::default() };
     let mut plan = Plan::default();
     for volume in entries.flatten().map(|entry| entry.path()) {
-        // A supervisor that never had a grant is no member: its slot gets what is free now.
+        // A supervisor that never received a grant has no member: its slot gets free ports now.
         if volume.join("incarnation.json").exists()
             && let Some(member) = files::read(&volume.join(files::FILE))
         {
@@ -382,14 +382,14 @@ mod tests {
         assert_eq!(all(&addresses), expected);
         let url = addresses.get(&key("third"), &slot(1)).unwrap().peer_url;
         assert_eq!(url.0, "https://third-east-1.east.quorate.test:2590");
-        // Another order, other bases, another domain: what was given away stays.
+        // Another order, other bases, another domain: assigned addresses do not change.
         let keys = [key("third"), key("main"), key("other")];
         let other = site(state.path(), "ports: {peer: 12380}\npeerDomain: new.test\n");
         let again = Addresses::load(other, &keys);
         again.place(&key("third"), &[slot(1)]).unwrap();
         assert_eq!(all(&again), expected);
         assert_eq!(again.get(&key("third"), &slot(1)).unwrap().peer_url, url);
-        // A slot that is free again follows the configuration, in the block of its federation.
+        // A slot that was freed follows the configuration, in the block of its federation.
         again.forget(&key("other"), &slot(0)).unwrap();
         again.place(&key("other"), &[slot(0)]).unwrap();
         assert_eq!(peer_port(&again, "other", 0), Some(12480));
@@ -417,11 +417,11 @@ mod tests {
         let back = Addresses::load(site(state.path(), ""), &[key("main"), key("other")]);
         back.follow(&key("main"), &slot(0), &old).unwrap();
         assert_eq!(back.get(&key("main"), &slot(0)).unwrap(), both);
-        // It came through.
+        // The change took effect.
         addresses.follow(&key("main"), &slot(0), &new).unwrap();
         let after = addresses.get(&key("main"), &slot(0)).unwrap();
         assert_eq!((&after.peer_url, after.ports.peer, after.peer_ports()), (&new, 12380, Vec::new()));
-        // What another member has is not given away twice.
+        // A port of another member is not assigned again.
         let taken = site(state.path(), "ports: {peer: 2480}\n");
         let addresses = Addresses::load(taken, &[key("main"), key("other")]);
         let error = addresses.follow(&key("main"), &slot(0), &new).unwrap_err().to_string();
@@ -480,7 +480,7 @@ mod tests {
         };
         member("main", 0, true);
         member("main", 1, true);
-        // This one never came up: the first federation has its ports.
+        // This one never started: its ports belong to the first federation.
         member("other", 0, false);
         let addresses = Addresses::load(Arc::clone(&site), &[key("main"), key("other")]);
         assert_eq!(peer_port(&addresses, "main", 1), Some(2390));

@@ -1,8 +1,9 @@
-//! The certificates of a foreign CA at this site, as files (ADR 4).
+//! Certificates of the CA of an external etcd at this site, as files (ADR 4).
 //!
-//! `<stateDir>/adopt/<namespace>.<name>/` is the operator's: at the site that declares the endpoints it holds `client.crt`,
-//! `client.key` and `ca.crt` for the foreign client ports, and, if wanted, `peer-ca.crt` with `peer-ca.key`. Without that
-//! key the requests of all sites are put into `requests/`, and what a person signs is taken from `signed/`.
+//! `<stateDir>/adopt/<namespace>.<name>/` is the operator's folder. At the site that declares the endpoints it contains
+//! `client.crt`, `client.key` and `ca.crt` for the client ports of the external etcd, and optionally `peer-ca.crt` with
+//! `peer-ca.key`. Without that key the requests of all sites are written to `requests/`, and signed certificates are
+//! read from `signed/`.
 
 use std::path::{Path, PathBuf};
 
@@ -111,7 +112,7 @@ impl ProcessAdoption {
     }
 }
 
-/// Files are read, written and signed away from the threads that others wait for.
+/// Runs the work on files and keys on a blocking thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
 ) -> Result<T, Fault> {
@@ -157,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    /// Without the CA's key a person signs: the request lies in the folder, and what is put beside it is taken.
+    /// Without the CA's key the operator signs: the agent writes the request, and reads the signed certificate.
     #[tokio::test]
     async fn requests_wait_for_a_person_where_the_key_of_the_ca_is_not() {
         let folder = tempfile::tempdir().unwrap();
@@ -187,7 +188,7 @@ mod tests {
         let chain = adoption.certify(&west, Uid(7), request).await.unwrap().unwrap();
         adoption.install(Uid(7), &request.kind, &chain).await.unwrap();
         assert_eq!(adoption.requests(Uid(7), &slots).await.unwrap().len(), 2);
-        // With the key nobody need be asked.
+        // With the key the agent signs by itself.
         for name in ["peer-ca.crt", "peer-ca.key"] {
             std::fs::copy(old.folder().join(name), credentials.join(name)).unwrap();
         }

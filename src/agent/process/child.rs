@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 const FORMAT: &str = "quorate.child/1";
-/// How often a process that is not our child is looked at.
+/// Poll interval for a process that is not a child of this agent.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// `child.json`. The start time tells a process apart from a later one with the same pid.
@@ -58,7 +58,7 @@ fn start_time(stat: &str) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// A running supervisor: our child, or one that an earlier agent started.
+/// A running supervisor: a child of this agent, or a process that an earlier agent started.
 pub(super) enum Running {
     Child(Box<tokio::process::Child>, Identity),
     Adopted(Identity),
@@ -96,8 +96,8 @@ pub(super) fn adopt(volume: &Path) -> Option<Running> {
     identity.lives().then_some(Running::Adopted(identity))
 }
 
-/// The supervisor that works on this volume, whoever started it: a person or the host's init may, without any agent. It
-/// is known by the lock that it holds, and written down as if it were ours.
+/// The supervisor that uses this volume, even if no agent started it, but the operator or the host's init system. It is
+/// found by the lock that it holds, and recorded as if the agent had started it.
 pub(super) fn working(volume: &Path) -> Option<Running> {
     let identity = Identity::of(Lock::holder(volume)?)?;
     remember(volume, identity).ok()?;
@@ -114,7 +114,7 @@ pub(super) fn start(executable: &Path, volume: &Path) -> io::Result<Running> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // What ends the agent, a Ctrl-C say, must not end its members.
+        // A signal that ends the agent, for example by Ctrl-C, must not end its members.
         .process_group(0)
         .kill_on_drop(false)
         .spawn()?;
@@ -123,14 +123,14 @@ pub(super) fn start(executable: &Path, volume: &Path) -> io::Result<Running> {
     Ok(Running::Child(Box::new(child), identity))
 }
 
-/// Writes which process works on a volume; also again after the volume was emptied under it.
+/// Records which process uses a volume, also again after the volume was emptied.
 pub(super) fn remember(volume: &Path, identity: Identity) -> Result<(), durable::Error> {
     durable::write(&file(volume), FORMAT, &identity).map(drop)
 }
 
-/// Ends the supervisor of a volume: SIGTERM, patience, SIGKILL.
+/// Ends the supervisor of a volume: SIGTERM, then SIGKILL after `patience`.
 pub(super) async fn stop(volume: &Path, known: Option<Identity>, patience: Duration) {
-    // The file may be gone together with the volume.
+    // The file may have been deleted together with the volume.
     let known = known.filter(|known| known.lives());
     let found = known.or_else(|| durable::read::<Identity>(&file(volume), FORMAT).ok().flatten());
     let Some(identity) = found else { return };
@@ -141,7 +141,7 @@ pub(super) async fn stop(volume: &Path, known: Option<Identity>, patience: Durat
         }
     };
     if tokio::time::timeout(patience, gone).await.is_err() {
-        tracing::warn!(pid = identity.pid, "the supervisor does not end; it is killed");
+        tracing::warn!(pid = identity.pid, "the supervisor does not end; killing it");
         identity.signal(Signal::KILL);
     }
 }

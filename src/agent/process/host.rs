@@ -21,14 +21,14 @@ pub struct ProcessHost {
 }
 
 impl Host for ProcessHost {
-    /// Federations that come together get their ports in the order of their names, whichever task is the first.
+    /// Federations that are added together get their ports in the order of their names, not in that of their tasks.
     fn reserve<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (addresses, key) = (Arc::clone(&self.addresses), federation.clone());
             let reserved = tokio::task::spawn_blocking(move || addresses.reserve(&key)).await;
-            // Tried again, and told, when a slot needs its address.
+            // Retried when a slot needs its address; a failure is reported then.
             if let Ok(Err(error)) = reserved {
-                tracing::debug!(%federation, error = crate::chain(&error), "no ports reserved");
+                tracing::debug!(%federation, error = crate::chain(&error), "cannot reserve ports");
             }
         })
     }

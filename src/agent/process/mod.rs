@@ -1,5 +1,5 @@
-//! The process runtime: one `quorate member` process per own slot, in a session of its own, so that it outlives the
-//! agent; after a restart of the agent it is adopted.
+//! The process runtime: one `quorate member` process for each local slot, in its own process group, so that it outlives
+//! the agent. An agent that restarts adopts it.
 
 mod addresses;
 mod adoption;
@@ -35,7 +35,7 @@ pub use host::ProcessHost;
 /// etcd gets ten seconds to hand leadership over, its supervisor a few more.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 
-/// What all slots of one federation share.
+/// The state that all slots of one federation share.
 struct Shared {
     site: Arc<SiteConfig>,
     addresses: Arc<Addresses>,
@@ -45,15 +45,15 @@ struct Shared {
     executable: PathBuf,
     metrics: Arc<Metrics>,
     supervisors: Supervisors,
-    /// The processes that work on the slots, once they were started or adopted.
+    /// The supervisor processes of the slots, once they were started or adopted.
     processes: Mutex<BTreeMap<Slot, child::Identity>>,
     lasting: Lasting,
-    /// Counts the reasons to look at all certificates at once.
+    /// Counts the requests to check all certificates immediately.
     renewals: watch::Sender<u64>,
-    /// The sites whose peer roots lie beside the members, as they were last written.
+    /// The sites whose peer roots are in the folders of the members, as last written.
     trusts: Mutex<Vec<SiteName>>,
     foreign: ForeignPeers,
-    /// The sites whose applications the members let in, once they are known.
+    /// The sites whose applications may connect to the members, once they are known.
     shares: Mutex<Option<Vec<SiteName>>>,
     clock: Clock,
 }
@@ -77,12 +77,12 @@ pub struct Setup {
     pub tls: TlsStore,
     /// The program whose subcommand `member` is started.
     pub executable: PathBuf,
-    /// Where restarts are counted.
+    /// The metrics, for the number of restarts.
     pub metrics: Arc<Metrics>,
 }
 
 impl ProcessRuntime {
-    /// Supervises nothing yet. `drain` ends the watching, not the members.
+    /// Creates a runtime that supervises no slot yet. `drain` ends the supervision, not the members.
     pub fn new(setup: Setup, federation: FederationKey, drain: Drain) -> Self {
         let Setup { site, addresses, pki, tls, executable, metrics } = setup;
         let folder = store::folder(&site.state_dir, &federation);
@@ -116,7 +116,7 @@ impl std::fmt::Debug for ProcessRuntime {
 }
 
 impl Shared {
-    /// The peer roots of these sites lie beside the members now.
+    /// Takes note of the sites whose peer roots were written to the folder of a member.
     fn trusting(&self, sites: &[String]) {
         let sites = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
         *self.trusts.lock().unwrap_or_else(PoisonError::into_inner) = sites;
@@ -140,7 +140,7 @@ impl Shared {
         found.ok_or_else(|| Fault::new(format!("{slot} has no address yet")))
     }
 
-    /// Writes to the disk, so not on a thread that others wait for.
+    /// Writes to the disk, so it runs on a blocking thread.
     async fn on_disk(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<(), addresses::Error> + Send + 'static,
@@ -152,13 +152,13 @@ impl Shared {
         }
     }
 
-    /// Takes note of the process that works on a slot.
+    /// Takes note of the supervisor process of a slot.
     fn started(&self, slot: &Slot, process: child::Identity) {
         self.processes().insert(slot.clone(), process);
     }
 }
 
-/// `NAME=value` in each line, as a unit of systemd reads it: with or without quotes, and comments.
+/// Parses lines `NAME=value` like an environment file of systemd: with or without quotes, and with comments.
 fn variables(text: &str) -> Variables {
     let line = |line: &str| {
         let line = line.trim();
@@ -169,7 +169,7 @@ fn variables(text: &str) -> Variables {
     text.lines().filter_map(line).collect()
 }
 
-/// The trust in a foreign etcd's peers, kept with the federation.
+/// The trust in the peers of an external etcd, stored with the federation.
 pub fn foreign_peers(pki: &SitePki, federation: &Path) -> ForeignPeers {
     ForeignPeers::new(pki.clone(), federation.join("foreign"))
 }
@@ -201,7 +201,7 @@ impl Runtime for ProcessRuntime {
         let (of, url) = (slot.clone(), listed.clone());
         self.shared.on_disk(move |shared| shared.addresses.follow(&shared.federation, &of, &url)).await?;
         let Some(uid) = self.shared.supervisors.uid(slot) else { return Ok(()) };
-        // etcd reads its certificates with each handshake: they need the new host before anybody asks for it.
+        // etcd reads its certificates at each handshake: they need the new host before the first peer uses it.
         slot::prepared(&self.shared, &Supervised { uid, slot: slot.clone() }).await
     }
 
@@ -300,7 +300,7 @@ impl Runtime for ProcessRuntime {
         self.shared.supervisors.changed(seen).await;
     }
 
-    /// Nobody takes a process away but its agent.
+    /// Only the agent itself stops a process.
     fn leaving(&self) -> Vec<Slot> {
         Vec::new()
     }
@@ -309,7 +309,7 @@ impl Runtime for ProcessRuntime {
         Ok(())
     }
 
-    /// Peer URLs are names that every site resolves.
+    /// Nothing to publish: every site can resolve the names in peer URLs.
     fn endpoints(&self) -> Vec<MemberEndpoint> {
         Vec::new()
     }

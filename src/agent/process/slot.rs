@@ -12,7 +12,7 @@ use super::{Address, Shared, child};
 use crate::ports::{Fault, Supervised};
 use crate::supervisors::files::{self, Certificates, Member, Subject};
 
-/// After the end of a supervisor: quickly at first, it may have been killed by mistake.
+/// Delays before a supervisor is started again: short at first, since it may have been killed by mistake.
 const RESTART: [Duration; 5] = [
     Duration::from_millis(200),
     Duration::from_millis(500),
@@ -20,16 +20,16 @@ const RESTART: [Duration; 5] = [
     Duration::from_secs(3),
     RESTART_MAX,
 ];
-/// A supervisor that ran so long did not fail at its start.
+/// A supervisor that ran for this long did not fail at its start.
 const SETTLED_MS: u64 = 30_000;
 const RESTART_MAX: Duration = Duration::from_secs(10);
-/// How often leaves are looked at; they are renewed at two thirds of ninety days.
+/// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW: Duration = Duration::from_mins(30);
 
-/// Makes the certificates and `member.json`.
+/// Creates the certificates and `member.json`.
 pub(super) async fn prepared(shared: &Arc<Shared>, wanted: &Supervised) -> Result<(), Fault> {
     let (shared, wanted) = (Arc::clone(shared), wanted.clone());
-    // Reads and writes files: not on a thread that others wait for.
+    // Reads and writes files, so it runs on a blocking thread.
     let made = tokio::task::spawn_blocking(move || prepare(&shared, &wanted)).await;
     made.map_err(|error| Fault::from_error(&error))?
 }
@@ -85,13 +85,13 @@ fn on_path() -> PathBuf {
     found.unwrap_or_else(|| PathBuf::from("/usr/local/bin"))
 }
 
-/// Where the member API of a slot is.
+/// The address of a slot's member API.
 pub(super) fn member_api(shared: &Shared, slot: &Slot) -> Result<String, Fault> {
     let Address { bind, ports, .. } = shared.address(slot)?;
     Ok(SocketAddr::new(bind, ports.member).to_string())
 }
 
-/// Whether the supervisor of a slot can listen; whatever does there is not ours.
+/// Checks that the ports for the supervisor of a slot are free.
 fn free(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     let Address { bind, ports, .. } = shared.address(&wanted.slot)?;
     for port in [ports.member, ports.http] {
@@ -111,13 +111,13 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised) {
                 tracing::info!(slot = %wanted.slot, "supervisor adopted");
                 Ok(running)
             }
-            // What stands on the volume may be gone together with the supervisor.
+            // The files on the volume may have been deleted together with the supervisor.
             None => match prepared(&shared, &wanted).await.and_then(|()| free(&shared, &wanted)) {
                 Ok(()) => child::start(&shared.executable, &volume).map_err(|error| {
                     let what = format!("cannot start a supervisor in {}", volume.display());
                     Fault::host(host::refused(what, &error))
                 }),
-                // Its ports may be taken by the one that somebody else started on this volume.
+                // The ports may be in use by a supervisor of this volume that this agent did not start.
                 Err(fault) => child::working(&volume).ok_or(fault),
             },
         };
@@ -129,7 +129,7 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised) {
                     () = follow(&shared, &wanted) => {}
                 }
                 shared.supervisors.report(&wanted.slot, None);
-                tracing::warn!(slot = %wanted.slot, "the supervisor ended; it is started again");
+                tracing::warn!(slot = %wanted.slot, "the supervisor ended; restarting it");
             }
             Err(fault) => shared.supervisors.hindered(&wanted.slot, fault),
         }
@@ -148,7 +148,7 @@ async fn follow(shared: &Arc<Shared>, wanted: &Supervised) {
     let renewals = async {
         let mut asked = shared.renewals.subscribe();
         loop {
-            // The sender lives as long as this slot; at the latest after a while it is looked at anyway.
+            // Never fails: `shared` holds the sender. Without a request the check runs after `RENEW`.
             let _ = tokio::time::timeout(RENEW, asked.changed()).await;
             if let Err(error) = prepared(shared, wanted).await {
                 tracing::warn!(%error, "certificates of a member cannot be renewed");

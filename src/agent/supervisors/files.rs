@@ -1,5 +1,5 @@
-//! What lies beside a supervisor: `member.json`, with what it has to know, and its certificates. The member crate reads the
-//! same words; a test there and here holds both together.
+//! The files of a supervisor: its configuration `member.json`, and its certificates. The member crate defines the same
+//! format; a test here compares both.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ports::{Fault, Supervised};
 
-/// Certificates are looked at this often; the files of all slots of a large site would be many otherwise.
+/// Interval of certificate checks for a slot: a large site has too many files to read them each time.
 const LOOK_MS: u64 = 60_000;
-/// Rule I9: good for more than a day, or a quarter of their life if that is less.
+/// Rule I9: valid for more than a day, or for a quarter of their lifetime if that is less.
 const DAY: Duration = Duration::from_hours(24);
 
 pub(crate) const FORMAT: &str = "quorate.member/1";
@@ -60,7 +60,7 @@ impl Certificates {
     }
 }
 
-/// What the certificates of one member name.
+/// The names in the certificates of one member.
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
     pub(crate) uid: Uid,
@@ -74,9 +74,9 @@ pub(crate) struct Subject {
 }
 
 impl Certificates {
-    /// Makes what is missing or due, and writes the bundles; the sites whose peer roots are in them. etcd reads leaves
-    /// again with each handshake; roots it reads once, at its start. The applications of the sites `shared` are let in; while
-    /// those are not known, whoever was before.
+    /// Creates missing certificates, renews those that are due, and writes the bundles; returns the sites whose peer
+    /// roots these contain. etcd reads leaf certificates at each handshake, but roots only once, at its start.
+    /// Applications of the sites in `shared` are admitted; while these are unknown, the same ones as before.
     pub(crate) fn ensure(
         &self,
         pki: &SitePki,
@@ -101,10 +101,10 @@ impl Certificates {
         let adopted = foreign.active();
         for (leaf, pair) in leaves {
             if adopted && leaf.root() == Root::Peer {
-                // The foreign CA has certified it, and only that CA can again.
+                // Only the CA of the external etcd can issue and renew it.
                 if !pair.cert.exists() {
                     let cert = pair.cert.display();
-                    return Err(Fault::new(format!("{cert} is not certified by the foreign CA yet")));
+                    return Err(Fault::new(format!("{cert} is not certified by the external CA yet")));
                 }
                 continue;
             }
@@ -130,7 +130,7 @@ impl Certificates {
         Ok(sites)
     }
 
-    /// Whether etcd's certificates are good for long enough (rule I9).
+    /// Whether etcd's certificates are valid for long enough (rule I9).
     fn last(&self) -> bool {
         [&self.client_cert, &self.peer_cert, &self.peer_client_cert].into_iter().all(|path| lasts(path))
     }
@@ -143,7 +143,7 @@ fn lasts(path: &Path) -> bool {
     left > DAY.min(life / 4)
 }
 
-/// Whether the certificates of each slot are good for long enough, as of the last minute.
+/// Whether the certificates of each slot are valid for long enough, as of the last minute.
 pub(crate) struct Lasting {
     clock: Clock,
     seen: Mutex<BTreeMap<Slot, (u64, bool)>>,
@@ -154,7 +154,7 @@ impl Lasting {
         Self { clock: Clock::start(), seen: Mutex::default() }
     }
 
-    /// Looks at the files of a slot in this folder, unless that was done within the last minute.
+    /// Checks the files of a slot in this folder, at most once a minute.
     pub(crate) fn good(&self, slot: &Slot, folder: &Path) -> bool {
         let now = self.clock.now_ms();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -189,7 +189,7 @@ pub(crate) struct Member {
     pub(crate) log_level: String,
 }
 
-/// What the supervisor of a volume was told, if that can be read.
+/// The configuration of a supervisor, if it can be read.
 pub(crate) fn read(path: &Path) -> Option<Member> {
     let member: Member = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
     (member.format == FORMAT).then_some(member)

@@ -1,5 +1,5 @@
-//! The supervisors of a federation's own slots, as every runtime talks to them: a connection each, the last report of each,
-//! and the calls of the member API. What starts and ends them is the runtime's.
+//! Communication with the supervisors of a federation's local slots, the same in every runtime: a connection and the
+//! last report of each, and the calls of the member API. The runtime starts and ends them.
 
 pub mod files;
 
@@ -30,20 +30,20 @@ use tonic::Streaming;
 
 use crate::ports::{Fault, Interrupted, Parts, Supervised, Version};
 
-/// A supervisor that was just started does not listen yet.
+/// Delay before the next connection: a supervisor that was just started does not listen yet.
 const DIAL: Duration = Duration::from_millis(50);
 const DIAL_MAX: Duration = Duration::from_secs(1);
-/// Sent at once.
+/// Bytes per message.
 const PART: u64 = 256 << 10;
 
 /// One supervised slot.
 struct State {
     uid: Uid,
     report: MemberReport,
-    /// What it said last of its etcd, how old that was, ms, and since when it is known here.
+    /// The last sample of its etcd, the age in ms when it arrived, and a clock since then.
     sample: Option<(Arc<Sample>, u64, Clock)>,
     channel: Channel,
-    /// Ends the tasks that keep it.
+    /// Ends the tasks of this slot.
     drain: Drain,
 }
 
@@ -53,7 +53,7 @@ pub struct Supervisors {
     tls: TlsStore,
     slots: Mutex<BTreeMap<Slot, Box<State>>>,
     version: watch::Sender<Version>,
-    /// Whether they are to tell of their etcds.
+    /// Whether the supervisors are to send samples of their etcds.
     listens: watch::Sender<bool>,
 }
 
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Supervisors {
     }
 }
 
-/// A removed incarnation whose directory is in the archive is not here any more.
+/// Omits a removed incarnation whose directory is in the archive.
 fn settled(mut report: MemberReport) -> MemberReport {
     let over = report.incarnation.as_ref().is_some_and(|i| i.state == IncarnationState::Removed);
     if over && report.dir == Some(DirFacts::Empty) {
@@ -73,11 +73,11 @@ fn settled(mut report: MemberReport) -> MemberReport {
 }
 
 fn refused(status: &tonic::Status) -> Fault {
-    Fault::new(format!("the supervisor says {:?}: {}", status.code(), status.message()))
+    Fault::new(format!("the supervisor returned {:?}: {}", status.code(), status.message()))
 }
 
 impl Supervisors {
-    /// None yet. `tls` holds the agent's identity.
+    /// Creates it without slots. `tls` contains the agent's identity.
     pub fn new(federation: FederationKey, tls: TlsStore) -> Self {
         Self {
             federation,
@@ -92,14 +92,14 @@ impl Supervisors {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection to the supervisor of a slot at `host:port`; made at the first call and again after a loss.
+    /// A connection to the supervisor of a slot at `host:port`; established by the first call, and again after a loss.
     pub fn connect(&self, wanted: &Supervised, address: &str) -> Result<Channel, Fault> {
         let slot = wanted.slot.name(&self.federation.name).to_string();
         let member = Identity::member(wanted.uid.to_string(), wanted.slot.site.to_string(), slot);
         dial::connect(address, &self.tls, member).map_err(|error| Fault::from_error(&error))
     }
 
-    /// From now on a slot is supervised; `drain` ends what keeps it.
+    /// Adds a supervised slot; `drain` ends its tasks.
     pub fn enter(&self, wanted: &Supervised, channel: Channel, drain: Drain) {
         let Supervised { uid, slot } = wanted.clone();
         let report = MemberReport::unknown(slot.clone());
@@ -112,12 +112,12 @@ impl Supervisors {
         self.lock().contains_key(slot)
     }
 
-    /// For which federation a slot is supervised.
+    /// The uid of the federation for which a slot is supervised.
     pub fn uid(&self, slot: &Slot) -> Option<Uid> {
         self.lock().get(slot).map(|state| state.uid)
     }
 
-    /// A slot is not supervised any more: what kept it is ended.
+    /// Removes a slot and ends its tasks.
     pub fn leave(&self, slot: &Slot) {
         if let Some(state) = self.lock().remove(slot) {
             state.drain.start();
@@ -126,7 +126,7 @@ impl Supervisors {
         self.touched();
     }
 
-    /// No slot is any more; those that were.
+    /// Removes all slots, and returns them.
     pub fn leave_all(&self) -> Vec<Slot> {
         let states = std::mem::take(&mut *self.lock());
         for state in states.values() {
@@ -140,12 +140,12 @@ impl Supervisors {
         self.listens.send_if_modified(|listens| std::mem::replace(listens, wanted) != wanted);
     }
 
-    /// Something is to be looked at.
+    /// Notifies the federation's task of a change.
     pub fn touched(&self) {
         self.version.send_modify(|version| version.reports += 1);
     }
 
-    /// Takes note of what a supervisor says; none = it does not answer.
+    /// Stores the report of a supervisor; none if it does not answer.
     pub fn report(&self, slot: &Slot, report: Option<MemberReport>) {
         {
             let mut slots = self.lock();
@@ -167,7 +167,7 @@ impl Supervisors {
         self.touched();
     }
 
-    /// Takes note of what a supervisor says of its etcd, or that it is still so.
+    /// Stores the sample that a supervisor has sent of its etcd; none if the last one is still valid.
     fn sampled(&self, slot: &Slot, sample: Option<Sample>, age_ms: u64) {
         if let Some(state) = self.lock().get_mut(slot) {
             let sample = sample.map(Arc::new).or_else(|| state.sample.take().map(|(sample, ..)| sample));
@@ -176,7 +176,7 @@ impl Supervisors {
         self.version.send_modify(|version| version.samples += 1);
     }
 
-    /// Takes note of what keeps a supervisor from being started.
+    /// Stores the reason why a supervisor cannot be started.
     pub fn hindered(&self, slot: &Slot, fault: Fault) {
         let text = fault.to_string();
         let reason = fault.trouble.unwrap_or_else(|| Reason::new(Code::HostFault).place(text));
@@ -187,12 +187,12 @@ impl Supervisors {
         );
     }
 
-    /// Takes the reports of a slot as they come; ends only when no connection can be made from `address`.
+    /// Receives the reports of a slot; ends only if no connection can be created for `address`.
     pub async fn follow(&self, wanted: &Supervised, address: impl Fn() -> Result<String, Fault>) {
         let mut wait = DIAL;
         loop {
             let Ok(channel) = address().and_then(|address| self.connect(wanted, &address)) else { return };
-            // Calls take the same way: one connection for each slot, at the address that it has now.
+            // Calls use the same connection: one for each slot, to its current address.
             if let Some(state) = self.lock().get_mut(&wanted.slot) {
                 state.channel = channel.clone();
             }
@@ -216,13 +216,13 @@ impl Supervisors {
                 message = reports.message() => match message {
                     Ok(Some(report)) => {
                         if let Err(error) = self.heed(&wanted.slot, &report) {
-                            tracing::warn!(slot = %wanted.slot, %error, "an unreadable report");
+                            tracing::warn!(slot = %wanted.slot, %error, "cannot read a report");
                         }
                     }
                     Ok(None) => break Ok(()),
                     Err(status) => break Err(status),
                 },
-                // The sender lives as long as this.
+                // Never fails: `self` holds the sender.
                 _ = listens.changed() => {
                     let samples = *listens.borrow_and_update();
                     match Self::watch(&channel, samples).await {
@@ -238,7 +238,7 @@ impl Supervisors {
 
     async fn watch(channel: &Channel, samples: bool) -> Result<Streaming<Report>, tonic::Status> {
         let mut client = MemberClient::new(channel.clone());
-        // In a box: the call is soon over, and the reports go on for months.
+        // Boxed: the call ends soon, but the reports continue for months.
         Ok(Box::pin(async move { client.watch(WatchRequest { samples }).await }).await?.into_inner())
     }
 
@@ -253,8 +253,8 @@ impl Supervisors {
         if report.slot == *slot {
             self.report(slot, Some(report));
         } else {
-            // A supervisor speaks for its own slot only.
-            tracing::warn!(%slot, other = %report.slot, "a supervisor speaks for another slot");
+            // A supervisor may report only its own slot.
+            tracing::warn!(%slot, other = %report.slot, "ignored a report for another slot");
         }
         Ok(())
     }
@@ -313,16 +313,16 @@ impl Supervisors {
         Ok(parts.into_inner().map(data).boxed())
     }
 
-    /// Sends the applications of other sites home, each when nothing is underway on its connection.
+    /// Closes connections from other sites, each without a pending request, so that these use their own members again.
     pub async fn release(&self, slot: &Slot) -> Result<(), Fault> {
         self.client(slot)?.release(ReleaseRequest {}).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// Brings the file of a segment to the supervisor of a slot. Gives its path there.
+    /// Sends a backup file to the supervisor of a slot; returns its path there.
     pub async fn bring(&self, slot: &Slot, file: tokio::fs::File) -> Result<String, Fault> {
         let parts = stream::unfold(file, async |mut file| {
             let mut data = Vec::new();
-            // What cannot be read is missing there, and a segment without its end is never restored.
+            // A read error truncates the file, and a truncated backup file is never restored.
             let length = (&mut file).take(PART).read_to_end(&mut data).await.ok()?;
             (length > 0).then_some((SegmentPart { data }, file))
         });
@@ -330,8 +330,8 @@ impl Supervisors {
         Ok(reply.into_inner().path)
     }
 
-    /// Borrows a port of a slot's supervisor, at which clients of its etcd ask by path and query, and answers them with an HTTP status
-    /// and JSON. Ends when the supervisor cannot be reached any more.
+    /// Uses a port of a slot's supervisor to answer requests of etcd's clients: `answer` gets path and query, and
+    /// returns an HTTP status and JSON. Ends when the supervisor is no longer reachable.
     pub async fn borrow<A: Future<Output = (u16, Vec<u8>)>>(
         &self,
         slot: &Slot,
@@ -345,7 +345,7 @@ impl Supervisors {
         let answered =
             questions.into_inner().try_for_each_concurrent(None, async |Question { number, path }| {
                 let (status, body) = answer(path).await;
-                // Whoever has hung up needs no answer.
+                // Fails only if the connection has ended; then nothing has to be answered.
                 let _ = replies.send(Reply { number, status: status.into(), body, port: 0 }).await;
                 Ok(())
             });
@@ -372,7 +372,7 @@ impl Supervisors {
     /// See [`crate::ports::Runtime::changed`].
     pub async fn changed(&self, seen: Version) {
         let mut version = self.version.subscribe();
-        // The sender lives as long as this.
+        // Never fails: `self` holds the sender.
         let _ = version.wait_for(|now| *now != seen).await;
     }
 }

@@ -1,7 +1,7 @@
 //! Blocks of addresses.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
@@ -18,7 +18,7 @@ pub struct Cidr {
 #[error("{0:?} is not a block of addresses such as 10.0.0.0/8 or fd00::/8, without bits after the prefix")]
 pub struct CidrError(String);
 
-/// An address as a number at the top of 128 bits, and how many bits it has.
+/// An address as a number in the upper bits of 128, and its width in bits.
 fn bits_of(address: IpAddr) -> (u128, u8) {
     match address {
         IpAddr::V4(v4) => (u128::from(v4.to_bits()) << 96, 32),
@@ -31,6 +31,12 @@ fn mask(bits: u8) -> u128 {
 }
 
 impl Cidr {
+    /// The addresses of a host itself.
+    pub const LOOPBACK: [Self; 2] = [
+        Self { network: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), bits: 8 },
+        Self { network: IpAddr::V6(Ipv6Addr::LOCALHOST), bits: 128 },
+    ];
+
     /// Whether the address is in the block. An IPv4 address inside IPv6 counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let (address, width) = bits_of(address.to_canonical());
@@ -47,7 +53,7 @@ impl FromStr for Cidr {
             let (network, bits) = text.split_once('/')?;
             let (network, bits): (IpAddr, u8) = (network.parse().ok()?, bits.parse().ok()?);
             let (number, width) = bits_of(network);
-            // Bits after the prefix are a typing error more often than an intention.
+            // Bits after the prefix are usually a typing error.
             (bits <= width && number & mask(bits) == number).then_some(Self { network, bits })
         };
         parse().ok_or_else(|| CidrError(text.to_owned()))

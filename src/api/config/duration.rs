@@ -1,4 +1,4 @@
-//! Durations as people write them: `90s`, `10m`, `1h`.
+//! Durations such as `90s`, `10m` or `1h`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! From the words in the file, the environment and the flags to a [`SiteConfig`].
+//! Builds a [`SiteConfig`] from the file, the environment and the flags.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -15,49 +15,54 @@ use crate::problem::{Problem, nearest};
 use crate::schema;
 use crate::yaml::{self, Node};
 
-/// The file as it is written. Everything is optional here, because environment and flags may fill it in.
+/// The content of the file. Every field is optional here, because the environment and flags can provide it.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 struct File {
-    /// This site's name. It is fixed in `<stateDir>/site.json` at the first start. Required.
+    /// The name of this site, fixed in `<stateDir>/site.json` at the first start. Required.
     site: Option<String>,
-    /// The region of this site, for people and for placement.
+    /// The region of this site, for information only.
     region: Option<String>,
     /// The zones of this site. Default: `[default]`.
     zones: Option<Vec<String>>,
     /// The trust domain of the mesh, for example `quorate.example.com`; fixed at the first start. Required.
     trust_domain: Option<String>,
-    /// The mesh id, a UUID that all sites share; `quorate mesh init` makes one. Fixed at the first start. Required.
+    /// The id of the mesh, a UUID that all sites share; `quorate mesh init` creates one. Fixed at the first start.
+    /// Required.
     mesh: Option<String>,
-    /// Where the agent keeps what it must not forget. Default: `/var/lib/quorate`.
+    /// The folder for persistent data: the state of the agent, backups and, outside of Kubernetes, the members.
+    /// Default: `/var/lib/quorate`.
     state_dir: Option<String>,
-    /// The folder with the FederatedEtcd files (`*.yaml`); it is read again when it changes.
-    /// Default: `/etc/quorate/federations`.
+    /// The folder with the FederatedEtcd files (`*.yaml`). Changes are applied without a restart. Default:
+    /// `/etc/quorate/federations`.
     manifests: Option<String>,
-    /// The address on which agent, members and etcd listen. Required.
+    /// The IP address on which agent, members and etcd listen. Required.
     address: Option<String>,
     /// etcd's peer URLs are `https://<slot>.<peerDomain>:<peer port>`; every site must be able to resolve them.
     /// Default: `<site>.<trustDomain>`.
     peer_domain: Option<String>,
-    /// The ports of the agent and of the first federation's member with ordinal 0; each further member takes 10 more,
-    /// each further federation 100 more. What a member has once is kept in `<stateDir>/federations/*/addresses.json`.
+    /// The ports of the agent and of the first federation's member with ordinal 0. Each further member adds 10, each
+    /// further federation 100. Existing members keep their ports, which are stored in
+    /// `<stateDir>/federations/*/addresses.json`.
     ports: PortsFile,
-    /// The folder with `etcd`, or with `etcd-<minor>/etcd`. Default: looked for on PATH.
+    /// The folder with `etcd`, or with `etcd-<minor>/etcd`. Default: the `etcd` on the PATH.
     etcd_dir: Option<String>,
-    /// The agents of the other sites. A change needs a restart of the agent, which members do not notice.
+    /// The agents of the other sites. A change requires a restart of the agent; members keep running.
     peers: Option<Vec<PeerFile>>,
-    /// Where other agents and members may be. Default: anywhere. A change needs a restart of the agent, which members do not notice.
+    /// The address ranges (CIDRs) of other agents and members. Default: any address. A change requires a restart of the
+    /// agent; members keep running.
     #[serde(rename = "peerCIDRs")]
     peer_cidrs: Option<Vec<String>>,
-    /// How long other timers of etcd must have fitted the round-trip times better before they are activated, and another
-    /// voter must have been nearer to a majority before it leads: a whole number with `s`, `m` or `h`, at least `10s`.
-    /// Default: `10m`.
-    /// A change needs a restart of the agent, which members do not notice.
+    /// How long a better choice must persist before it is applied: other timers for etcd that fit the round-trip times
+    /// better, or a leader that is nearer to a majority of the voters. A whole number with `s`, `m` or `h`, at least
+    /// `10s`. Default: `10m`.
+    /// A change requires a restart of the agent; members keep running.
     placement_after: Option<String>,
-    /// `error`, `warn`, `info`, `debug` or `trace`, or a list such as `info,quorate_agent=debug`. Default: `info`.
-    /// A change needs a restart of the agent, which members do not notice.
+    /// The log level: `error`, `warn`, `info`, `debug` or `trace`, or a list such as `info,quorate_agent=debug`.
+    /// Default: `info`. A change requires a restart of the agent; members keep running.
     log_level: Option<String>,
-    /// The cluster that the agent runs in: members are pods. Absent: members are processes of this machine.
+    /// Settings for an agent in a Kubernetes cluster, where members are pods. Absent: members are processes on this
+    /// machine.
     kubernetes: Option<KubernetesFile>,
 }
 
@@ -65,17 +70,18 @@ struct File {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 struct PortsFile {
-    /// Mesh gRPC of the agent, reached by the other sites. Default: 8443.
+    /// The port of the agent, for the agents of the other sites. Default: 8443.
     agent: Option<u16>,
-    /// Member API, reached by the own agent. Default: 8444.
+    /// The member API, used by the local agent only. Default: 8444.
     member: Option<u16>,
-    /// `/livez`, `/readyz` and `/metrics` of the agent; those of the members are one above. Default: 8080.
+    /// `/livez`, `/readyz` and `/metrics` of the agent. The ports of the members start one above. Default: 8080.
     http: Option<u16>,
     /// etcd's client port. Default: 2379.
     client: Option<u16>,
-    /// etcd's peer port, reached by the other sites. Default: 2380.
+    /// etcd's peer port, used by the other sites. Default: 2380.
     peer: Option<u16>,
-    /// etcd's metrics and health, over plain HTTP: let only this machine and your monitoring reach it. Default: 2381.
+    /// etcd's metrics and health, over plain HTTP: permit access only from this machine and your monitoring. Default:
+    /// 2381.
     metrics: Option<u16>,
 }
 
@@ -83,9 +89,9 @@ struct PortsFile {
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct PeerFile {
-    /// Its site.
+    /// The name of its site.
     site: String,
-    /// Where its mesh port is: `host:port`.
+    /// The address of its agent: `host:port`.
     endpoint: String,
 }
 
@@ -136,7 +142,7 @@ keys! {
     LogLevel "logLevel" "QUORATE_LOG_LEVEL";
 }
 
-/// A value from outside the file: what it replaces, and what to call it in a message.
+/// A value from outside the file: the key that it overrides, and its origin for messages.
 struct Given {
     key: Key,
     origin: &'static str,
@@ -194,7 +200,7 @@ impl Reader {
         self.root = documents.into_iter().next();
         let Some(root) = &self.root else { return File::default() };
         let usable = schema::walk(root, &schema(), "", &mut self.problems).unwrap_or_default();
-        // Whatever has a wrong shape was reported and left out by the walk.
+        // The walk has reported and removed every value with a wrong shape.
         serde_json::from_value(usable).unwrap_or_else(|error| {
             self.problems.push(Problem::new(None, "", error.to_string()));
             File::default()
@@ -326,7 +332,7 @@ impl Reader {
     }
 
     fn required(&mut self, path: &'static str, value: Option<String>) -> Option<String> {
-        // A value that was refused by the walk is not missing, and of an unreadable file nothing more can be said.
+        // A value that the walk refused is not missing, and an unreadable file needs no further messages.
         if value.is_none() && !self.problems.iter().any(|p| p.path == path || p.path.is_empty()) {
             let variable = Key::ALL.iter().find(|key| key.path() == path).map_or("", |key| key.variable());
             self.problems.push(Problem::new(None, path, format!("must be given (or {variable})")));
@@ -412,7 +418,7 @@ impl Reader {
     }
 
     fn placement_after(&mut self, text: Option<String>) -> Option<Duration> {
-        // Shorter than a few looks and probes nothing has lasted.
+        // A shorter time contains too few measurements.
         const LEAST: Duration = Duration::from_secs(10);
         let text = text.unwrap_or_else(|| "10m".to_owned());
         match duration::read(&text) {

@@ -1,4 +1,4 @@
-//! The section `kubernetes` of the file: its presence chooses the runtime whose members are pods.
+//! The section `kubernetes` of the file: if it is present, members run as pods.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,17 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::workload::{ClientService, Pods, Resources, VolumeSection, Workload};
 
-/// What the agent needs to know of the cluster that it runs in.
+/// Settings for an agent in a Kubernetes cluster.
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Kubernetes {
-    /// The namespace of the agent: of its Lease, its roots and its mesh Service.
+    /// The namespace of the agent, with its Lease, its roots and its mesh Service.
     pub namespace: ObjectName,
-    /// The namespaces in which it looks for `FederatedEtcd`s; empty = all.
+    /// The namespaces whose `FederatedEtcd`s are managed; empty = all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub watch: Vec<ObjectName>,
-    /// The mesh Service, whose `EndpointSlice` the active agent writes; the Lease and the Secrets of the agent begin
-    /// with this name.
+    /// The mesh Service, whose `EndpointSlice` the active agent writes. The names of the Lease and the Secrets of the
+    /// agent begin with this name.
     pub service: ObjectName,
     /// The image of this program; an init container of each member copies it beside etcd.
     pub image: String,
@@ -28,7 +29,7 @@ pub struct Kubernetes {
     /// The Secrets with which images are pulled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pull_secrets: Vec<String>,
-    /// The image of etcd for each minor (`"3.6"`), or for an exact version (`"3.6.16"`), which goes first.
+    /// The image of etcd for each minor (`"3.6"`), or for an exact version (`"3.6.16"`), which takes precedence.
     pub etcd_images: BTreeMap<String, String>,
     /// The volumes of the members.
     pub storage: Storage,
@@ -43,29 +44,32 @@ pub struct Kubernetes {
     pub client_service: ClientService,
     /// How members of other sites reach those of this one.
     pub exposure: Exposure,
-    /// Whether the agent may see the nodes: their addresses, and which of them is drained.
+    /// Whether the agent may read nodes: their addresses, and which of them is drained.
     pub nodes: bool,
+    /// Whether an autoscaler removes unneeded nodes. It never starts to drain a node while the pods on it may not be
+    /// evicted.
+    pub autoscaling: bool,
     /// The folder with the roots of the other sites: `<site>.json` with `agent` and `peer`.
     pub trust: PathBuf,
-    /// The folder with the roots of this site and their keys, if somebody else makes them, such as cert-manager: `agent-ca`,
-    /// `peer-ca` and `client-ca`, each with `.crt` and `.key`. They are taken once, at the first start.
+    /// The folder with the roots of this site and their keys, if another tool such as cert-manager creates them:
+    /// `agent-ca`, `peer-ca` and `client-ca`, each with `.crt` and `.key`. They are read once, at the first start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roots: Option<PathBuf>,
     /// Whether members get a `NetworkPolicy`.
     pub network_policy: bool,
-    /// Whether clients may ask for backups at the Service of their etcd.
+    /// Whether clients can request backups at the Service of their etcd.
     pub backup_endpoints: bool,
 }
 
-/// When images are pulled, in the words of Kubernetes.
+/// When images are pulled, as in a pod. Default: `IfNotPresent`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PullPolicy {
-    /// Each time.
+    /// At each start.
     Always,
-    /// If the node has none.
+    /// If the node does not have the image.
     #[default]
     IfNotPresent,
-    /// Not by us.
+    /// Never: the node must have the image.
     Never,
 }
 
@@ -79,16 +83,17 @@ pub struct Storage {
     pub size: String,
 }
 
-/// How members of other sites reach those of this one (networking.md 2.3).
+/// How members of other sites reach those of this one (docs/design/networking.md).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Exposure {
-    /// The way.
+    /// The mode.
     pub mode: ExposureMode,
-    /// The address that others use instead of what the cluster says: an IP address, or for `External` a host name too.
+    /// The address that other sites use instead of the one that the cluster reports: an IP address, or for `External` a
+    /// host name too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Whose applications may use the members here.
+    /// Which applications may use the members of this site.
     pub clients: ClientScope,
     /// The class of load balancers.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,7 +103,10 @@ pub struct Exposure {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// The ways on which members are reached from other sites.
+/// How other sites reach the members of this one. `PodNetwork`: at the address of the pod, in a network that all sites
+/// share. `NodePort`: at a port of each node. `SharedLoadBalancer`: at one load balancer, with a port for each member.
+/// `LoadBalancerPerMember`: at a load balancer for each member. `External`: at `exposure.address`, which is routed by
+/// other means. Default: `PodNetwork`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExposureMode {
     /// The address of the pod: all sites share one flat network.
@@ -110,58 +118,66 @@ pub enum ExposureMode {
     SharedLoadBalancer,
     /// A load balancer for each member.
     LoadBalancerPerMember,
-    /// Somebody else routes `exposure.address`.
+    /// `exposure.address`, which is routed by other means.
     External,
 }
 
-/// Whose applications may use the members of this site.
+/// Which applications may use the members of this site: `Federation`, those of all sites of the federation, so that
+/// they keep working when they lose their local member; or `Local`, those of this site only. Default: `Federation`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ClientScope {
-    /// Those of all sites of the federation: whoever loses the local member goes on with the others.
+    /// Those of all sites of the federation: without their local member they use the others.
     #[default]
     Federation,
     /// Those of this site only.
     Local,
 }
 
-/// The section as it is written.
+/// The content of the section.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct KubernetesFile {
     /// The namespace of the agent. Required.
     namespace: Option<String>,
-    /// The namespaces in which FederatedEtcds are served. Default: all.
+    /// The namespaces whose FederatedEtcds are managed. Default: all.
     watch: Option<Vec<String>>,
-    /// The agent's Service for the mesh; the active one of its replicas writes its EndpointSlice. Default: `quorate`.
+    /// The Service at which other sites reach the agent. The active replica writes its EndpointSlice. Default:
+    /// `quorate`.
     service: Option<String>,
-    /// The image of this program, for the init container of the members. Required.
+    /// The image of quorate, for the init container of the members. Required.
     image: Option<String>,
     /// When images are pulled. Default: `IfNotPresent`.
     pull_policy: Option<PullPolicy>,
     /// The names of the Secrets with which images are pulled.
     pull_secrets: Option<Vec<String>>,
-    /// The image of etcd by minor (`"3.6"`) or by exact version (`"3.6.16"`). Required.
+    /// The images of etcd by minor (`"3.6"`) or by exact version (`"3.6.16"`), which takes precedence. Required.
     etcd_images: Option<BTreeMap<String, String>>,
     /// The volumes of the members.
     storage: StorageFile,
     /// Requests and limits of a member's container.
     resources: Option<Resources>,
-    /// The pods of the members, unless a FederatedEtcd says it of its own.
+    /// The pods of the members. A FederatedEtcd can override each field.
     pods: Pods,
-    /// The Services for clients, unless a FederatedEtcd says it of its own.
+    /// The Services for clients. A FederatedEtcd can override each field.
     client_service: ClientService,
     /// How other sites reach the members of this one.
     exposure: ExposureFile,
-    /// Whether the agent may read the nodes, to see which one is drained. Default: with mode `NodePort` only.
+    /// Whether the agent may read nodes, to detect which one is drained. Default: only with exposure mode `NodePort`.
     nodes: Option<bool>,
-    /// The folder with the roots of the other sites, `<site>.json`. Default: `/etc/quorate-trust`.
+    /// Whether Cluster Autoscaler or Karpenter may remove nodes with members. If so, the members of a federation take
+    /// turns of 30 minutes in which one of them may be evicted while all others serve. Default: yes.
+    autoscaling: Option<bool>,
+    /// The folder with the root certificates of the other sites, one file `<site>.json` each. Default:
+    /// `/etc/quorate-trust`.
     trust: Option<String>,
-    /// The folder with the roots of this site (`agent-ca.crt`, `.key`, and the same of `peer-ca` and `client-ca`), where
-    /// somebody else makes them, such as cert-manager. Taken once, at the first start. Default: the agent makes its own.
+    /// The folder with the roots of this site (`agent-ca.crt`, `agent-ca.key`, and the same for `peer-ca` and
+    /// `client-ca`), if another tool such as cert-manager creates them. They are read once, at the first start.
+    /// Default: the agent creates its own.
     roots: Option<String>,
     /// Whether the members of each federation get a NetworkPolicy. Default: no.
     network_policy: Option<bool>,
-    /// Whether clients of an etcd may ask for backups at port 8080 of its Service, as with etcd-backup-restore. Default: no.
+    /// Whether clients of an etcd can request backups at port 8080 of its Service, as with etcd-backup-restore.
+    /// Default: no.
     backup_endpoints: Option<bool>,
 }
 
@@ -169,7 +185,7 @@ pub(super) struct KubernetesFile {
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 struct StorageFile {
-    /// The storage class. Default: that of the cluster.
+    /// The storage class. Default: the default class of the cluster.
     class: Option<String>,
     /// The size. Default: `8Gi`.
     size: Option<String>,
@@ -179,12 +195,11 @@ struct StorageFile {
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 struct ExposureFile {
-    /// The way. Default: `PodNetwork`.
+    /// The mode. Default: `PodNetwork`.
     mode: Option<ExposureMode>,
-    /// The address that others use instead of what the cluster says.
+    /// The address that other sites use instead of the one that the cluster reports. Required with mode `External`.
     address: Option<String>,
-    /// Whose applications may use the members here: `Federation`, those of all its sites, which is how they survive the loss of
-    /// their local member; or `Local`. Default: `Federation`.
+    /// Which applications may use the members of this site. Default: `Federation`.
     clients: Option<ClientScope>,
     /// The class of load balancers.
     load_balancer_class: Option<String>,
@@ -197,7 +212,7 @@ fn given(text: Option<String>) -> Option<String> {
 }
 
 impl KubernetesFile {
-    /// The section, or what is wrong with which field of it.
+    /// The checked section. `wrong` receives each mistake with the path of its field.
     pub(super) fn check(self, wrong: &mut dyn FnMut(&str, String)) -> Option<Kubernetes> {
         let Self {
             namespace,
@@ -213,6 +228,7 @@ impl KubernetesFile {
             client_service,
             exposure: ExposureFile { mode, address, clients, load_balancer_class, annotations },
             nodes,
+            autoscaling,
             trust,
             roots,
             network_policy,
@@ -274,6 +290,7 @@ impl KubernetesFile {
                 annotations: annotations.unwrap_or_default(),
             },
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
+            autoscaling: autoscaling.unwrap_or(true),
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),
@@ -283,7 +300,7 @@ impl KubernetesFile {
 }
 
 impl Kubernetes {
-    /// The same for one federation.
+    /// The settings for one federation, with those of its `FederatedEtcd` applied.
     #[must_use]
     pub fn with(mut self, special: &Workload) -> Self {
         let Workload { storage, resources, pods, client_service } = special;

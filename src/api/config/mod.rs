@@ -22,7 +22,7 @@ pub use ports::{MemberPorts, Ports};
 
 use crate::problem::{Problem, joined};
 
-/// Everything that is wrong with a configuration.
+/// All mistakes in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", joined(problems))]
 pub struct ConfigError {
@@ -36,7 +36,7 @@ pub struct ConfigError {
 pub struct SiteConfig {
     /// This site's name; fixed once in `<stateDir>/site.json`.
     pub site: SiteName,
-    /// The region, for people and for placement.
+    /// The region, for information only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The zones of this site.
@@ -45,7 +45,7 @@ pub struct SiteConfig {
     pub trust_domain: String,
     /// The mesh id, a UUID that all sites share.
     pub mesh: String,
-    /// Where the agent keeps what it must not forget.
+    /// The folder for persistent data.
     pub state_dir: PathBuf,
     /// The folder with the `FederatedEtcd` files.
     pub manifests: PathBuf,
@@ -60,15 +60,15 @@ pub struct SiteConfig {
     pub etcd_dir: Option<PathBuf>,
     /// The agents of the other sites.
     pub peers: Vec<Peer>,
-    /// Where peers may be; empty = anywhere.
+    /// The addresses that peers may have; empty = any.
     #[serde(rename = "peerCIDRs")]
     pub peer_cidrs: Vec<Cidr>,
-    /// How long other timers, or another leader, must have fitted the round-trip times better before it is acted upon.
+    /// How long other timers, or another leader, must have fitted the round-trip times better before they are applied.
     #[serde(serialize_with = "duration::write")]
     pub placement_after: Duration,
     /// A level, or a list of `target=level`.
     pub log_level: String,
-    /// The cluster that the agent runs in; none = members are processes of this machine.
+    /// Settings for an agent in a Kubernetes cluster; none = members are processes on this machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
 }
@@ -78,11 +78,11 @@ pub struct SiteConfig {
 pub struct Peer {
     /// Its site.
     pub site: SiteName,
-    /// Where its mesh port is: `host:port`.
+    /// The address of its agent: `host:port`.
     pub endpoint: String,
 }
 
-/// Reads a configuration file without looking at the environment.
+/// Reads a configuration file, ignoring the environment.
 pub fn parse(text: &str) -> Result<SiteConfig, ConfigError> {
     load(text, &|_| None, &[])
 }
@@ -96,7 +96,7 @@ pub fn load(
     file::load(text, environment, flags)
 }
 
-/// All addresses of the family that this one is of.
+/// The unspecified address of the same family, which means all interfaces.
 pub fn everywhere(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -115,7 +115,8 @@ impl SiteConfig {
         self.peer_cidrs.is_empty() || self.peer_cidrs.iter().any(|cidr| cidr.contains(address))
     }
 
-    /// Where the agent answers to probes and whoever scrapes. In a pod that is everywhere: `kubectl port-forward` comes from inside.
+    /// The address of the agent's HTTP port, for probes and metrics. In a pod it listens on all addresses, since
+    /// `kubectl port-forward` connects from inside the pod.
     pub fn http(&self) -> SocketAddr {
         let address = if self.kubernetes.is_some() { everywhere(self.address) } else { self.address };
         SocketAddr::new(address, self.ports.http)
@@ -126,7 +127,7 @@ impl SiteConfig {
         self.state_dir.join("agent.sock")
     }
 
-    /// The effective configuration as a file that would give the same.
+    /// The effective configuration, as a file that produces the same one.
     pub fn to_yaml(&self) -> String {
         serde_saphyr::to_string(self).unwrap_or_default()
     }

@@ -83,8 +83,8 @@ impl Ports {
         Some(all)
     }
 
-    /// The lowest block of which no port is taken, neither by somebody else nor by the agent nor twice by itself. None
-    /// if there is no room.
+    /// The lowest block whose ports are all free: none is in `taken`, is used by the agent, or occurs twice in the
+    /// block. None if there is no such block.
     pub fn free_block(self, taken: &BTreeSet<u16>) -> Option<u16> {
         for block in 0.. {
             let ports = self.of_block(block)?;
@@ -97,7 +97,7 @@ impl Ports {
         None
     }
 
-    /// Two names of ports that would be the same one, for a site with as many members as a federation may have.
+    /// Describes two ports that would have the same number, for a site with as many members as a federation may have.
     pub(super) fn collision(self) -> Option<String> {
         let mut taken = vec![("agent".to_owned(), self.agent), ("http".to_owned(), self.http)];
         for ordinal in 0..MAX_VOTERS {
@@ -137,11 +137,11 @@ mod tests {
         assert_eq!(ports.free_block(&none), Some(0));
         let first: BTreeSet<u16> = ports.of_block(0).unwrap().into_iter().collect();
         assert_eq!(ports.free_block(&first), Some(1));
-        // One port of somebody else in the middle of it is enough.
+        // One port of another process within the block is enough to skip it.
         let mut taken = first.clone();
         taken.insert(ports.of_member(1, 6).unwrap().metrics);
         assert_eq!(ports.free_block(&taken), Some(2));
-        // A block in between that was given back is the next one.
+        // A released block in between is used next.
         let third: BTreeSet<u16> = first.iter().copied().chain(ports.of_block(2).unwrap()).collect();
         assert_eq!(ports.free_block(&third), Some(1));
         // The agent's own ports are not for members.

@@ -94,7 +94,7 @@ peers:
 fn every_key_of_the_file_can_be_overridden() {
     let schema = SiteConfig::schema();
     let mut paths: Vec<String> = Vec::new();
-    // The section for Kubernetes is written by the chart, whose values stand for it.
+    // The chart writes the section for Kubernetes, so its values replace environment variables.
     let by_hand = |(name, _): &(&String, _)| *name != "kubernetes";
     for (name, field) in crate::schema::properties(&schema).unwrap().iter().filter(by_hand) {
         match crate::schema::properties(field) {

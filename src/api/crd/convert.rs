@@ -1,4 +1,4 @@
-//! From the words of the CRD to those of `core`: the only place where strings of users are parsed.
+//! Converts the types of the CRD to those of `core`: the only place where strings from users are parsed.
 
 use std::str::FromStr;
 
@@ -47,7 +47,7 @@ impl Errors {
     }
 }
 
-/// Key and spec of an object, checked as far as one object can be.
+/// Key and spec of an object, checked as far as possible with one object.
 ///
 /// # Errors
 /// All mistakes at once, those of [`Spec::layout`] included.
@@ -86,7 +86,7 @@ pub fn from_cr(cr: &FederatedEtcd) -> Result<(FederationKey, Spec), Vec<SpecErro
 /// All mistakes at once.
 pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
     let mut errors = Errors::default();
-    // Without `..`: a new field must be thought of here.
+    // Without `..`, so that a new field is a compile error here.
     let FederatedEtcdSpec {
         members,
         clusters,
@@ -98,7 +98,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         adopt,
         backup,
         restore,
-        // Not of the federation as a whole: see [`workloads`].
+        // Not part of what the sites agree on: see [`workloads`].
         kubernetes: _,
         exception,
     } = spec;
@@ -168,7 +168,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
     if errors.0.is_empty() { Ok(spec) } else { Err(errors.0) }
 }
 
-/// What the spec says of members on Kubernetes. The sites need not agree on it.
+/// The settings of members on Kubernetes. They may differ between the sites.
 pub fn workloads(spec: &FederatedEtcdSpec) -> Workloads {
     let exception = |cluster: &Cluster| Some((cluster.name.parse().ok()?, cluster.kubernetes.clone()?));
     Workloads {

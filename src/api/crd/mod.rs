@@ -1,8 +1,9 @@
-//! `FederatedEtcd`, version v1alpha1, as Kubernetes and the manifest files have it. Doc comments are the descriptions that
+//! `FederatedEtcd`, version v1alpha1, for Kubernetes and for manifest files. Doc comments become the descriptions that
 //! `kubectl explain` shows.
 //!
 //! The schema has no defaults: the digest of a spec is taken before defaulting, and defaults live in `quorate-core`
-//! (decisions.md 1). CEL says what it can say, in the words of `core`; `core` says it again for the process runtime.
+//! (docs/design/agreement.md). The CEL rules check what CEL can express, with the messages of `core`; `core` repeats
+//! these checks for manifest files.
 
 mod convert;
 mod rules;
@@ -70,8 +71,7 @@ pub struct FederatedEtcdSpec {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
     )]
     pub clusters: Vec<Cluster>,
-    /// What must not stop writes when it is lost. Checked against the arithmetic. Absent: the best that the number of
-    /// clusters and zones can reach.
+    /// The failure that must not stop writes. Absent: the best that the number of clusters and zones allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<SurviveChoice>,
     /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6.
@@ -81,29 +81,30 @@ pub struct FederatedEtcdSpec {
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSection>,
-    /// Permits a layout of one voter, which survives nothing, and the way down to it.
+    /// Permits a single voter, which has no fault tolerance, and scaling down to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_single_voter: Option<bool>,
-    /// The first start.
+    /// The first start (bootstrap) of the federation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSection>,
-    /// An etcd that quorate did not create: it becomes this federation, and its members leave one by one. Absent: an
-    /// etcd is born. Once no foreign member is left it can be removed. `quorate adopt` writes it.
+    /// An external etcd to adopt: it becomes this federation, and its members are replaced one by one. Remove this
+    /// section when no external member is left. `quorate adopt` writes it. Absent: a new etcd is bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<AdoptSection>,
-    /// Where backups go beside the clusters themselves, which hold copies in any case.
+    /// Intervals of backups, and an additional store. The clusters keep copies in any case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSection>,
-    /// After a disaster: the federation begins anew, from what a member has left or from the newest backup. `quorate recover` says what
-    /// would be lost and writes it; it is the same in every cluster.
+    /// Disaster recovery: restores the federation from the data of a surviving member or from the newest backup.
+    /// `quorate recover` shows what would be lost and writes this section. It must be the same in every cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreSection>,
-    /// How the members run in clusters of Kubernetes: sizes, places, the Service for clients. Absent: as the chart of each cluster says.
-    /// Each cluster takes it from its own object, so it may be changed in one after the other.
+    /// Settings of the members on Kubernetes: resources, scheduling, volumes, and the Service for clients. Absent: the
+    /// values of the chart in each cluster. Each cluster reads its own object, so you can change one cluster after the
+    /// other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Workload>,
-    /// One exception from one rule for one operation, decided by a person; it acts without activation and is used once.
-    /// `quorate plan` prints the lines to paste.
+    /// An exception from one rule for one operation, decided by the operator. It takes effect without activation of the
+    /// spec and is used once. `quorate plan` prints the lines to paste.
     #[serde(default, rename = "override", skip_serializing_if = "Option::is_none")]
     pub exception: Option<OverrideSection>,
 }
@@ -112,10 +113,10 @@ pub struct FederatedEtcdSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Its name in the mesh.
+    /// The name of the cluster in the mesh.
     #[schemars(length(max = 63), extend("x-kubernetes-validations" = rules::label()))]
     pub name: String,
-    /// Voters at this cluster. Absent: an even share.
+    /// Number of voters in this cluster. Absent: an even share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub members: Option<u32>,
@@ -127,11 +128,12 @@ pub struct Cluster {
         extend("x-kubernetes-list-type" = "set", "x-kubernetes-validations" = rules::zones())
     )]
     pub zones: Option<Vec<String>>,
-    /// Gets the odd voter, and the seed.
+    /// Whether this cluster gets the extra voter if the voters cannot be divided evenly, and the first member at
+    /// bootstrap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred: Option<bool>,
-    /// Ids of members (hexadecimal, in quotes) that a person declares lost for ever. Write it only for members whose
-    /// disks are gone: such a member can never come back.
+    /// Ids of permanently lost members (hexadecimal, in quotes). List only members whose disks are gone: a listed
+    /// member can never return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(max = 16),
@@ -139,12 +141,13 @@ pub struct Cluster {
         extend("x-kubernetes-list-type" = "set", "x-kubernetes-validations" = rules::member_ids())
     )]
     pub lost_members: Option<Vec<String>>,
-    /// What is different here from `spec.kubernetes`, such as the storage class.
+    /// Settings for this cluster that replace those of `spec.kubernetes`, such as the storage class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Workload>,
 }
 
-/// What must not stop writes when it is lost.
+/// The failure that must not stop writes: the loss of any one member, zone or cluster. A spec that cannot guarantee
+/// this is refused. Absent: the best that the number of clusters and zones allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SurviveChoice {
     /// Any one member.
@@ -160,52 +163,56 @@ pub enum SurviveChoice {
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = rules::timers()))]
 pub struct EtcdSection {
-    /// Largest size of the database in bytes. Absent: 2 GiB.
+    /// Maximum size of the database in bytes. Absent: 2 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int64"))]
     pub quota_bytes: Option<u64>,
-    /// Heartbeat interval in milliseconds. Absent: from the round-trip times that the agents measure, 100 to 500.
+    /// Heartbeat interval in milliseconds. Absent: 100 to 500, depending on the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub heartbeat_ms: Option<u32>,
-    /// Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: from the round-trip times that
-    /// the agents measure, 1000 to 10000.
+    /// Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: 1000 to 10000, depending on
+    /// the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub election_ms: Option<u32>,
-    /// How etcd compacts old revisions by itself, with autoCompactionRetention. Absent: whoever uses the etcd does, as Kubernetes does
-    /// every five minutes; if nobody does, quorate compacts what is older than an hour once the database is half full.
+    /// How etcd compacts old revisions, together with autoCompactionRetention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<CompactionChoice>,
-    /// What is kept: a time such as 30m, or hours, with mode periodic; a number of revisions with mode revision. 0: everything.
+    /// The history to keep: a duration such as 30m, or a number of hours, with mode periodic; a number of revisions
+    /// with mode revision. 0: everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub auto_compaction_retention: Option<String>,
-    /// Largest request in bytes, at most 100 MiB. Absent: 1.5 MiB.
+    /// Maximum size of a request in bytes, at most 100 MiB. Absent: 1.5 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 104_857_600), extend("format" = "int32"))]
     pub max_request_bytes: Option<u32>,
-    /// Most operations in one transaction. Absent: 128.
+    /// Maximum number of operations in a transaction. Absent: 128.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000), extend("format" = "int32"))]
     pub max_txn_ops: Option<u32>,
-    /// Writes from one snapshot of raft to the next, at least 1000. Absent: as etcd does, 100000 in 3.5 and 10000 later.
+    /// Number of raft entries between two raft snapshots, at least 1000. Absent: the default of etcd, 100000 in 3.5 and
+    /// 10000 later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_000, max = 10_000_000), extend("format" = "int32"))]
     pub snapshot_count: Option<u32>,
-    /// Further flags of etcd by name, without `--`, as 3.6 and later call them: auth-token, auth-token-ttl, backend-batch-interval,
-    /// backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost, bootstrap-defrag-threshold-megabytes, compaction-batch-limit,
-    /// compaction-sleep-interval, cors, distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
-    /// distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval, grpc-keepalive-min-time,
-    /// grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots, max-wals, memory-mlock, raft-read-timeout,
-    /// raft-write-timeout, socket-reuse-address, socket-reuse-port, warning-apply-duration, watch-progress-notify-interval. All others
-    /// quorate sets itself.
+    /// Additional flags of etcd, without `--`, with their names in 3.6 and later: auth-token, auth-token-ttl,
+    /// backend-batch-interval, backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost,
+    /// bootstrap-defrag-threshold-megabytes, compaction-batch-limit, compaction-sleep-interval, cors,
+    /// distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
+    /// distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval,
+    /// grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots,
+    /// max-wals, memory-mlock, raft-read-timeout, raft-write-timeout, socket-reuse-address, socket-reuse-port,
+    /// warning-apply-duration, watch-progress-notify-interval. quorate sets all other flags itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("maxProperties" = 32, "x-kubernetes-validations" = rules::flags()))]
     pub flags: Option<BTreeMap<String, String>>,
 }
 
-/// What etcd's own compaction counts.
+/// How etcd compacts old revisions: by time (periodic) or by their number (revision), together with
+/// autoCompactionRetention. Absent: the clients compact, as Kubernetes does every five minutes. If no client does,
+/// quorate removes revisions older than an hour once the database is half full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CompactionChoice {
@@ -219,93 +226,98 @@ pub enum CompactionChoice {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapSection {
-    /// Clusters that need not agree before the etcd is born. They cannot vote afterwards either; name one only if it is
-    /// not there yet.
+    /// Clusters that need not agree to the bootstrap. They cannot vote on it afterwards either, but join later. List a
+    /// cluster only if it does not exist yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)), extend("x-kubernetes-list-type" = "set"))]
     pub skip_clusters: Option<Vec<String>>,
 }
 
-/// An etcd that quorate did not create.
+/// An external etcd, which quorate did not create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdoptSection {
-    /// The cluster (site) whose agent reaches the foreign members and speaks for them.
+    /// The cluster (site) whose agent connects to the external members and acts for them.
     #[schemars(length(max = 63))]
     pub cluster: String,
-    /// The id of the foreign etcd cluster (hexadecimal, in quotes): an endpoint that leads to another one changes nothing.
+    /// The id of the external etcd cluster (hexadecimal, in quotes). Nothing is changed if an endpoint leads to another
+    /// etcd cluster.
     #[schemars(length(max = 16), extend("x-kubernetes-validations" = rules::cluster_id()))]
     pub cluster_id: String,
-    /// Client URLs of the foreign members, one for each: `https://host:port`.
+    /// Client URLs of the external members, one for each: `https://host:port`.
     #[schemars(
         length(max = 16),
         inner(length(max = 256)),
         extend("x-kubernetes-list-type" = "set", "x-kubernetes-validations" = rules::endpoints())
     )]
     pub endpoints: Vec<String>,
-    /// PEM of the roots that vouch for the peer ports of the foreign members. Certificates only, never a key.
+    /// Root certificates (PEM) that sign the peer certificates of the external members. Never include a key.
     #[serde(rename = "peerCA")]
     #[schemars(length(max = 65536), extend("x-kubernetes-validations" = rules::peer_ca()))]
     pub peer_ca: String,
 }
 
-/// Where backups go beside the copies at the clusters.
+/// Backups beside the copies in the clusters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = rules::intervals()))]
 pub struct BackupSection {
-    /// The URL of a bucket or a folder: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
-    /// only the clusters hold copies.
+    /// The URL of an additional bucket or folder for backups: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
+    /// only the clusters keep copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512), extend("x-kubernetes-validations" = rules::store()))]
     pub store: Option<String>,
-    /// The Secret with the credentials for this store, in the namespace of this object and in every cluster, as environment variables such
-    /// as AWS_ACCESS_KEY_ID; on machines the file `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure.
-    /// Absent: the credentials of the agents.
+    /// The name of the Secret with the credentials for this store, as environment variables such as AWS_ACCESS_KEY_ID.
+    /// It must exist in the namespace of this object, in every cluster. On machines it is the file
+    /// `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure. Absent: the credentials of
+    /// the agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), extend("x-kubernetes-validations" = rules::secret()))]
     pub credentials: Option<String>,
-    /// No voter is removed while there are changes for longer than so many seconds that no verified backup has. Absent: 900.
+    /// Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.
+    /// Absent: 900.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub max_age_seconds: Option<u32>,
-    /// Seconds from one full snapshot to the next, at least 600. Absent: 43200, twice a day.
+    /// Seconds between two full backups, at least 600. Absent: 43200, twice a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 600), extend("format" = "int32"))]
     pub full_interval_seconds: Option<u32>,
-    /// Changes are saved after so many seconds, at least 10. Absent: 60.
+    /// Seconds between two incremental backups, at least 10. Absent: 60.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10), extend("format" = "int32"))]
     pub changes_interval_seconds: Option<u32>,
 }
 
-/// What a person decided after a disaster.
+/// The operator's decision after a disaster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSection {
-    /// From what.
+    /// The source of the data. `Snapshot`: the newest backup. `Survivors`: the most recent data on the remaining disks,
+    /// as a rule without any loss. `Empty`: none, all data are given up.
     pub mode: RestoreChoice,
-    /// The uid of the federation and the epoch that begins, `<uid>/<epoch>`.
+    /// The uid of the federation and the new epoch, `<uid>/<epoch>`, as a confirmation.
     #[schemars(length(max = 64), extend("x-kubernetes-validations" = rules::confirmed()))]
     pub confirm: String,
-    /// Clusters that are gone for good, or that cannot be asked and serve nothing: they do not vote, and join if they come back.
+    /// Clusters that are permanently lost, or that are unreachable and serve no clients. They do not vote on the
+    /// restore, and join again if they return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)), extend("x-kubernetes-list-type" = "set"))]
     pub lost_sites: Option<Vec<String>>,
 }
 
-/// What a restored federation begins with.
+/// The initial data of a restored federation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RestoreChoice {
     /// The newest backup.
     Snapshot,
-    /// The data of the member that goes furthest, of those whose disks are left: as a rule nothing is lost.
+    /// The most recent data of the members whose disks are left: as a rule nothing is lost.
     Survivors,
-    /// Nothing: all data are given up.
+    /// None: all data are given up.
     Empty,
 }
 
-/// A human exception: only I3, I13 and I17 can be overridden, for one operation.
+/// An exception by the operator: only I3, I13 and I17 can be overridden, for one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = rules::exception()))]
@@ -332,7 +344,7 @@ pub fn snapshot_definition() -> CustomResourceDefinition {
 }
 
 fn installed(mut crd: CustomResourceDefinition, rules: &serde_json::Value) -> CustomResourceDefinition {
-    // Helm and kubectl must not delete every etcd with the definition.
+    // Helm must not delete the definition, and every etcd with it.
     crd.metadata.annotations.get_or_insert_default().insert("helm.sh/resource-policy".into(), "keep".into());
     for version in &mut crd.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
@@ -343,7 +355,7 @@ fn installed(mut crd: CustomResourceDefinition, rules: &serde_json::Value) -> Cu
     crd
 }
 
-/// Serde's defaults become the schema's; an API server would write them into the object.
+/// schemars copies the defaults of serde into the schema, and an API server would write them into the object.
 fn without_defaults(schema: &mut JSONSchemaProps) {
     schema.default = None;
     schema.properties.iter_mut().flat_map(|fields| fields.values_mut()).for_each(without_defaults);

@@ -1,11 +1,11 @@
-//! The CEL rules of the CRD. Their words are those of `core/federation/layout.rs`.
+//! The CEL rules of the CRD. Their messages match those of `core/federation/layout.rs`.
 
 use serde_json::{Value, json};
 
-/// A message that names a value. Not a number: the API server cannot tell how long `string(number)` gets, takes the worst for
-/// certain, and refuses the whole definition as too expensive.
+/// A rule whose message contains a value. It must not be a number: the API server cannot estimate the length of
+/// `string(number)`, assumes the worst case, and rejects the whole definition as too expensive.
 fn rule(rule: &str, message_expression: &str) -> Value {
-    // The plain message is what an API server shows if the expression fails; the rule itself would help nobody.
+    // An API server shows `message` if the expression fails; without it the user would see only the rule itself.
     json!({"rule": rule, "messageExpression": message_expression, "message": "is not valid; see `quorate validate`"})
 }
 
@@ -38,7 +38,7 @@ pub(super) fn member_ids() -> Value {
     }])
 }
 
-/// The id of a foreign etcd cluster.
+/// The id of an external etcd cluster.
 pub(super) fn cluster_id() -> Value {
     json!([rule(
         "self.matches('^[0-9a-fA-F]{1,16}$')",
@@ -54,7 +54,7 @@ pub(super) fn confirmed() -> Value {
     )])
 }
 
-/// Where backups go.
+/// The store of backups.
 pub(super) fn store() -> Value {
     json!([rule(
         "self.matches('^(s3|gs|az)://') || self.startsWith('file:///')",
@@ -70,7 +70,7 @@ pub(super) fn secret() -> Value {
     )])
 }
 
-/// How often something is saved, and how old it may be.
+/// Intervals between backups, and their maximum age.
 pub(super) fn intervals() -> Value {
     let age = "(has(self.maxAgeSeconds) ? self.maxAgeSeconds : 900)";
     let changes = "(has(self.changesIntervalSeconds) ? self.changesIntervalSeconds : 60)";
@@ -83,11 +83,11 @@ pub(super) fn intervals() -> Value {
     }])
 }
 
-/// Client URLs of a foreign etcd.
+/// Client URLs of an external etcd.
 pub(super) fn endpoints() -> Value {
     let form = "matches('^https://.+:[0-9]{1,5}$')";
     json!([
-        {"rule": "size(self) > 0", "message": "must name a client URL of each foreign member"},
+        {"rule": "size(self) > 0", "message": "must name a client URL of each external member"},
         rule(
             &format!("self.all(e, e.{form})"),
             &format!("'\"' + self.filter(e, !e.{form})[0] + '\" must have the form https://host:port'"),
@@ -95,7 +95,7 @@ pub(super) fn endpoints() -> Value {
     ])
 }
 
-/// The roots of a foreign etcd's peers.
+/// The root certificates of an external etcd's peers.
 pub(super) fn peer_ca() -> Value {
     json!([
         {
@@ -104,7 +104,7 @@ pub(super) fn peer_ca() -> Value {
         },
         {
             "rule": "self.contains('-----BEGIN CERTIFICATE-----')",
-            "message": "must hold the root of the foreign peers as PEM",
+            "message": "must contain the root certificate of the external peers as PEM",
         },
     ])
 }
@@ -127,7 +127,7 @@ pub(super) fn timers() -> Value {
     }])
 }
 
-/// Further flags of etcd.
+/// Additional flags of etcd.
 pub(super) fn flags() -> Value {
     let names: Vec<String> =
         quorate_core::federation::flags::names().map(|name| format!("'{name}'")).collect();
@@ -145,9 +145,9 @@ pub(super) fn exception() -> Value {
     ])
 }
 
-/// What can only be said with the name of the object: it is a part of host names, and no agent could serve one with a dot. A pod of a
-/// StatefulSet has a label with the name of that set and eleven letters more, which must not have more than 63 (kubernetes#64023); a set
-/// is called `<name>-<cluster>-<ordinal>`.
+/// Rules that need the name of the object. It becomes part of host names, and no agent could serve one with a dot. The
+/// pods of a StatefulSet have a label with the name of the set and eleven more characters, at most 63 in total
+/// (kubernetes#64023); a set is called `<name>-<cluster>-<ordinal>`.
 pub(super) fn object() -> Value {
     json!([
         {
@@ -161,7 +161,7 @@ pub(super) fn object() -> Value {
     ])
 }
 
-/// What can only be said of the spec as a whole: the arithmetic.
+/// Rules for the spec as a whole: the number of voters, and references between its fields.
 pub(super) fn spec() -> Value {
     let given = "self.clusters.map(c, has(c.members) ? c.members : 0).sum()";
     let open = "self.clusters.exists(c, !has(c.members))";
@@ -213,7 +213,7 @@ pub(super) fn spec() -> Value {
                 "!has(self.adopt) || !has(self.bootstrap) || !has({skipped}) || \
                  !{skipped}.exists(s, s == self.adopt.cluster)"
             ),
-            "self.adopt.cluster + ' speaks for the foreign members; it cannot be skipped'",
+            "self.adopt.cluster + ' manages the external members; it cannot be skipped'",
         ),
     ])
 }

@@ -1,4 +1,4 @@
-//! `EtcdSnapshot`: somebody wants everything saved now, and sees when it is.
+//! `EtcdSnapshot`: an on-demand backup, whose status shows when it is complete.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ConditionEntry;
 
-/// Asks for everything that an etcd holds at this moment to be saved. Applied in one cluster; the copies lie in several. It may be
-/// deleted at any time: the copies go when they are old.
+/// Requests a backup of everything that an etcd holds at this moment. Apply it in one cluster; copies are kept in
+/// several. It can be deleted at any time: the copies are pruned when they are old.
 #[derive(CustomResource, Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[kube(
@@ -27,7 +27,7 @@ use super::ConditionEntry;
     printcolumn = r#"{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}"#
 )]
 pub struct EtcdSnapshotSpec {
-    /// The `FederatedEtcd` of this namespace. Another moment is another object.
+    /// The name of the `FederatedEtcd`, in the same namespace. Create another EtcdSnapshot for a later moment.
     #[schemars(
         length(min = 1, max = 63),
         extend("x-kubernetes-validations" = [{"rule": "self == oldSelf", "message": "make another EtcdSnapshot"}])
@@ -35,14 +35,14 @@ pub struct EtcdSnapshotSpec {
     pub federation: String,
 }
 
-/// How far it is.
+/// The progress of the backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSnapshotStatus {
-    /// Everything up to this revision is to be saved: what the etcd had when it was asked for.
+    /// The revision that the backup must reach: that of the etcd at the time of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// The sites that hold it.
+    /// The sites that hold the backup.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<String>,
     /// `Saved` is True once enough sites hold it.

@@ -1,5 +1,5 @@
-//! The status of a `FederatedEtcd`: the same picture in every cluster. Nothing here moves by itself: ages and indices
-//! are only in the HTTP view.
+//! The status of a `FederatedEtcd`, the same in every cluster. It contains no values that change all the time: ages and
+//! indices are only in the JSON API of the agent.
 
 use quorate_core::condition::{
     ArithmeticStatus, BackupStatus, Condition, ConditionStatus, MemberStatus, PlanLine, SiteStatus, Status,
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FederatedEtcdStatus {
-    /// The generation of the object that this status was made from.
+    /// The generation of the object that this status belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// What the printer columns show.
@@ -22,12 +22,12 @@ pub struct FederatedEtcdStatus {
     pub namespace: String,
     /// Name of the federation.
     pub name: String,
-    /// The site that says this.
+    /// The site that reports this status.
     pub observed_from: String,
-    /// The federation's uid, minted by the bootstrap ballot.
+    /// The federation's uid, created by the bootstrap ballot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
-    /// It rises only by restore or forced recovery.
+    /// The epoch. It increases only with a restore or a forced recovery.
     #[schemars(extend("format" = "int64"))]
     pub epoch: u64,
     /// The number of the effective spec; not metadata.generation, which differs per cluster.
@@ -42,7 +42,7 @@ pub struct FederatedEtcdStatus {
     /// Conditions by type.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<ConditionEntry>,
-    /// Room for losses.
+    /// Quorum and fault tolerance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arithmetic: Option<Arithmetic>,
     /// etcd's timers, the same in every site.
@@ -51,33 +51,33 @@ pub struct FederatedEtcdStatus {
     /// The members of the etcd.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<Member>,
-    /// The leading member's id.
+    /// The id of the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The site whose agent changes the membership now: the one beside the raft leader.
+    /// The site whose agent currently changes the membership: the one beside the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub executor: Option<String>,
-    /// The intent that is open or was last.
+    /// The pending intent, or the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<String>,
     /// The running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// What will be done, step by step.
+    /// The planned steps.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub plan: Vec<PlanStep>,
-    /// What is decided now, or why nothing happens.
+    /// The current decision, or why quorate waits.
     pub decision: String,
     /// The reason of a wait or refusal, for `quorate explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// The sites as seen from here.
+    /// The sites as seen from this cluster.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<Site>,
     /// Backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// Client endpoints of the voters; those that the spec takes out come last.
+    /// Client endpoints of the voters; those that will be removed come last.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub endpoints: Vec<String>,
 }
@@ -90,7 +90,7 @@ pub struct Summary {
     pub clusters: String,
     /// Alive voters of all voters.
     pub voters: String,
-    /// The leading member by name.
+    /// The name of the raft leader.
     pub leader: String,
 }
 
@@ -103,11 +103,11 @@ pub struct ConditionEntry {
     pub kind: String,
     /// True, False or Unknown.
     pub status: String,
-    /// One word, never empty.
+    /// The reason code, never empty.
     pub reason: String,
-    /// The sentence.
+    /// The explanation.
     pub message: String,
-    /// The generation of the object that it was made from.
+    /// The generation of the object that it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// When `status` last changed.
@@ -116,7 +116,7 @@ pub struct ConditionEntry {
     pub last_transition_time: Option<String>,
 }
 
-/// Room for losses.
+/// Quorum and fault tolerance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Arithmetic {
@@ -129,9 +129,9 @@ pub struct Arithmetic {
     /// The majority that writes need.
     #[schemars(extend("format" = "int32"))]
     pub quorum: usize,
-    /// alive - quorum; negative: writes have stopped.
+    /// `alive` minus `quorum`. If it is negative, writes have stopped.
     pub margin: i64,
-    /// How many more members may be lost.
+    /// How many more members can fail without stopping writes.
     #[schemars(extend("format" = "int32"))]
     pub can_lose_members: usize,
     /// Zones whose loss now would not stop writes.
@@ -151,7 +151,7 @@ pub struct Timing {
     /// Election timeout in milliseconds.
     #[schemars(extend("format" = "int32"))]
     pub election_ms: u32,
-    /// The measured round-trip time that they were chosen for, in milliseconds; absent if the spec gives both.
+    /// The measured round-trip time for which they were chosen, in milliseconds; absent if the spec sets both.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub rtt_ms: Option<u32>,
@@ -184,7 +184,7 @@ pub struct Member {
     pub db_size: u64,
     /// Its etcd's version.
     pub version: String,
-    /// It leads.
+    /// Whether it is the raft leader.
     pub leader: bool,
 }
 
@@ -196,47 +196,47 @@ pub struct PlanStep {
     pub step: String,
     /// Its operation, as an override names it.
     pub operation: String,
-    /// The arithmetic before.
+    /// Quorum and fault tolerance before the step.
     pub before: String,
-    /// The arithmetic after.
+    /// Quorum and fault tolerance after the step.
     pub after: String,
     /// What it waits for.
     pub waits: Vec<String>,
-    /// What to know of the state that it leaves: an even number of voters, sites whose loss would stop writes.
+    /// Properties of the state after the step: an even number of voters, sites whose loss would stop writes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
 }
 
-/// Why nothing happens.
+/// Why quorate waits or refuses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Reason {
-    /// The word.
+    /// The reason code, for `quorate explain`.
     pub code: String,
-    /// The member it is about.
+    /// The affected member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// The site it is about.
+    /// The affected site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// What there is.
+    /// The current number.
     #[schemars(extend("format" = "int64"))]
     pub have: u64,
-    /// What would be needed.
+    /// The required number.
     #[schemars(extend("format" = "int64"))]
     pub need: u64,
-    /// The place on that site's host.
+    /// The affected place on the host of that site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<String>,
 }
 
-/// One site as seen from here.
+/// One site as seen from this cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Site {
-    /// The site.
+    /// The name of the site.
     pub name: String,
-    /// Its agent is heard.
+    /// Whether its agent is reachable.
     pub reachable: bool,
     /// Digest of the spec that it holds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -249,11 +249,11 @@ pub struct Site {
 pub struct Backup {
     /// Whether backups are made.
     pub enabled: bool,
-    /// Up to this revision everything is saved at each of the sites.
+    /// Each of `sites` has a backup up to this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int64"))]
     pub revision: Option<u64>,
-    /// When it was saved, in seconds since 1970.
+    /// When it was made, in seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int64"))]
     pub saved_at: Option<u64>,
@@ -264,10 +264,10 @@ pub struct Backup {
 }
 
 impl FederatedEtcdStatus {
-    /// The status of core in the words of the CRD. `previous` keeps the times of conditions that did not flip; `now` is
-    /// the time (RFC 3339) for those that did.
+    /// Converts the status of `core`. Conditions whose status has not changed keep their time from `previous`; the
+    /// others get `now` (RFC 3339).
     pub fn from_core(status: &Status, generation: Option<i64>, previous: Option<&Self>, now: &str) -> Self {
-        // Without `..`: a new field must be thought of here.
+        // Without `..`, so that a new field is a compile error here.
         let Status {
             namespace,
             name,

@@ -58,12 +58,12 @@ fn schema_names(schema: &Value, path: &str, found: &mut BTreeSet<String>) {
 
 #[test]
 fn the_crd_has_the_fields_of_core_and_no_others() {
-    // core refuses unknown fields, and gives every one back.
+    // core refuses unknown fields and returns every known one.
     let spec: Spec = serde_json::from_value(full()).unwrap();
     assert_eq!(serde_json::to_value(&spec).unwrap(), full());
     let (mut ours, mut theirs) = (BTreeSet::new(), BTreeSet::new());
     schema_names(&schema(&definition(), "spec"), "spec", &mut ours);
-    // How members run in one cluster is nothing that sites agree on.
+    // The settings of members on Kubernetes are not part of what the sites agree on.
     ours.retain(|name| !name.split('.').any(|field| field == "kubernetes"));
     names(&full(), "spec", &mut theirs);
     assert_eq!(ours, theirs);
@@ -105,7 +105,7 @@ fn the_status_of_core_fits_the_schema() {
     let missing: Vec<_> = theirs.difference(&found).collect();
     assert!(missing.is_empty(), "{missing:?}");
 
-    // Times of conditions move only when the status flips.
+    // Times of conditions change only with their status.
     let flipped = &mut ours.conditions[0];
     flipped.status = if flipped.status == "True" { "False".to_owned() } else { "True".to_owned() };
     let later = FederatedEtcdStatus::from_core(&status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
@@ -120,7 +120,7 @@ fn check(schema: &Value, path: &str) {
     for key in ["anyOf", "oneOf", "allOf", "not"] {
         assert!(schema.get(key).is_none(), "{path} has {key}");
     }
-    // Others are ignored with a warning to whoever applies the definition.
+    // An API server ignores others, with a warning to the user who applies the definition.
     let known = |format: &Value| ["int32", "int64", "date-time"].iter().any(|known| format == known);
     assert!(schema.get("format").is_none_or(known), "{path}: {schema}");
     schema.get("items").into_iter().for_each(|items| check(items, path));
@@ -162,11 +162,11 @@ fn cel_and_core_use_the_same_words() {
         " voters sits in one of them; ",
         "add a third cluster with one voter",
         " is not one of spec.clusters",
-        " speaks for the foreign members; it cannot be skipped",
-        "must name a client URL of each foreign member",
+        " manages the external members; it cannot be skipped",
+        "must name a client URL of each external member",
         " must have the form https://host:port",
         "holds a private key; it must hold certificates only",
-        "must hold the root of the foreign peers as PEM",
+        "must contain the root certificate of the external peers as PEM",
         " must begin with s3://, gs://, az:// or file:///",
         " is no name of a Secret",
         "credentials are for a store; name it too",

@@ -1,4 +1,4 @@
-//! Any bytes for everything that agents read from each other, from members and from people: `make fuzz`.
+//! Fuzz target for everything that agents read from other agents, from members and from users: `make fuzz`.
 
 #![no_main]
 
@@ -32,7 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
         11 => drop(config::parse(text())),
         _ => {
             for manifest in manifest::parse(text()).into_iter().flatten() {
-                // What was read has to be understood, or refused with a reason.
+                // Every spec that was read must have a layout, or be refused with a reason.
                 let _ = manifest.spec.layout();
             }
         }

@@ -15,32 +15,32 @@ use super::target::load;
 use crate::failure::{Exit, Failure};
 use crate::output::print;
 
-/// The agent of one site. Its members and their etcds outlive it, so it can be restarted at any time.
+/// Run the agent of one site. Its etcd members keep running without it, so it can be restarted at any time
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate agent --config /etc/quorate/quorate.yaml
   $ QUORATE_LOG_LEVEL=debug quorate agent --config quorate.yaml --print-config
-  $ quorate agent --config quorate.yaml --stop-members    # stop every etcd of this site, then end")]
+  $ quorate agent --config quorate.yaml --stop-members    # also stop every etcd of this site when it stops")]
 pub(super) struct Args {
-    /// The configuration of the site
+    /// Configuration file of the site
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
     config: PathBuf,
-    /// Stop the members too when the agent stops
+    /// Also stop the etcd members when the agent stops
     #[arg(long)]
     stop_members: bool,
-    /// Print the effective configuration (flags, environment, file, defaults) and end
+    /// Print the effective configuration (flags, environment, file, defaults) and exit
     #[arg(long)]
     print_config: bool,
-    /// Override the level of the log
+    /// Log level; overrides the configuration
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// The form of the log
+    /// Log format
     #[arg(long, value_name = "json|text", default_value = "json")]
     log_format: Format,
 }
 
-/// Loops of federations and connections end within this; what does not is cut off, and found again at the next start.
+/// Time limit for reconcile loops and connections on shutdown. The rest is aborted, and the next start resumes it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) fn run(args: &Args) -> Outcome {
@@ -76,7 +76,7 @@ fn failure(error: Error) -> Failure {
             }
         }
         Error::Pki(_) => {
-            Failure::new(Exit::Usage, error).hint("`quorate mesh init` makes the certificates of a site")
+            Failure::new(Exit::Usage, error).hint("`quorate mesh init` creates the certificates of a site")
         }
         Error::Cluster(_) | Error::Tls(_) | Error::Peer(_) | Error::Listen { .. } | Error::Socket { .. } => {
             Failure::new(Exit::Usage, error)

@@ -1,4 +1,4 @@
-//! `quorate apply`: a changed file, its plan first, and then the wait until it is done.
+//! `quorate apply`: shows the plan for a changed file, writes it and waits until the members match it.
 
 mod file;
 mod preview;
@@ -23,11 +23,11 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::{Plain, json, print};
 
-/// Put a FederatedEtcd into force at this site: shows the plan first, asks, writes the file, waits until it is done
+/// Apply a FederatedEtcd at this site: show the plan, ask for confirmation, write the file, wait until it is done
 ///
-/// The difference to what is in force and the plan come before anything else; the file goes into the agent's manifest folder
-/// as a whole or not at all. The same file is needed at every site that it names: run it there too, with the same bytes. A changed file becomes
-/// effective when the sites of a majority of the voters and more than half of its own sites hold it.
+/// First it shows the difference to the effective spec and the plan. Then it writes the file into the agent's manifest folder,
+/// atomically. Every site that the file names needs the same file: run the command there too. A changed file becomes effective
+/// when the sites of a majority of the voters and more than half of the sites that it names hold it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -37,37 +37,37 @@ Examples:
   $ quorate apply -f main.yaml --dry-run -o json | jq '.[].plan'
   $ quorate apply -f main.yaml --context east --context west --context north   # in all of these Kubernetes clusters
 
-Exit codes: 3 if a rule refuses what the file asks for, 5 if it was not done in time; see `quorate --help` for the others.")]
+Exit codes: 3 if a rule refuses the change, 5 after a timeout; see `quorate --help` for the others.")]
 pub(super) struct Args {
     /// YAML with FederatedEtcd objects; - for stdin
     #[arg(short, long, value_name = "FILE")]
     file: String,
-    /// Show what would be done, and end
+    /// Show the plan only
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Write the file even if its plan ends with a refusal; the refused step is not taken all the same
+    /// Write the file even if a rule refuses a step of its plan; that step is still not taken
     #[arg(long)]
     even_if_refused: bool,
     #[command(flatten)]
     patience: Patience,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
     target: Target,
 }
 
-/// For how long the command goes on.
+/// How long the command waits.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Patience {
-    /// Wait until the members are as wished
+    /// Wait until the members match the file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
           default_missing_value = "true", action = clap::ArgAction::Set)]
     wait: bool,
-    /// Wait no longer than this
+    /// Time limit of the wait
     #[arg(long, value_name = "SECONDS", default_value_t = 900)]
     timeout: u64,
 }
@@ -84,8 +84,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     let refused = changes().any(|preview| preview.refusal().is_some());
     if refused && !dry_run && !even_if_refused {
-        let message = "nothing was written: a rule refuses what the file asks for";
-        let hint = "change the file as the plan says; with --even-if-refused it is written, and the refused step waits";
+        let message = "not applied: a rule refuses the change";
+        let hint = "change the file as the plan says; --even-if-refused writes it anyway, and the refused step waits";
         return Err(Failure::message(Exit::Unsafe, message).hint(hint));
     }
     let done = if dry_run { Done::default() } else { put(client, &previews, yes, output, patience).await? };
@@ -100,12 +100,12 @@ pub(super) async fn run(args: Args) -> Outcome {
     Ok(if refused && dry_run { ExitCode::from(Exit::Unsafe as u8) } else { ExitCode::SUCCESS })
 }
 
-/// What became of some documents.
+/// What was written, and the result of the wait.
 #[derive(Debug, Default)]
 pub(super) struct Done {
     /// Where something was written.
     pub(super) written: Vec<String>,
-    /// A line for each federation that is as wished; none if nobody waited.
+    /// A line for each federation that is up to date; none without a wait.
     pub(super) lines: Option<Vec<String>>,
 }
 
@@ -116,7 +116,7 @@ impl Done {
     }
 }
 
-/// Asks, writes what is new into its places, and waits for all.
+/// Asks for confirmation, writes the changed documents, and waits for all.
 pub(super) async fn put(
     client: &Client,
     previews: &[Preview],
@@ -143,13 +143,13 @@ pub(super) fn for_all(clients: &[Client], mut previews: Vec<Preview>) -> Vec<Pre
     let pods: Vec<_> = clients.iter().filter_map(Client::pod).cloned().collect();
     for preview in previews.iter_mut().filter(|_| !pods.is_empty()) {
         preview.place = Place::Clusters(pods.clone());
-        // What this one holds says nothing of the others.
+        // The other clusters may hold something else.
         preview.unchanged &= pods.len() == 1;
     }
     previews
 }
 
-/// Reads all federations of a file and foresees each, as the site of one agent sees it.
+/// Reads all federations of a file and plans each, as seen from the site of one agent.
 pub(super) async fn previews(client: &Client, file: &str, text: &str) -> Result<Vec<Preview>, Failure> {
     let bad = |problems: &[quorate_api::Problem]| {
         let text = mistakes(file, problems);
@@ -183,9 +183,13 @@ fn confirm(yes: bool, output: Plain) -> Result<(), Failure> {
     if yes {
         return Ok(());
     }
-    let hint = "look at it with --dry-run, then say --yes";
+    let hint = "check the plan with --dry-run, then use --yes";
     if !std::io::stdin().is_terminal() || output != Plain::Table {
-        return Err(Failure::message(Exit::Usage, "nothing was written: nobody can be asked here").hint(hint));
+        return Err(Failure::message(
+            Exit::Usage,
+            "not applied: cannot ask for confirmation without a terminal",
+        )
+        .hint(hint));
     }
     eprint!("\nWrite it? [y/N] ");
     let mut answer = String::new();
@@ -193,10 +197,10 @@ fn confirm(yes: bool, output: Plain) -> Result<(), Failure> {
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }
-    Err(Failure::message(Exit::Usage, "nothing was written").hint(hint))
+    Err(Failure::message(Exit::Usage, "not applied").hint(hint))
 }
 
-/// Writes the document into its place, as a whole or not at all.
+/// Writes the document atomically.
 async fn write(preview: &Preview) -> Result<(), Failure> {
     let path = match &preview.place {
         Place::New(path) | Place::Known(path) => path,

@@ -6,16 +6,17 @@ use std::process::ExitCode;
 use super::Outcome;
 use super::target::Target;
 
-/// Print the answer of the agent to a path of its API: its code on a line of its own, then the body. `--context` runs this
-/// beside the agent of a cluster.
+/// Request a path of the agent's API; print the status code on the first line, then the body
+///
+/// With --context, other commands run this one in the pod of the agent.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate ask /v1/federations")]
 pub(super) struct Args {
-    /// The path
+    /// Path of the API
     path: String,
-    /// Ask for something to be done
+    /// Send a POST request, which starts an action
     #[arg(long)]
     post: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `quorate support-bundle`: what a helper needs to see, and nothing that would hurt to be seen.
+//! `quorate support-bundle`: the data that are needed to diagnose a site, without secrets.
 
 mod collect;
 mod redact;
@@ -19,22 +19,23 @@ use crate::output::print;
 use crate::output::progress::Spinner;
 use crate::output::table::{bytes, count};
 
-/// Put everything that helps to understand this site into one file, without secrets
+/// Collect diagnostic data of this site in one file, without secrets
 ///
-/// Status, views, events, configuration, manifests, the ends of logs, metrics, versions, and what the doctor found. Private keys, join tokens and the data of users are left out; README.md in the bundle lists what was left out, and why.
-/// Look through it before you hand it on: names of sites, hosts and addresses are in it.
+/// It contains status, views, events, configuration, manifests, the ends of logs, metrics, versions, and the findings
+/// of `quorate doctor`. Private keys, join tokens and user data are left out; README.md in the bundle lists what was
+/// left out, and why. Check it before you share it: it contains names of sites, hosts and addresses.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate support-bundle
   $ quorate support-bundle --config /etc/quorate/quorate.yaml -o east.tar.zst
   $ quorate support-bundle --context east -o east.tar.zst              # of a Kubernetes cluster
-  $ quorate support-bundle -o east/ --log /var/log/quorate/agent.log   # a folder; and another log")]
+  $ quorate support-bundle -o east/ --log /var/log/quorate/agent.log   # as a folder, with another log")]
 pub(super) struct Args {
-    /// A file that ends with .tar.zst, a folder, or - for stdout [default: quorate-support-SITE-TIME.tar.zst here]
+    /// A file that ends with .tar.zst, a new folder, or - for stdout [default: ./quorate-support-SITE-TIME.tar.zst]
     #[arg(short, long, value_name = "FILE|DIR")]
     output: Option<PathBuf>,
-    /// Another log whose end goes into the bundle; the agent's last lines are in it anyway
+    /// Include the end of this log too; the last lines of the agent's log are always included
     #[arg(long, value_name = "FILE")]
     log: Vec<PathBuf>,
     #[command(flatten)]
@@ -66,11 +67,11 @@ pub(super) async fn run(args: Args) -> Outcome {
         count(bundle.files.len(), "file"),
         bytes(size as u64)
     ));
-    eprintln!("Look through it before you hand it on; README.md in it lists what was left out, and why.");
+    eprintln!("Check it before you share it; README.md in it lists what was left out, and why.");
     Ok(ExitCode::SUCCESS)
 }
 
 fn unwritten(path: &Path, error: std::io::Error) -> Failure {
     let error = anyhow::Error::new(error).context(format!("cannot write {}", path.display()));
-    Failure::new(Exit::Usage, error).hint("name another place with -o")
+    Failure::new(Exit::Usage, error).hint("choose another path with -o")
 }

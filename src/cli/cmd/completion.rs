@@ -50,7 +50,7 @@ mod tests {
         }
     }
 
-    /// What a real bash offers for these words.
+    /// The completions that a real bash offers for these words.
     fn offered(words: &[&str]) -> Vec<String> {
         let script = script(Shell::Bash);
         let quoted: Vec<String> = words.iter().map(|word| format!("'{word}'")).collect();

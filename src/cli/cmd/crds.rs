@@ -15,18 +15,18 @@ Examples:
   $ quorate crds | kubectl apply --server-side -f -
   $ quorate crds -o json")]
 pub(super) struct Args {
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Form,
 }
 
-/// Definitions have no table.
+/// The output formats; there is no table.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum Form {
-    /// As it is applied.
+    /// YAML, for `kubectl apply`
     #[default]
     Yaml,
-    /// The same for programs.
+    /// JSON
     Json,
 }
 

@@ -1,4 +1,4 @@
-//! `quorate diff`: what a file would change, at each site that is asked.
+//! `quorate diff`: what a file would change at each site.
 
 use std::process::ExitCode;
 
@@ -10,9 +10,9 @@ use super::target::Target;
 use super::validate::read;
 use crate::output::{Plain, json, print};
 
-/// The difference between a file and what is in force
+/// Show the difference between a file and the effective spec
 ///
-/// Nothing is changed. With several clusters each one is compared: they should all say the same.
+/// Nothing is changed. With several clusters each one is compared; the result should be the same everywhere.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -24,7 +24,7 @@ pub(super) struct Args {
     /// YAML with FederatedEtcd objects; - for stdin
     #[arg(short, long, value_name = "FILE")]
     file: String,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `quorate doctor`: gathers facts, lets core judge them, and shows what was found.
+//! `quorate doctor`: gathers facts, lets core evaluate them, and shows the findings.
 
 pub(super) mod host;
 
@@ -21,21 +21,21 @@ use crate::output::progress::Spinner;
 use crate::output::table::{bytes, count, table, wrap};
 use crate::output::{Plain, json, print};
 
-/// What is wrong here, and what helps: links, certificates, files, clocks, versions, disks, etcds
+/// Diagnose this site: links, certificates, files, clocks, versions, disks and etcd programs, with a remedy for each fault
 ///
-/// It looks from this site: run it at every site that something is wrong with. Nothing is changed. A clock that is wrong is
-/// only a warning, because no decision rests on it.
+/// It checks what it can reach from this site: run it at every site with a fault. Nothing is changed. A wrong clock is only a
+/// warning, because no decision depends on it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate doctor
-  $ quorate doctor --config /etc/quorate/quorate.yaml   # looks at certificates and etcds too, where it names other folders
+  $ quorate doctor --config /etc/quorate/quorate.yaml   # for certificates and etcd programs in other folders
   $ quorate doctor --context east                       # in a Kubernetes cluster
   $ quorate doctor -o json | jq '.findings[] | select(.severity == \"error\")'
 
 Exit codes: 0 nothing is wrong, 1 warnings, 2 errors.")]
 pub(super) struct Args {
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
@@ -46,13 +46,13 @@ pub(super) async fn run(args: Args) -> Outcome {
     let Args { output, target } = args;
     let client = target.client()?;
     if let Some(pod) = client.pod() {
-        // It looks at the machine of the agent too.
+        // It checks the agent's machine too.
         let form = output.to_possible_value();
         let form = form.as_ref().map_or("table", |form| form.get_name());
         return pod.run(&["doctor", "--output", form], Stdio::inherit()).await;
     }
     let config = target.config()?;
-    let spinner = Spinner::start("looking at links, certificates and disks");
+    let spinner = Spinner::start("checking links, certificates and disks");
     let facts = gather(&client, config.as_ref(), target.state_dir(config.as_ref())).await?;
     drop(spinner);
     let findings = examine(&facts);
@@ -68,7 +68,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     }))
 }
 
-/// Everything that can be found out from here. An agent that does not answer is a fact too.
+/// Everything that can be found out from here. An agent that does not answer is also a fact.
 pub(super) async fn gather(
     client: &Client,
     config: Option<&SiteConfig>,
@@ -122,7 +122,7 @@ fn verdict(findings: &[Finding]) -> String {
     let of = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let (errors, warnings) = (of(Severity::Error), of(Severity::Warning));
     let mut text = match (errors, warnings) {
-        (0, 0) => "nothing is wrong\n".to_owned(),
+        (0, 0) => "no faults found\n".to_owned(),
         (0, n) => format!("{}\n", count(n, "warning")),
         (n, 0) => format!("{}\n", count(n, "error")),
         (n, m) => format!("{}, {}\n", count(n, "error"), count(m, "warning")),
@@ -152,7 +152,7 @@ fn rtt(us: Option<u64>) -> String {
     us.map(|us| format!("{}.{} ms", us / 1000, us % 1000 / 100)).unwrap_or_default()
 }
 
-/// Who hears whom: rows hear, columns are heard.
+/// Which agent receives messages from which: rows receive, columns send.
 fn agents(agent: &SiteReport) -> String {
     let mut names: Vec<&str> = agent.peers.iter().map(|peer| peer.name.as_str()).collect();
     names.push(&agent.site);
@@ -166,7 +166,7 @@ fn agents(agent: &SiteReport) -> String {
             (peer.and_then(|peer| peer.age_ms), peer.and_then(|peer| peer.rtt_us))
         } else {
             let peer = agent.peers.iter().find(|peer| peer.name == from);
-            // What a site that is silent said once is not worth more than nothing.
+            // The last report of an unreachable site is outdated.
             let Some(peer) = peer.filter(|peer| peer.age_ms.is_some_and(|age| age < 30_000)) else {
                 return "?".to_owned();
             };
@@ -178,7 +178,7 @@ fn agents(agent: &SiteReport) -> String {
             rtt => format!("{rtt}, {} ago", ago(age)),
         }
     };
-    let headings: Vec<String> = std::iter::once("AGENT HEARS".to_owned())
+    let headings: Vec<String> = std::iter::once("AGENT REACHES".to_owned())
         .chain(names.iter().map(|name| name.to_uppercase()))
         .collect();
     let row = |from: &&str| {

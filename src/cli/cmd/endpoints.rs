@@ -18,35 +18,34 @@ use crate::output::{Plain, json, print, quote};
 
 /// Print the client endpoints of an etcd, for clients that take a list
 ///
-/// A client that knows all of them goes on when one member is lost. Members that stay come first, those that are about to
-/// be removed come last.
+/// A client that knows all endpoints keeps working when one member fails. Members that will be removed come last.
 ///
-/// With --shell they are printed as variables that `etcdctl` reads, with a certificate: on the machine of a site one for the
-/// user `root` is made, elsewhere --certs names one.
+/// --shell prints them as environment variables for `etcdctl`, together with a certificate: on the machine of a site it
+/// creates one for etcd's user `root`, elsewhere --certs names one.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate endpoints etcd/main
-  $ eval \"$(quorate endpoints --shell)\" && etcdctl member list     # as root on the machine of a site
+  $ eval \"$(quorate endpoints --shell)\" && etcdctl member list     # on the machine of a site, as etcd's user root
   $ quorate endpoints etcd/main --context east -o json
   $ quorate endpoints etcd/main --context east --shell --certs ./main-client-tls")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// What to print: one URL a line, or an object
+    /// Output format: one URL per line, or an object
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     /// Print lines for a shell: ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY
     #[arg(long, conflicts_with = "output")]
     shell: bool,
-    /// The folder with the certificate to use: ca.crt, tls.crt and tls.key, as in the Secret NAME-client-tls of a Kubernetes cluster
+    /// Folder with the certificate: ca.crt, tls.crt and tls.key, as in the Secret NAME-client-tls on Kubernetes
     #[arg(long, value_name = "DIR", requires = "shell")]
     certs: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
 }
 
-/// What is printed.
+/// The output.
 #[derive(Debug, PartialEq, Eq, serde::Serialize)]
 struct Known {
     /// `NAMESPACE/NAME`.
@@ -64,7 +63,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         Ok(status) => Known { federation: full_name(&status), endpoints: status.endpoints },
         Err(failure) if here && matches!(failure.exit, Exit::Unreachable | Exit::Timeout) => {
             let Some(known) = listed(state_dir, federation.as_deref()).await else { return Err(failure) };
-            eprintln!("note: the agent does not answer; this is the list of etcd itself");
+            eprintln!("note: the agent does not answer; these endpoints are from etcd's member list");
             known
         }
         Err(failure) => return Err(failure),
@@ -72,7 +71,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     if known.endpoints.is_empty() {
         let message = format!("{} has no endpoints: no voter is known yet", known.federation);
         return Err(Failure::message(Exit::Unreachable, message)
-            .hint("`quorate status` says what it waits for; another site may know more"));
+            .hint("`quorate status` shows what it waits for; another site may know more"));
     }
     if !shell {
         print(&render(&known, output)?);
@@ -85,7 +84,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     if credentials.is_none() {
         eprintln!(
-            "note: no certificate; save ca.crt, tls.crt and tls.key of Secret {}-client-tls in a folder, and name it with --certs",
+            "note: no certificate; save ca.crt, tls.crt and tls.key of Secret {}-client-tls in a folder, and use it with --certs",
             known.federation
         );
     }
@@ -101,7 +100,7 @@ fn render(known: &Known, output: Plain) -> Result<String, Failure> {
     }
 }
 
-/// What `etcdctl` reads. Other sites say where their members are, and a shell evaluates it: so each value is quoted.
+/// Environment variables for `etcdctl`. A shell evaluates them, and the URLs come from other sites: they are quoted.
 fn variables(known: &Known, credentials: Option<&Credentials>) -> String {
     let mut all = vec![("ENDPOINTS", OsString::from(known.endpoints.join(",")))];
     if let Some(Credentials { root, pair }) = credentials {

@@ -1,4 +1,4 @@
-//! `quorate explain`, and the pages in `docs/reference/reasons`: the same words, as text and as Markdown.
+//! `quorate explain`, and the sections of `docs/reference/reasons.md`.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::table::{table, wrap};
 use crate::output::{Plain, json, print};
 
-/// What a reason or rule means, and what a person can do about it.
+/// Explain a reason or rule, with the remedy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -22,7 +22,7 @@ Examples:
 pub(super) struct Args {
     /// A reason from a condition, an event or a metric, or a rule (I1 to I18)
     reason: Option<String>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -39,7 +39,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What is to be explained.
+/// The subject.
 enum Asked {
     All,
     One(Code),
@@ -81,28 +81,30 @@ fn ask(reason: Option<&str>) -> Result<Asked, Failure> {
     Err(Failure::message(Exit::Usage, format!("there is no reason {word:?}")).hint(hint))
 }
 
-/// The paragraphs of a page: a short heading for a terminal, a long one for Markdown, the text.
-fn paragraphs(code: Code) -> Vec<(&'static str, &'static str, String)> {
-    let one_line = |text: &str| text.trim().replace('\n', " ");
-    let mut all = vec![("means", "Meaning", one_line(code.meaning()))];
+fn meaning(code: Code) -> String {
+    code.meaning().trim().replace('\n', " ")
+}
+
+fn paragraphs(code: Code) -> Vec<(&'static str, String)> {
+    let mut all = vec![("meaning", meaning(code))];
     if let Some(rule) = code.rule() {
-        all.push(("rule", "Rule", format!("{rule}: {}", rule.title())));
+        all.push(("rule", format!("{rule}: {}", rule.title())));
     }
-    all.push(("message", "Message", placeholders(code.template())));
-    all.push(("by itself", "What quorate does by itself", code.meanwhile().to_owned()));
-    all.push(("remedy", "What to do", placeholders(code.remedy())));
+    all.push(("message", placeholders(code.template())));
+    all.push(("automatic", code.meanwhile().to_owned()));
+    all.push(("remedy", placeholders(code.remedy())));
     all
 }
 
 fn describe(code: Code) -> String {
     const INDENT: usize = 13;
     let mut text = format!("{}\n", code.name());
-    for (name, _, content) in paragraphs(code) {
+    for (name, content) in paragraphs(code) {
         let _ = writeln!(text, "  {name:<11}{}", wrap(&content, INDENT, 110).trim_start());
     }
     let widest = code.look().iter().map(|(command, _)| command.len()).max().unwrap_or(0);
     for (i, (command, shows)) in code.look().iter().enumerate() {
-        let name = if i == 0 { "look" } else { "" };
+        let name = if i == 0 { "see also" } else { "" };
         let _ = writeln!(text, "  {name:<11}{command:<widest$}   {shows}");
     }
     if let Some(runbook) = code.runbook() {
@@ -111,23 +113,14 @@ fn describe(code: Code) -> String {
     text
 }
 
-/// The page of a reason.
-pub(super) fn page(code: Code) -> String {
-    let mut text = format!("# {}\n", code.name());
-    for (_, heading, content) in paragraphs(code) {
-        let content = match heading {
-            "Message" => format!("`{content}`"),
-            "Rule" => format!("{content} ([all rules](../../concepts/rules.md))"),
-            _ => sentence(&content),
-        };
-        let _ = write!(text, "\n## {heading}\n\n{content}\n");
-    }
-    text.push_str("\n## Where to look further\n\n| command | shows |\n| --- | --- |\n");
-    for (command, shows) in code.look() {
-        let _ = writeln!(text, "| `{command}` | {shows} |");
-    }
+/// The section of a reason in the reference.
+pub(super) fn section(code: Code) -> String {
+    let rule = code.rule().map(|rule| format!(" Rule {rule}.")).unwrap_or_default();
+    let mut text = format!("### {}\n\n{}{rule}\n\n", code.name(), sentence(&meaning(code)));
+    let _ = writeln!(text, "* Message: `{}`", placeholders(code.template()));
+    let _ = writeln!(text, "* Remedy: {}", placeholders(code.remedy()).replace('<', "\\<"));
     if let Some(runbook) = code.runbook() {
-        let _ = write!(text, "\nRunbook: [{runbook}](../../runbooks/{runbook}.md)\n");
+        let _ = writeln!(text, "* Runbook: [{runbook}](../runbooks/{runbook}.md)");
     }
     text
 }
@@ -145,7 +138,7 @@ fn plain(code: Code) -> Value {
     json!({
         "reason": code.name(),
         "rule": code.rule().map(|rule| rule.to_string()),
-        "meaning": code.meaning().trim().replace('\n', " "),
+        "meaning": meaning(code),
         "message": placeholders(code.template()),
         "meanwhile": code.meanwhile(),
         "remedy": placeholders(code.remedy()),
@@ -154,7 +147,7 @@ fn plain(code: Code) -> Value {
     })
 }
 
-/// The blanks of a message as a reader sees them.
+/// The placeholders of a message as a reader sees them.
 fn placeholders(template: &str) -> String {
     let text = template.replace("{member}", "<member>").replace("{site}", "<site>");
     text.replace("{have}", "<n>").replace("{need}", "<needed>").replace("{place}", "<place>")
@@ -163,7 +156,7 @@ fn placeholders(template: &str) -> String {
 fn list() -> String {
     let row = |code: &Code| {
         let rule = code.rule().map(|rule| rule.to_string()).unwrap_or_default();
-        vec![code.name().to_owned(), rule, code.meaning().trim().replace('\n', " ")]
+        vec![code.name().to_owned(), rule, meaning(*code)]
     };
     table(0, &["REASON", "RULE", "MEANING"], Code::ALL.iter().map(row).collect())
 }
@@ -193,25 +186,7 @@ mod tests {
         insta::assert_snapshot!("reason", explain(Some("lostmemberunconfirmed")).unwrap());
         insta::assert_snapshot!("rule", explain(Some("i12")).unwrap());
         insta::assert_snapshot!("list", explain(None).unwrap());
-        insta::assert_snapshot!("page", page(Code::QuorumLost));
-    }
-
-    /// A page and a terminal say the same.
-    #[test]
-    fn nothing_is_said_in_one_place_only() {
-        let words = |text: &str| {
-            let letters = |c: char| if c.is_alphanumeric() { c.to_ascii_lowercase() } else { ' ' };
-            text.chars().map(letters).collect::<String>().split_whitespace().collect::<Vec<_>>().join(" ")
-        };
-        for code in Code::ALL.iter().copied() {
-            let (terminal, page) = (words(&describe(code)), words(&page(code)));
-            for (_, _, content) in paragraphs(code) {
-                assert!(terminal.contains(&words(&content)) && page.contains(&words(&content)), "{content}");
-            }
-            assert!(
-                code.look().iter().all(|(c, _)| terminal.contains(&words(c)) && page.contains(&words(c)))
-            );
-        }
+        insta::assert_snapshot!("section", section(Code::QuorumLost));
     }
 
     /// The commands that are named can be typed.

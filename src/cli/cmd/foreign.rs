@@ -1,11 +1,11 @@
-//! Client URLs of an etcd that quorate does not run, as etcdctl takes them. Pure.
+//! Parses client URLs of an external etcd in the forms that etcdctl accepts. Pure.
 
-/// Reads a list of endpoints. Without a scheme they are those of an etcd without TLS, unless something was said about certificates.
+/// Parses a list of endpoints. The default scheme is `https` if there are options for TLS, otherwise `http`.
 pub(in crate::cmd) fn endpoints(text: &str, tls: bool) -> Result<Vec<String>, String> {
     let scheme = if tls { "https" } else { "http" };
     let found: Vec<_> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     if found.is_empty() {
-        return Err(format!("{text:?} names no endpoint"));
+        return Err(format!("{text:?} contains no endpoint"));
     }
     found.into_iter().map(|part| endpoint(part, scheme)).collect()
 }
@@ -14,9 +14,9 @@ fn endpoint(text: &str, scheme: &str) -> Result<String, String> {
     let lower = text.to_ascii_lowercase();
     let (scheme, rest) = lower.split_once("://").unwrap_or((scheme, &lower));
     if scheme != "http" && scheme != "https" {
-        return Err(format!("{text:?}: only http:// and https:// lead to an etcd here"));
+        return Err(format!("{text:?}: only http:// and https:// are supported"));
     }
-    // What stands behind the port never mattered to etcdctl.
+    // Everything after the port is ignored, as by etcdctl.
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     let port = authority.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']'));
     match port {

@@ -11,27 +11,27 @@ use quorate_member::{HandOver, Options, Service};
 use super::Outcome;
 use crate::failure::{Exit, Failure};
 
-/// The supervisor of one etcd. The agent starts it; nobody else needs to.
+/// Run the supervisor of one etcd member; the agent does this automatically
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate member --config /var/lib/quorate/federations/etcd.main/members/main-east-0/member.json")]
 pub(super) struct Args {
-    /// What the agent wrote for it
+    /// Configuration of the member, written by the agent
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Let applications of other sites in at this port
+    /// Port for applications of other sites; without it they cannot connect
     #[arg(long, value_name = "PORT")]
     remote_clients: Option<u16>,
-    /// Go on for so many seconds after SIGTERM, not ready any more, until clients are led elsewhere
+    /// Keep etcd running for this time after SIGTERM, but report it as not ready, so that clients move to other members
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     hand_over: u8,
-    /// The form of the log
+    /// Log format
     #[arg(long, value_name = "json|text", default_value = "json")]
     log_format: Format,
 }
 
-/// etcd is stopped by then; what is left are connections.
+/// Time limit for open connections after etcd has stopped.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) fn run(args: &Args) -> Outcome {
@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         HandOver { remote_clients: *remote_clients, after: Duration::from_secs((*hand_over).into()) };
     let options = Options::load(config).map_err(|error| Failure::new(Exit::Usage, error))?;
     telemetry::init(*log_format, &options.log_level).map_err(|error| Failure::new(Exit::Usage, error))?;
-    // On the main thread: etcd gets its death signal when the thread that started it ends.
+    // On the main thread: the kernel kills etcd when the thread that started it ends (PR_SET_PDEATHSIG).
     super::runtime(false)?.block_on(async {
         let drain = Drain::new();
         drain.on_signals()?;

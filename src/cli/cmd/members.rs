@@ -8,16 +8,16 @@ use super::Outcome;
 use super::target::{Target, federations, full_name};
 use crate::output::{Format, json, print};
 
-/// The members of etcd: where each one is, whether it is alive, who leads.
+/// List the etcd members with their role, state and site
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate members etcd/main
-  $ quorate members -o wide             # with the ids, as `etcdctl member list` has them")]
+  $ quorate members -o wide             # with member ids and peer URLs, as in `etcdctl member list`")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
     #[command(flatten)]

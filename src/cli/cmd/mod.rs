@@ -1,4 +1,4 @@
-//! The subcommands: one file each. Nothing is decided here; agents and members decide.
+//! The subcommands, one file each. They contain no decisions: agents and members decide.
 
 mod adopt;
 mod agent;
@@ -38,7 +38,7 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand
 use crate::demo;
 use crate::failure::{EXIT_CODES, Exit, Failure};
 
-/// One etcd, kept quorate across Kubernetes clusters and zones.
+/// Run one etcd cluster across several Kubernetes clusters, availability zones or machines
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = version::short(), after_help = EXIT_CODES, disable_help_subcommand = true)]
 #[command(propagate_version = true, subcommand_required = true, arg_required_else_help = true)]
@@ -67,7 +67,7 @@ enum Sub {
     Adopt(adopt::Args),
     Agent(agent::Args),
     Member(member::Args),
-    /// See all of it on this machine: three sites with a real etcd, and what happens when parts are lost.
+    /// Run three sites with a real etcd on this machine, to try out failures, moves and recovery
     #[command(after_help = "\
 Examples:
   $ quorate demo
@@ -84,16 +84,16 @@ Examples:
     Generate(generate::Args),
 }
 
-/// What a command ends with.
+/// The result of a command.
 type Outcome = Result<ExitCode, Failure>;
 
 /// Runs the command that the arguments name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
-    // Before everything else: this process is about to become etcd, and its arguments are etcd's.
+    // This comes first: the process is about to exec etcd, and the other arguments are etcd's.
     if args.get(1).is_some_and(|arg| arg == quorate_member::process::helper::SUBCOMMAND) {
         let error = quorate_member::exec_etcd(args.into_iter().skip(2));
-        return Failure::new(Exit::Bug, anyhow::Error::new(error).context("cannot become etcd")).report();
+        return Failure::new(Exit::Bug, anyhow::Error::new(error).context("cannot execute etcd")).report();
     }
     if args.get(1).is_some_and(|arg| arg == quorate_member::segment::SUBCOMMAND) {
         let runtime = engine();
@@ -105,7 +105,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
         Ok(cli) => run(cli.command).unwrap_or_else(|failure| failure.report()),
         Err(error) => {
-            // Help and version are no errors; whatever is, is wrong usage.
+            // clap returns help and version as errors too; all others are wrong arguments.
             let code = if error.use_stderr() { Exit::Usage as u8 } else { 0 };
             let _ = error.print();
             ExitCode::from(code)
@@ -157,7 +157,7 @@ fn runtime(threads: bool) -> Result<tokio::runtime::Runtime, Failure> {
     Ok(builder(threads).build()?)
 }
 
-/// For work on backups. Threads that read small files would each keep memory for who reads large ones.
+/// For work on backups. Idle threads end soon: each keeps memory that other threads need to read large files.
 fn engine() -> Result<tokio::runtime::Runtime, Failure> {
     Ok(builder(true).thread_keep_alive(Duration::from_millis(50)).build()?)
 }
@@ -166,7 +166,7 @@ fn wait(work: impl Future<Output = Outcome>) -> Outcome {
     runtime(false)?.block_on(work)
 }
 
-/// The command line as it is called: `quorate`, or `kubectl quorate` if kubectl found us as a plugin.
+/// The command line under the name of the call: `quorate`, or `kubectl quorate` as a plugin of kubectl.
 fn command(program: Option<&Path>) -> Command {
     let plugin =
         program.and_then(Path::file_name).is_some_and(|name| name.to_string_lossy().starts_with("kubectl-"));
@@ -174,7 +174,7 @@ fn command(program: Option<&Path>) -> Command {
     if plugin { renamed(command.bin_name("kubectl quorate"), "kubectl quorate") } else { command }
 }
 
-/// Examples show the name that was typed.
+/// Replaces the name of the program in all examples.
 fn renamed(command: Command, name: &str) -> Command {
     let help =
         command.get_after_help().map(|help| help.to_string().replace("$ quorate", &format!("$ {name}")));

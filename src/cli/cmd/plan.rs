@@ -1,4 +1,4 @@
-//! `quorate plan`: what will be done and why not, and the lines with which a person can permit it.
+//! `quorate plan`: the planned steps, what blocks them, and the lines with which the operator can override a rule.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -13,9 +13,9 @@ use super::target::{Target, federations, full_name};
 use crate::output::table::{count, wrap};
 use crate::output::{Plain, json, print};
 
-/// What quorate will do, step by step, with the arithmetic before and after; what each step waits for.
+/// Show the next steps, with the quorum before and after each, and what they wait for.
 ///
-/// Nothing is changed. Where only a person can decide, the lines to paste into the FederatedEtcd are printed.
+/// Nothing is changed. Where only the operator can decide, it prints the lines to paste into the FederatedEtcd.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -24,7 +24,7 @@ Examples:
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
@@ -48,14 +48,14 @@ fn text(status: &Status) -> String {
     let name = full_name(status);
     let mut text = match (&status.reason, status.plan.len()) {
         (Some(reason), 0) => {
-            format!("{name}: nothing can be done now\n\n{}\n", wrap(&reason.to_string(), 2, 110))
+            format!("{name}: no step is possible now\n\n{}\n", wrap(&reason.to_string(), 2, 110))
         }
         (Some(_), n) => format!("{name}: {} planned, the first one waits\n", count(n, "step")),
         (None, 0) if status.decision == "Done" => {
-            format!("{name}: nothing to do, the members are as wished\n")
+            format!("{name}: up to date: the members match the spec\n")
         }
         (None, 0) => format!("{name}: {}\n", status.decision),
-        (None, n) => format!("{name}: {} planned, the first one goes now\n", count(n, "step")),
+        (None, n) => format!("{name}: {} planned, the first one starts now\n", count(n, "step")),
     };
     text.push_str(&steps(&status.plan));
     if let Some(reason) = &status.reason {
@@ -69,7 +69,7 @@ fn text(status: &Status) -> String {
     text
 }
 
-/// The steps with their arithmetic, what they wait for, and what to know of the state that they leave.
+/// The steps with the quorum before and after, what they wait for, and remarks about the state after them.
 pub(super) fn steps(lines: &[PlanLine]) -> String {
     let mut text = String::new();
     for (i, line) in lines.iter().enumerate() {
@@ -84,13 +84,13 @@ pub(super) fn steps(lines: &[PlanLine]) -> String {
     text
 }
 
-/// What helps, and where more is said.
+/// The remedy, and the command that explains more.
 pub(super) fn remedy(reason: &Reason) -> String {
     let remedy = wrap(reason.code.remedy(), 10, 110);
     format!("\n  remedy: {}\n  more:   quorate explain {}\n", remedy.trim_start(), reason.code.name())
 }
 
-/// Lines that a person may add to the object, and when.
+/// Lines that the operator may add to the object, and when.
 #[derive(Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Paste {
     when: String,
@@ -112,7 +112,7 @@ pub(super) fn paste(status: &Status) -> Option<Paste> {
     paste_for(status.reason.as_ref()?, &status.members, planned.or(status.operation.as_deref()))
 }
 
-/// Back from what a member has left, or from the newest backup, if one is there.
+/// A recovery from a surviving member, or a restore of the newest backup if there is one.
 fn restore(status: &Status) -> Option<Paste> {
     let left = status.members.iter().any(|member| member.state == "alive");
     let (mode, loss) = match status.backup.revision {
@@ -123,15 +123,15 @@ fn restore(status: &Status) -> Option<Paste> {
     let (uid, epoch) = (status.uid?, status.epoch.next());
     Some(Paste {
         when: format!(
-            "First bring back every site that can be: its members start on their data, and nothing is lost. Only if the data of a majority \
-             are gone for good, use `quorate recover`, which takes whatever goes further, or add these lines to the FederatedEtcd in every cluster (clusters that are gone \
-             with everything on them go into restore.lostSites). Lost is then {loss}:"
+            "First bring back every site that you can: its members start on their data, and nothing is lost. Only if the data of a majority \
+             are permanently lost, use `quorate recover`, which picks the most recent data, or add these lines to the FederatedEtcd in every \
+             cluster (name clusters that are completely lost in restore.lostSites). This loses {loss}:"
         ),
         lines: format!("spec:\n  restore:\n    mode: {mode}\n    confirm: {uid}/{epoch}\n"),
     })
 }
 
-/// The lines for one reason, with the members as they are and the operation that it stands against.
+/// The lines for one reason, with the current members and the blocked operation.
 pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Option<&str>) -> Option<Paste> {
     match reason.code {
         Code::LostMemberUnconfirmed => {
@@ -139,7 +139,7 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             let known = members.iter().find(|m| m.id == member);
             lost(known.map(|m| m.site.as_str()).or_else(|| reason.site.as_ref().map(SiteName::as_str))?, &[&member])
         }
-        // The site that holds the intent up: only if it is gone with everything on it.
+        // The site that blocks the intent: only if it is completely lost.
         Code::IntentUnresolved | Code::ExecutorUnavailable => {
             let site = reason.site.as_ref()?.as_str();
             let there = |m: &&MemberStatus| m.site == site && m.role == "voter";
@@ -147,10 +147,10 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             lost(site, &ids)
         }
         Code::SingleVoterNotAllowed => Some(Paste {
-            when: "If one voter, which survives nothing, is really wanted, add to the FederatedEtcd in every cluster:".into(),
+            when: "If you want a single voter, which has no fault tolerance, add to the FederatedEtcd in every cluster:".into(),
             lines: "spec:\n  allowSingleVoter: true\n".into(),
         }),
-        // Those pass by themselves, or are put right in the file; to override them would only hide it.
+        // These end by themselves or are corrected in the file; an override would only hide them.
         Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
         _ => exception(operation?, reason.rule()?),
     }
@@ -164,7 +164,7 @@ fn lost(site: &str, members: &[&str]) -> Option<Paste> {
     let what = if members.len() == 1 { "that member's disk is" } else { "the disks of these members are" };
     Some(Paste {
         when: format!(
-            "Only if {what} gone for good (it can never come back afterwards), add to the FederatedEtcd in every cluster:"
+            "Only if {what} permanently lost (the member can never come back afterwards), add to the FederatedEtcd in every cluster:"
         ),
         lines: format!("spec:\n  clusters:\n  - name: {site}\n    lostMembers: [{}]\n", quoted.join(", ")),
     })
@@ -176,8 +176,8 @@ fn exception(operation: &str, rule: Rule) -> Option<Paste> {
     }
     Some(Paste {
         when: format!(
-            "Only if you know why rule {rule} ({}) does not matter this once, add to the FederatedEtcd in every cluster; it \
-             is used for this operation only:",
+            "Only if you know why rule {rule} ({}) does not matter in this case, add to the FederatedEtcd in every cluster; \
+             it applies to this operation only:",
             rule.title()
         ),
         lines: format!(

@@ -1,4 +1,4 @@
-//! `quorate recover`: the way back when a majority of the members is lost for good.
+//! `quorate recover`: disaster recovery after permanent loss of quorum.
 
 mod document;
 #[cfg(test)]
@@ -23,50 +23,50 @@ use crate::failure::{Exit, Failure};
 use crate::output::table::wrap;
 use crate::output::{Plain, json, print};
 
-/// Begin anew after a majority of the members is lost for good. Says first what would be lost, and asks.
+/// Disaster recovery after permanent loss of quorum. Shows the data loss first and asks for confirmation.
 ///
-/// It writes `spec.restore` into the FederatedEtcd of this site, or of every cluster that --context names. All sites need the same lines;
-/// then their members of the old etcd stop for ever, their data go to the archive, and one new member begins. Where a majority of the
-/// members still has its data nothing is done: those need only be started.
+/// It writes `spec.restore` into the FederatedEtcd of this site, or of every cluster that --context names. All sites need the same
+/// lines. Then the old members stop permanently, their data go to the archive, and one new member starts with the recovered data.
+/// Where a majority of the members still has its data, it refuses: start those members instead.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  $ quorate recover etcd/main --dry-run                                         # what would be lost
+  $ quorate recover etcd/main --dry-run                                         # show the data loss
   $ quorate recover etcd/main --context east --context west --context north     # in all of these Kubernetes clusters
   $ quorate recover etcd/main --yes --wait=false                                # on machines: at all sites but the last one
-  $ quorate recover etcd/main --lost-site north                                 # north is gone with everything in it")]
+  $ quorate recover etcd/main --lost-site north                                 # north is completely lost")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// With what to begin. By default with whatever goes further: the data of a member that is left, or the newest backup
+    /// The data to start with. Default: the most recent data of a surviving member or the newest backup, whichever is newer
     #[arg(long, value_enum)]
     from: Option<Origin>,
-    /// A site that is gone for good, or that cannot be asked and serves nothing; more than once for several
+    /// A site that is permanently lost, or that is unreachable and serves no clients; repeat it for several
     #[arg(long = "lost-site", value_name = "SITE")]
     lost_sites: Vec<SiteName>,
-    /// Show what would be lost, and end
+    /// Show the data loss only
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     patience: Patience,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
     target: Target,
 }
 
-/// With what a federation begins anew.
+/// The data that a recovered federation starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Origin {
-    /// The data of the member that goes furthest of those that are left
+    /// The most recent data of the surviving members
     Survivors,
     /// The newest backup
     Snapshot,
-    /// Nothing: all data are given up
+    /// An empty etcd: all data are lost
     Nothing,
 }
 
@@ -75,8 +75,9 @@ pub(super) async fn run(args: Args) -> Outcome {
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
     let status = &federation(client, args.federation.as_deref()).await?;
     let report = client.view(&status.namespace, &status.name).await?;
-    let report =
-        report.ok_or_else(|| Failure::message(Exit::Bug, "the agent has just forgotten it: try again"))?;
+    let report = report.ok_or_else(|| {
+        Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
+    })?;
     let sites =
         report.view.iter().flat_map(|view| &view.sites).filter_map(|site| site.observation.as_deref());
     let loss = Loss::of(&report.status, &sites.collect::<Vec<_>>(), args.from)?;
@@ -114,12 +115,12 @@ fn value(status: &Status, loss: &Loss, previews: &[Preview], done: &Done) -> Val
     })
 }
 
-/// What would be lost.
+/// The data loss of a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Loss {
     mode: RestoreMode,
     confirm: Confirmed,
-    /// The newest revision that anybody here has seen.
+    /// The newest revision that any reachable site has seen.
     seen: Revision,
     /// Up to which revision there is a backup, and when it was made.
     saved: Option<(Revision, u64)>,
@@ -134,13 +135,13 @@ impl Loss {
         };
         if status.conditions.iter().any(quorate) {
             return refused(
-                format!("{name} has its majority: nothing is lost"),
-                "`quorate plan` shows what it waits for",
+                format!("not recovered: {name} has quorum"),
+                "`quorate plan` shows what blocks it",
             );
         }
         let Some(uid) = status.uid else {
             let hint = "ask the agent of a site that has data or backups of it: --context, or --state-dir on its machine";
-            return refused(format!("this site remembers nothing of {name}"), hint);
+            return refused(format!("this site has no record of {name}"), hint);
         };
         let epoch = sites.iter().map(|site| site.record.epoch).max().unwrap_or_default().max(status.epoch);
         let members = || sites.iter().flat_map(|site| &site.members);
@@ -157,23 +158,23 @@ impl Loss {
             (Some(Origin::Nothing), ..) => RestoreMode::Empty,
             (Some(Origin::Snapshot), ..) => RestoreMode::Snapshot,
             (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
-            // A member that was cut off for days has less than the backups of those that were not.
+            // A member that was unreachable for days has older data than the backups.
             (None, Some(furthest), Some((saved, _))) if furthest < saved => RestoreMode::Snapshot,
             (None, None, Some((saved, _))) => {
                 let silent = left().map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ");
                 return refused(
                     format!(
-                        "{silent} of {name} has data and does not run: how far it goes beyond the newest backup, revision {saved}, is not known"
+                        "{silent} of {name} has data but does not run: whether they are newer than the newest backup (revision {saved}) is unknown"
                     ),
-                    "start that member and ask again, or decide: --from survivors, --from snapshot",
+                    "start that member and try again, or choose: --from survivors, --from snapshot",
                 );
             }
             (Some(Origin::Survivors) | None, ..) => RestoreMode::Survivors,
         };
         if mode == RestoreMode::Snapshot && saved.is_none() {
             return refused(
-                format!("no site that is heard holds a backup of {name}"),
-                "start the agent of a site that does; `quorate snapshot restore` takes one from a bucket",
+                format!("no reachable site holds a backup of {name}"),
+                "start the agent of a site that does; `quorate snapshot restore` restores one from a bucket",
             );
         }
         let seen =
@@ -182,13 +183,13 @@ impl Loss {
         Ok(Self { mode, confirm, seen, saved })
     }
 
-    /// How many revisions at least are lost with a backup, as far as anybody here has seen them.
+    /// How many revisions that reachable sites have seen are lost with a backup.
     fn revisions(&self) -> Option<i64> {
         let (saved, _) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
         Some((self.seen.0 - saved.0).max(0))
     }
 
-    /// Everything that was written in the last so many seconds is lost with a backup.
+    /// The age of the backup, s: everything written after it is lost.
     fn seconds(&self) -> Option<u64> {
         let (_, at) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
         Some(Clock::unix_seconds().saturating_sub(at))
@@ -197,24 +198,24 @@ impl Loss {
     fn text(&self, name: &str) -> String {
         let what = match (self.mode, self.saved) {
             (RestoreMode::Survivors, _) => format!(
-                "begins anew with the data of the member that goes furthest of those that are left: revision {}, and what its log has after \
-                 that. Lost is what the lost members alone had, which is nothing if this member kept up with them.",
+                "will be recovered from the most recent data of a surviving member: revision {} and everything after it in its log. Only \
+                 writes that reached none but the lost members are lost; there are none if this member was up to date.",
                 self.seen
             ),
             (RestoreMode::Snapshot, Some((revision, at))) => format!(
-                "begins anew with the newest backup, revision {revision}, saved {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {} \
-                 revisions that are seen here, and whatever nobody here has seen.",
+                "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {} \
+                 revisions known here, and any that no reachable site has seen.",
                 time(at),
                 self.seconds().unwrap_or_default(),
                 self.revisions().unwrap_or_default()
             ),
             (RestoreMode::Snapshot, None) | (RestoreMode::Empty, _) => {
-                "begins empty. ALL DATA ARE GIVEN UP.".to_owned()
+                "will start empty. ALL DATA ARE LOST.".to_owned()
             }
         };
         let mut text = wrap(&format!("{name} {what}"), 0, 110);
-        let kept = "The old members never run again; what they have stays in the archive of their volumes. Clients see higher revisions and list \
-                    everything again.";
+        let kept = "The old members never run again; their data stay in the archive of their volumes. Clients see higher revisions and list all \
+                    keys again.";
         let _ = write!(text, "\n\n{}\n", wrap(kept, 0, 110));
         text
     }

@@ -1,4 +1,4 @@
-//! `quorate simulate`: what if something were lost now.
+//! `quorate simulate`: the effect of a loss.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -19,10 +19,10 @@ use crate::failure::{Exit, Failure};
 use crate::output::table::{table, wrap};
 use crate::output::{Plain, json, print};
 
-/// What if a site, a zone or a member were lost now: whether writes go on, and what would happen next
+/// Show what the loss of a site, zone or member would do now: whether etcd keeps its quorum, and the next steps
 ///
-/// On the live view: the arithmetic, what quorate would do while nobody says more, what it would do if the loss were declared
-/// for good, and what a second loss would do. Nothing is touched.
+/// It uses the current state and shows the quorum after the loss, what quorate would do without operator action, what it
+/// would do if the loss were declared permanent, and the effect of a second loss. Nothing is changed.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -32,17 +32,17 @@ Examples:
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// What is lost: site=NAME, zone=[SITE/]NAME or member=NAME-OR-ID; several are lost at once
+    /// The loss: site=NAME, zone=[SITE/]NAME or member=NAME-OR-ID; repeat it for several at once
     #[arg(long, value_name = "WHAT", required = true)]
     lose: Vec<Lost>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
     target: Target,
 }
 
-/// A loss as it is typed; members have names only when a federation is known.
+/// A loss as typed; the name of a member is resolved once the federation is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Lost {
     Site(SiteName),
@@ -95,7 +95,10 @@ fn outlook(report: &FederationReport, lose: &[Lost]) -> Result<Outlook, Failure>
     let FederationReport { status, view, wish, .. } = report;
     let name = full_name(status);
     let Some((view, wish)) = view.as_ref().zip(wish.as_ref()) else {
-        return Err(Failure::message(Exit::Usage, format!("{name} is not born yet: it has nothing to lose")));
+        return Err(Failure::message(
+            Exit::Usage,
+            format!("{name} is not bootstrapped yet; nothing to simulate"),
+        ));
     };
     let member = |name: &str| {
         let known = status.members.iter().find(|m| m.name == *name || m.id == *name);
@@ -133,7 +136,7 @@ fn losses(lose: &[Lost]) -> String {
 fn text(status: &Status, lose: &[Lost], outlook: &Outlook) -> String {
     let Outlook { before, after, writable, lost, election, silent, declared, second } = outlook;
     let mut text = format!("{}: if {} were lost now\n\n", full_name(status), losses(lose));
-    let verdict = if *writable { "writes go on" } else { "WRITES STOP" };
+    let verdict = if *writable { "writes continue" } else { "WRITES STOP" };
     let _ = write!(text, "  now     {before}\n  then    {after}: {verdict}\n");
     let names: Vec<String> = lost
         .iter()
@@ -148,13 +151,13 @@ fn text(status: &Status, lose: &[Lost], outlook: &Outlook) -> String {
     let names = if names.is_empty() { "no member that is alive now".to_owned() } else { names.join(", ") };
     let _ = writeln!(text, "  lost    {names}");
     if *election && *writable {
-        text.push_str("  leader  it is among them: one election, in which no write is acknowledged\n");
+        text.push_str("  leader  included: no write is acknowledged during the election\n");
     }
-    text.push_str("\n  While nobody says more, quorate would:\n");
+    text.push_str("\n  Without operator action, quorate would:\n");
     text.push_str(&would(silent));
     if let Some(declared) = declared {
         text.push_str(
-            "\n  If it were gone for good, and its members listed in lostMembers, quorate would:\n",
+            "\n  If the loss were permanent and its members listed in lostMembers, quorate would:\n",
         );
         text.push_str(&would(declared));
     }
@@ -162,14 +165,10 @@ fn text(status: &Status, lose: &[Lost], outlook: &Outlook) -> String {
         let row = |second: &quorate_core::membership::loss::Second| {
             let now = &second.arithmetic;
             let left = format!("{} of {} left, {} needed", now.alive, now.voters, now.quorum);
-            vec![second.what.clone(), left, if second.writable { "go on" } else { "STOP" }.to_owned()]
+            vec![second.what.clone(), left, if second.writable { "continue" } else { "STOP" }.to_owned()]
         };
         text.push('\n');
-        text.push_str(&table(
-            2,
-            &["A SECOND LOSS OF", "ARITHMETIC", "WRITES"],
-            second.iter().map(row).collect(),
-        ));
+        text.push_str(&table(2, &["SECOND LOSS", "VOTERS", "WRITES"], second.iter().map(row).collect()));
     }
     text
 }
@@ -177,7 +176,7 @@ fn text(status: &Status, lose: &[Lost], outlook: &Outlook) -> String {
 fn would((plan, end): &(Vec<Planned>, Decision)) -> String {
     let mut text = steps(&condition::plan_lines(plan));
     let end = match end {
-        Decision::Done if plan.is_empty() => "do nothing: the members are as wished".to_owned(),
+        Decision::Done if plan.is_empty() => "do nothing: the members match the spec".to_owned(),
         Decision::Done => String::new(),
         Decision::Step(_) => "and more".to_owned(),
         Decision::Wait(reason) if plan.is_empty() => format!("wait: {reason}"),

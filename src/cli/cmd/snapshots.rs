@@ -1,4 +1,4 @@
-//! `quorate snapshots`: which backups of a federation lie at which site, and a new one on demand.
+//! `quorate snapshots`: lists the backups of all sites, and makes a new one on demand.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,27 +18,28 @@ use crate::output::progress::Spinner;
 use crate::output::table::table;
 use crate::output::{Plain, json, print};
 
-/// Looks again this often; the agent answers from memory.
+/// Poll interval; the agent answers from memory.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Which backups the sites hold. Nobody has to configure them: every change is saved within a minute.
+/// List the backups of all sites, or back up everything now
 ///
-/// `quorate snapshot` works with the files themselves, and needs no agent.
+/// Backups need no configuration: every change is backed up within a minute. `quorate snapshot` works on backup files
+/// directly and needs no agent.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate snapshots etcd/main
-  $ quorate snapshots etcd/main --now      # before an upgrade: ends once three sites hold everything up to now")]
+  $ quorate snapshots etcd/main --now      # before an upgrade: waits until three sites hold everything up to now")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
-    /// Save everything now, and wait until it is safe
+    /// Back up everything now, and wait until enough sites hold the backup
     #[arg(long, requires = "federation")]
     now: bool,
-    /// Wait no longer than this
+    /// Time limit of the wait
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u64,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
     #[command(flatten)]
@@ -111,25 +112,27 @@ fn text((federation, held): &Held) -> String {
     format!("{federation}\n{}", table(2, &headings, held.iter().map(row).collect()))
 }
 
-/// Has everything saved, and waits until enough sites hold it.
+/// Requests a backup of everything, and waits until enough sites hold it.
 async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<Status, Failure> {
     let name = full_name(status);
     let none = || Failure::message(Exit::Usage, format!("the agent keeps no backups of {name}"));
     let wanted = client.save(&status.namespace, &status.name).await?.ok_or_else(none)?.revision;
     let (clock, mut spinner) =
-        (Clock::start(), Spinner::start(&format!("{name}: saving up to revision {wanted}")));
+        (Clock::start(), Spinner::start(&format!("{name}: backing up to revision {wanted}")));
     loop {
         let now = client.one(&status.namespace, &status.name).await?.unwrap_or_else(|| status.clone());
         if backup::holds(&now, wanted) {
             return Ok(now);
         }
         if clock.elapsed() > timeout {
-            let text =
-                format!("after {} s not enough sites hold revision {wanted} of {name}", timeout.as_secs());
-            let hint = "it goes on by itself; `quorate status` says under BackupReady what is in the way";
+            let text = format!(
+                "timed out after {} s: too few sites hold revision {wanted} of {name}",
+                timeout.as_secs()
+            );
+            let hint = "the backup continues; condition BackupReady in `quorate status` shows what blocks it";
             return Err(Failure::message(Exit::Timeout, text).hint(hint));
         }
-        spinner.say(&format!("{name}: revision {wanted} is on its way to other sites"));
+        spinner.say(&format!("{name}: copying revision {wanted} to other sites"));
         tokio::time::sleep(LOOK).await;
     }
 }

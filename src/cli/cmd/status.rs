@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::output::table::{bytes, count, table, wrap};
 use crate::output::{Format, json, print};
 
-/// How a federation is: whether it writes, what it can lose, what happens next and why not.
+/// Show the status of federations: quorum, fault tolerance, next step and what blocks it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -33,16 +33,16 @@ pub(super) struct Args {
     /// Show it again whenever it changes
     #[arg(short, long)]
     watch: bool,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
     #[command(flatten)]
     target: Target,
 }
 
-/// Looks again this often.
+/// Interval of `--watch`.
 const WATCH: Duration = Duration::from_secs(1);
-/// The width that text is broken at.
+/// Text is wrapped at this width.
 const WIDTH: usize = 110;
 
 pub(super) async fn run(args: Args) -> Outcome {
@@ -55,7 +55,7 @@ pub(super) async fn run(args: Args) -> Outcome {
                 let site = client.site().await.unwrap_or_default();
                 render(&all, federation.is_some(), output)? + &site_problems(&site, output)
             }
-            // An agent that restarts is nothing to end a watch for.
+            // A watch continues while the agent restarts.
             Err(failure) if watch && last.is_some() => format!("{failure}\n"),
             Err(failure) => return Err(failure),
         };
@@ -87,24 +87,25 @@ fn render(all: &[Status], one: bool, output: Format) -> Result<String, Failure> 
     }
 }
 
-/// Files that the agent could not use; nobody would look for them in its log.
+/// Files that the agent could not read: they would be overlooked in its log.
 fn site_problems(site: &SiteReport, output: Format) -> String {
     if site.problems.is_empty() || matches!(output, Format::Json | Format::Yaml) {
         return String::new();
     }
     let lines: Vec<String> = site.problems.iter().map(|problem| format!("  {problem}\n")).collect();
-    format!("\nThe agent of {} cannot use:\n{}", site.site, lines.concat())
+    format!("\nThe agent of {} cannot read:\n{}", site.site, lines.concat())
 }
 
-/// How it stands, for the first line.
+/// The overall state, for the first line and the order of the overview.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Mood {
-    Stopped,
-    NotBorn,
-    Edge,
-    Fine,
-    /// Nothing of it runs at this site, and nothing is to.
-    Out,
+enum Health {
+    NoQuorum,
+    NotBootstrapped,
+    /// Quorate without fault tolerance.
+    AtLimit,
+    Healthy,
+    /// Deleted, or removed from this site.
+    Inactive,
 }
 
 fn found(status: &Status, kind: ConditionType) -> Option<&Condition> {
@@ -115,60 +116,61 @@ fn holds(status: &Status, kind: ConditionType) -> bool {
     found(status, kind).is_some_and(|condition| condition.status == ConditionStatus::True)
 }
 
-/// Whether it is deleted, or has left this site: only its record and its data are here.
-pub(super) fn at_rest(status: &Status) -> bool {
+/// Whether it is deleted, or removed from this site: only its record and its data are here.
+pub(super) fn inactive(status: &Status) -> bool {
     status.reason.as_ref().is_some_and(|reason| matches!(reason.code, Code::Retired | Code::Deleted))
 }
 
-fn mood(status: &Status) -> Mood {
-    if at_rest(status) {
-        Mood::Out
+fn health(status: &Status) -> Health {
+    if inactive(status) {
+        Health::Inactive
     } else if status.members.is_empty() {
-        Mood::NotBorn
+        Health::NotBootstrapped
     } else if !holds(status, ConditionType::Quorate) {
-        Mood::Stopped
+        Health::NoQuorum
     } else if status.arithmetic.margin <= 0 && status.arithmetic.voters > 1 {
-        Mood::Edge
+        Health::AtLimit
     } else {
-        Mood::Fine
+        Health::Healthy
     }
 }
 
-/// The one line that counts.
+/// The first line.
 fn headline(status: &Status) -> String {
     let now = &status.arithmetic;
     let voters = format!("{} of {} alive, {} needed", now.alive, count(now.voters, "voter"), now.quorum);
     let missing = missing(status);
-    match mood(status) {
-        Mood::Out if status.reason.as_ref().is_some_and(|reason| reason.code == Code::Deleted) => {
+    match health(status) {
+        Health::Inactive if status.reason.as_ref().is_some_and(|reason| reason.code == Code::Deleted) => {
             format!("DELETED: no member runs at {}; its data are kept", status.observed_from)
         }
-        Mood::Out => {
-            format!("TAKEN OUT: no member runs at {}; its volumes are kept", status.observed_from)
+        Health::Inactive => {
+            format!("REMOVED: the spec no longer includes {}; its volumes are kept", status.observed_from)
         }
-        Mood::NotBorn if status.cluster_id.is_some() => {
-            "MEMBERS NOT KNOWN: no member of its etcd answers the agents that are heard".to_owned()
+        Health::NotBootstrapped if status.cluster_id.is_some() => {
+            "UNKNOWN: no etcd member responds to any reachable agent".to_owned()
         }
-        Mood::NotBorn => {
+        Health::NotBootstrapped => {
             match status.reason.as_ref().and_then(|reason| Some((reason, reason.site.as_ref()?))) {
                 Some((reason, site)) => {
-                    format!("NOT BORN YET: there is no etcd; {} {site}", reason.code.name())
+                    format!("NOT BOOTSTRAPPED: no etcd cluster exists yet; {} {site}", reason.code.name())
                 }
-                None => "NOT BORN YET: there is no etcd".to_owned(),
+                None => "NOT BOOTSTRAPPED: no etcd cluster exists yet".to_owned(),
             }
         }
-        Mood::Stopped if !unheard(status).is_empty() => {
-            format!("NO WRITES AS FAR AS {} SEES: {voters}{missing}", status.observed_from)
+        Health::NoQuorum if !unreachable(status).is_empty() => {
+            format!("NO QUORUM (as seen from {}): {voters}{missing}", status.observed_from)
         }
-        Mood::Stopped if now.margin >= 0 => format!("NO WRITES: {voters}, but nobody leads"),
-        Mood::Stopped => format!("NO WRITES: {voters}{missing}"),
-        Mood::Edge => format!("QUORATE, ON THE EDGE: {voters}; one more loss stops writes{missing}"),
-        Mood::Fine if now.voters == 1 => {
-            format!("QUORATE: the only voter is alive; its loss stops writes{}", dangers(status))
+        Health::NoQuorum if now.margin >= 0 => format!("NO LEADER: {voters}"),
+        Health::NoQuorum => format!("NO QUORUM: {voters}{missing}"),
+        Health::AtLimit => {
+            format!("QUORATE, NO FAULT TOLERANCE LEFT: {voters}; one more failure stops writes{missing}")
         }
-        Mood::Fine => {
-            let spare = count(now.can_lose_members, "member");
-            format!("QUORATE: {voters}; {spare} may be lost{missing}{}", dangers(status))
+        Health::Healthy if now.voters == 1 => {
+            format!("QUORATE: the only voter is alive; its failure stops writes{}", dangers(status))
+        }
+        Health::Healthy => {
+            format!("QUORATE: {voters}{missing}{}", dangers(status))
         }
     }
 }
@@ -180,18 +182,18 @@ fn missing(status: &Status) -> String {
     if names.is_empty() { String::new() } else { format!("; missing: {}", names.join(", ")) }
 }
 
-/// What is bad although writes go on.
+/// Faults that do not stop writes.
 fn dangers(status: &Status) -> String {
     let words = [
         (ConditionType::DivergentData, "; DATA DIFFER BETWEEN MEMBERS"),
-        (ConditionType::EpochConflict, "; TWO ETCDS SERVE THIS FEDERATION"),
+        (ConditionType::EpochConflict, "; TWO ETCD CLUSTERS SERVE THIS FEDERATION"),
         (ConditionType::DataLost, "; a member lost its data"),
     ];
     words.into_iter().filter(|(kind, _)| holds(status, *kind)).map(|(_, word)| word).collect()
 }
 
-/// The sites of voters whose agents are not heard: this agent cannot know what they do.
-fn unheard(status: &Status) -> Vec<&str> {
+/// The sites of voters whose agents are unreachable: the state of their members is not known here.
+fn unreachable(status: &Status) -> Vec<&str> {
     let voters = |site: &str| status.members.iter().any(|m| m.role == "voter" && m.site == site);
     let silent = status.sites.iter().filter(|site| !site.reachable);
     silent.map(|site| site.name.as_str()).filter(|site| voters(site)).collect()
@@ -199,9 +201,9 @@ fn unheard(status: &Status) -> Vec<&str> {
 
 fn overview(all: &[Status], wide: bool) -> String {
     let mut all: Vec<&Status> = all.iter().collect();
-    // What needs somebody is on top.
-    all.sort_by_key(|status| (mood(status), full_name(status)));
-    let mut headings = vec!["FEDERATION", "QUORATE", "VOTERS", "CAN LOSE", "LEADER", "EPOCH", "REASON"];
+    // Federations that need attention come first.
+    all.sort_by_key(|status| (health(status), full_name(status)));
+    let mut headings = vec!["FEDERATION", "QUORATE", "VOTERS", "TOLERATES", "LEADER", "EPOCH", "REASON"];
     if wide {
         headings.extend(["SITES", "DECISION"]);
     }
@@ -212,7 +214,7 @@ fn overview(all: &[Status], wide: bool) -> String {
             full_name(status),
             format!("{quorate:?}"),
             format!("{}/{}", status.arithmetic.alive, status.arithmetic.voters),
-            can_lose_short(status),
+            tolerates_short(status),
             leader,
             status.epoch.to_string(),
             reason_word(status),
@@ -231,7 +233,7 @@ fn reason_word(status: &Status) -> String {
     status.reason.as_ref().map(|reason| reason.code.name().to_owned()).or(ready).unwrap_or_default()
 }
 
-fn can_lose_short(status: &Status) -> String {
+fn tolerates_short(status: &Status) -> String {
     let now = &status.arithmetic;
     if now.can_lose_members == 0 {
         return "nothing".to_owned();
@@ -242,15 +244,15 @@ fn can_lose_short(status: &Status) -> String {
 /// One federation in full.
 pub fn detail(status: &Status, wide: bool) -> String {
     let mut text = format!("{}: {}\n", full_name(status), headline(status));
-    text.push_str(&can_lose(status));
-    text.push_str(&saved(status));
+    text.push_str(&tolerates(status));
+    text.push_str(&backup(status));
     text.push_str(&next(status));
     text.push_str(&problems(status));
     if !status.members.is_empty() {
         text.push('\n');
         text.push_str(&members(status, wide));
     }
-    // Before the first start it is the sites that everybody waits for.
+    // The bootstrap waits for sites.
     if (wide || status.members.is_empty()) && !status.sites.is_empty() {
         text.push('\n');
         text.push_str(&sites(status));
@@ -259,10 +261,10 @@ pub fn detail(status: &Status, wide: bool) -> String {
         Some(digest) => format!("generation {} ({})", status.generation, digest.short()),
         None => "no spec is effective yet".to_owned(),
     };
-    let executor = status.executor.as_ref().map_or_else(String::new, |site| format!(", {site} executes"));
+    let executor = status.executor.as_ref().map_or_else(String::new, |site| format!(", executor {site}"));
     let _ = write!(
         text,
-        "\nAs {} sees it: epoch {}, {effective}{executor}.\n",
+        "\nSeen from {}: epoch {}, {effective}{executor}.\n",
         status.observed_from, status.epoch
     );
     if wide {
@@ -288,34 +290,37 @@ fn field(name: &str, value: &str) -> String {
     format!("  {name:<10}{}\n", wrapped.trim_start())
 }
 
-/// What a disaster would leave.
-fn saved(status: &Status) -> String {
+/// What a restore would bring back.
+fn backup(status: &Status) -> String {
     let Some(revision) = status.backup.revision else { return String::new() };
     let age = status.backup.saved_at.map(|at| Clock::unix_seconds().saturating_sub(at));
-    let age = age.map(|seconds| format!(" {seconds} s ago")).unwrap_or_default();
-    field("saved", &format!("up to revision {revision}{age}, at {}", status.backup.sites.join(", ")))
+    let age = age.map(|seconds| format!(" ({seconds} s ago)")).unwrap_or_default();
+    field("backup", &format!("up to revision {revision}{age}, at {}", status.backup.sites.join(", ")))
 }
 
-fn can_lose(status: &Status) -> String {
+/// The fault tolerance in full, or without quorum which sites may still have it.
+fn tolerates(status: &Status) -> String {
     let now = &status.arithmetic;
-    if mood(status) == Mood::Stopped {
-        let silent = unheard(status);
-        if silent.is_empty() {
+    if health(status) == Health::NoQuorum {
+        let unreachable = unreachable(status);
+        if unreachable.is_empty() {
             return String::new();
         }
-        let silent = silent.join(" and ");
+        let (names, verb) = (unreachable.join(" and "), if unreachable.len() == 1 { "is" } else { "are" });
         return field(
-            "but",
-            &format!("no agent of {silent} is heard from here; they may be quorate without us: ask there"),
+            "note",
+            &format!(
+                "{names} {verb} unreachable from here and may still have quorum: run `quorate status` there"
+            ),
         );
     }
     if status.members.is_empty() {
         return String::new();
     }
     let any = |names: &[String], word: &str, all: usize| match names.len() {
-        0 => format!("no {word}"),
-        n if n == all && n > 1 => format!("any one {word}"),
-        _ => format!("{word} {}", names.join(" or ")),
+        0 => None,
+        n if n == all && n > 1 => Some(format!("any one {word}")),
+        _ => Some(format!("{word} {}", names.join(" or "))),
     };
     let voters = || status.members.iter().filter(|m| m.role == "voter");
     let distinct = |name: &dyn Fn(&MemberStatus) -> String| {
@@ -326,26 +331,29 @@ fn can_lose(status: &Status) -> String {
     };
     let clusters = distinct(&|m| m.site.clone());
     let zones = distinct(&|m| format!("{}/{}", m.site, m.zone));
-    let mut parts = vec![match now.can_lose_members {
-        0 => "no member".to_owned(),
-        n => count(n, "member"),
-    }];
-    // With one zone per cluster the zones say the same twice.
+    let members = (now.can_lose_members > 0).then(|| count(now.can_lose_members, "member"));
+    let mut parts = vec![members];
+    // With one zone per cluster the zones would repeat the clusters.
     if zones > clusters {
         parts.push(any(&now.can_lose_zones, "zone", zones));
     }
     parts.push(any(&now.can_lose_clusters, "cluster", clusters));
-    field("can lose", &parts.join("; "))
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    let losses = parts.join(", or of ");
+    field(
+        "tolerates",
+        &if losses.is_empty() { "no further loss".to_owned() } else { format!("the loss of {losses}") },
+    )
 }
 
-/// What happens next, or why nothing does, and what a person can do.
+/// The next step, or what blocks it and the remedy.
 fn next(status: &Status) -> String {
     let mut text = match (&status.reason, status.plan.first()) {
-        (Some(reason), _) if mood(status) == Mood::Out => {
+        (Some(reason), _) if health(status) == Health::Inactive => {
             field("because", &reason.to_string()) + &field("remedy", reason.code.remedy())
         }
         (Some(reason), _) => field("waits", &reason.to_string()) + &field("remedy", reason.code.remedy()),
-        (None, _) if status.decision == "Done" => field("next", "nothing to do: the members are as wished"),
+        (None, _) if status.decision == "Done" => field("next", "up to date: the members match the spec"),
         (None, Some(line)) => {
             field("next", &format!("{} [{} -> {}] ({})", line.step, line.before, line.after, line.operation))
         }
@@ -360,7 +368,7 @@ fn next(status: &Status) -> String {
     text
 }
 
-/// The conditions that matter now: what is not good, and is not said by the lines above.
+/// The conditions that are not good and not covered by the lines above.
 fn problems(status: &Status) -> String {
     let matters = |condition: &&Condition| {
         let said = status.reason.as_ref().is_some_and(|reason| condition.message == reason.to_string());
@@ -368,8 +376,8 @@ fn problems(status: &Status) -> String {
             condition.kind,
             ConditionType::Ready | ConditionType::Quorate | ConditionType::Progressing
         );
-        // Nothing is at risk any more when writes have stopped.
-        let past = condition.kind == ConditionType::QuorumAtRisk && mood(status) == Mood::Stopped;
+        // Without quorum there is nothing left to be at risk.
+        let past = condition.kind == ConditionType::QuorumAtRisk && health(status) == Health::NoQuorum;
         condition.status != condition.kind.good() && !said && !above && !past
     };
     let rows: Vec<Vec<String>> = status
@@ -378,7 +386,7 @@ fn problems(status: &Status) -> String {
         .filter(matters)
         .map(|c| {
             let name = format!("{:?}", c.kind);
-            // `QuorumAtRisk=True QuorumAtRisk: …` would say it twice.
+            // Not `QuorumAtRisk=True QuorumAtRisk: …`.
             let message = c.message.strip_prefix(&format!("{name}: ")).unwrap_or(&c.message).to_owned();
             vec![format!("{name}={:?}", c.status), message]
         })
@@ -437,7 +445,7 @@ fn sites(status: &Status) -> String {
         };
         vec![site.name.clone(), if site.reachable { "yes" } else { "NO" }.to_owned(), spec]
     };
-    table(2, &["SITE", "AGENT HEARD", "SPEC"], status.sites.iter().map(row).collect())
+    table(2, &["SITE", "AGENT REACHABLE", "SPEC"], status.sites.iter().map(row).collect())
 }
 
 #[cfg(test)]

@@ -1,32 +1,32 @@
-//! Which agent is asked, and about which federation.
+//! Selects the agent to query and the federation.
 
 use std::path::{Path, PathBuf};
 
 use quorate_api::config::{self, Key};
 use quorate_core::condition::Status;
 
-use super::status::at_rest;
+use super::status::inactive;
 use crate::client::{Client, socket_in};
 use crate::failure::{Exit, Failure};
 use crate::pod::Pod;
 use crate::text;
 
-/// The state folder of an agent that nobody gave another one.
+/// Default state folder of an agent.
 const STATE_DIR: &str = "/var/lib/quorate";
 
-/// Which agent is asked.
+/// Selects the agent to query.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Target {
-    /// The configuration of the agent to ask; its socket is in its state folder
+    /// Configuration file of the agent to query; it names the state folder, which contains the agent's socket
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The state folder of the agent to ask, whatever the configuration says [default: /var/lib/quorate]
+    /// State folder of the agent to query; overrides the configuration [default: /var/lib/quorate]
     #[arg(long, value_name = "DIR", env = "QUORATE_STATE_DIR", hide_env_values = true)]
     state_dir: Option<PathBuf>,
-    /// Ask the agent of a Kubernetes cluster instead, through kubectl; several clusters where that makes sense
+    /// Query the agent of a Kubernetes cluster instead, through kubectl; some commands accept several contexts
     #[arg(long = "context", value_name = "CONTEXT", conflicts_with = "config")]
     contexts: Vec<String>,
-    /// Namespace and release of the agents there
+    /// Namespace and Helm release of the agents in that Kubernetes cluster
     #[arg(long, value_name = "NAMESPACE/RELEASE", default_value = "quorate-system/quorate")]
     agents: String,
 }
@@ -45,17 +45,17 @@ impl Target {
         config.map_or(here, |config| &config.state_dir)
     }
 
-    /// The one agent that is asked.
+    /// The agent to query; an error if --context names several.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let mut all = self.clients()?;
         match (all.pop(), all.is_empty()) {
             (Some(client), true) => Ok(client),
-            _ => Err(Failure::message(Exit::Usage, "one agent is enough here: every agent knows all sites")
-                .hint("name one --context")),
+            _ => Err(Failure::message(Exit::Usage, "this command accepts only one --context")
+                .hint("every agent knows all sites: any of these contexts is enough")),
         }
     }
 
-    /// The agent of each cluster that was named, else the one of this machine.
+    /// The agent of each cluster that --context names, or else the one of this machine.
     pub(super) fn clients(&self) -> Result<Vec<Client>, Failure> {
         let pod = |context: &String| Client::in_pod(Pod::new(context, &self.agents));
         if !self.contexts.is_empty() {
@@ -71,7 +71,7 @@ impl Target {
 /// Reads a configuration file, the environment and flags.
 pub(super) fn load(path: &Path, flags: &[(config::Key, String)]) -> Result<config::SiteConfig, Failure> {
     let text = text::read(path).map_err(|failure| {
-        if path.exists() { failure } else { failure.hint("`quorate mesh init` writes a first one") }
+        if path.exists() { failure } else { failure.hint("`quorate mesh init` creates it") }
     })?;
     let environment = |name: &str| std::env::var(name).ok();
     config::load(&text, &environment, flags).map_err(|error| {
@@ -80,7 +80,7 @@ pub(super) fn load(path: &Path, flags: &[(config::Key, String)]) -> Result<confi
     })
 }
 
-/// Which federation: `NAMESPACE/NAME`, or `NAME` if there is only one of that name.
+/// Finds a federation by `NAMESPACE/NAME`, or by `NAME` if that is unique; without a name, returns all.
 pub(super) async fn federations(client: &Client, wanted: Option<&str>) -> Result<Vec<Status>, Failure> {
     let Some(wanted) = wanted else { return client.all().await };
     if let Some((namespace, name)) = wanted.split_once('/')
@@ -95,23 +95,20 @@ pub(super) async fn federations(client: &Client, wanted: Option<&str>) -> Result
         [] => Err(unknown(wanted, &all)),
         several => {
             let names: Vec<String> = several.iter().map(|status| full_name(status)).collect();
-            Err(Failure::message(
-                Exit::Usage,
-                format!("{wanted} is not one federation but {}", names.join(" and ")),
-            )
-            .hint("name it as NAMESPACE/NAME"))
+            Err(Failure::message(Exit::Usage, format!("{wanted} is ambiguous: {}", names.join(" and ")))
+                .hint("use NAMESPACE/NAME"))
         }
     }
 }
 
-/// The same for a command that is about one federation: it need not be named if there is no other that lives.
+/// The same for commands on one federation. The name is optional if only one is active.
 pub(super) async fn federation(client: &Client, wanted: Option<&str>) -> Result<Status, Failure> {
     only(federations(client, wanted).await?)
 }
 
 fn only(mut all: Vec<Status>) -> Result<Status, Failure> {
-    if all.iter().any(|status| !at_rest(status)) {
-        all.retain(|status| !at_rest(status));
+    if all.iter().any(|status| !inactive(status)) {
+        all.retain(|status| !inactive(status));
     }
     match (all.pop(), all.as_slice()) {
         (Some(status), []) => Ok(status),
@@ -119,8 +116,8 @@ fn only(mut all: Vec<Status>) -> Result<Status, Failure> {
             .hint("put a FederatedEtcd file into its manifest folder")),
         (Some(last), others) => {
             let names: Vec<String> = others.iter().chain([&last]).map(full_name).collect();
-            Err(Failure::message(Exit::Usage, "one federation at a time")
-                .hint(format!("name it as NAMESPACE/NAME; the agent knows {}", names.join(", "))))
+            Err(Failure::message(Exit::Usage, "this command needs the name of one federation")
+                .hint(format!("use NAMESPACE/NAME; the agent knows {}", names.join(", "))))
         }
     }
 }

@@ -5,7 +5,7 @@ fn the_command_line_is_sound() {
     Cli::command().debug_assert();
 }
 
-/// Every command that a person sees has examples, and each example can be parsed.
+/// Every command has examples, and each example can be parsed.
 #[test]
 fn examples_are_right() {
     fn each(command: &Command, path: &str, found: &mut Vec<String>) {
@@ -22,7 +22,7 @@ fn examples_are_right() {
     Cli::command().get_subcommands().for_each(|sub| each(sub, "quorate", &mut found));
     for example in found {
         let end = ["#", "|", "<", ">"].iter().filter_map(|end| example.find(&format!(" {end}"))).min();
-        // `<id that east printed>` is for people.
+        // `<id that east printed>` is a placeholder.
         let words = example.get(..end.unwrap_or(example.len())).unwrap_or(&example);
         let words = if example.contains("<id") { format!("{words} 6f0c") } else { words.to_owned() };
         let words = if example.contains("<token") { format!("{words} t") } else { words };

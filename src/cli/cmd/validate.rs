@@ -17,7 +17,7 @@ use crate::output::table::{count, table};
 use crate::output::{Plain, json, print};
 use crate::text;
 
-/// Check FederatedEtcd files without an agent: every mistake with its place, or what the layout survives.
+/// Validate FederatedEtcd files without an agent: print every error with its line, or the fault tolerance of the layout
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -28,7 +28,7 @@ pub(super) struct Args {
     /// YAML files with FederatedEtcd objects; - for stdin
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -77,7 +77,7 @@ pub(super) fn read(file: &str) -> Result<String, Failure> {
     text::decode("standard input", &bytes)
 }
 
-/// `file:line: path: message`, as compilers say it, so that editors can jump there.
+/// `file:line: path: message`, the format of compilers, so that editors can jump to the line.
 pub(super) fn mistakes(file: &str, problems: &[quorate_api::Problem]) -> String {
     let mut text = String::new();
     for problem in problems {
@@ -118,7 +118,7 @@ fn describe(manifest: &Manifest) -> String {
         Some(Survive::Cluster) => "survives the loss of any one cluster",
         Some(Survive::Zone) => "survives the loss of any one zone",
         Some(Survive::Member) => "survives the loss of any one member",
-        None => "survives the loss of nothing",
+        None => "survives no loss",
     };
     let mut text = format!("{}: valid; {}, quorum {q}, {survives}\n", manifest.key, count(n, "voter"));
     let row = |slot: &Slot| {
@@ -132,7 +132,7 @@ fn describe(manifest: &Manifest) -> String {
     text
 }
 
-/// What is left after each loss.
+/// The voters that are left after each loss, and whether writes continue.
 fn losses(slots: &[Slot], n: usize, q: usize) -> String {
     let domains = |name: &dyn Fn(&Slot) -> String| {
         let mut found: Vec<(String, usize)> = Vec::new();
@@ -155,10 +155,10 @@ fn losses(slots: &[Slot], n: usize, q: usize) -> String {
     }
     let row = |(what, lost): (String, usize)| {
         let left = n - lost;
-        let writes = if left >= q { "go on" } else { "STOP" };
+        let writes = if left >= q { "continue" } else { "STOP" };
         vec![what, format!("{left} of {n} left, {q} needed"), writes.to_owned()]
     };
-    table(2, &["LOSS OF", "ARITHMETIC", "WRITES"], rows.into_iter().map(row).collect())
+    table(2, &["LOSS OF", "VOTERS", "WRITES"], rows.into_iter().map(row).collect())
 }
 
 #[cfg(test)]

@@ -11,13 +11,13 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const GIT: &str = env!("QUORATE_GIT_HASH");
 const TARGET: &str = env!("QUORATE_TARGET");
 
-/// The version of this binary.
+/// Print the version of this program
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate version -o json")]
 pub(super) struct Args {
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }

@@ -1,5 +1,5 @@
-//! An application on the machine of a site. What it knows of etcd is what `quorate endpoints` prints there, and that is asked again
-//! from time to time, as a timer would: whoever leaves comes last in the list, so the application has gone before its member has.
+//! An application on the machine of a site. It gets the endpoints of etcd from `quorate endpoints` and refreshes them
+//! regularly, as a timer would. Members that will be removed come last, so the application leaves them in time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use super::FEDERATION;
 use super::mesh::{Mesh, NAMESPACE, Site};
 use super::writer::Writer;
 
-/// How often the list is asked for again.
+/// Refresh interval of the endpoints.
 const RENEW: Duration = Duration::from_secs(1);
-/// The same while there is none yet.
+/// The same before the first endpoints are known.
 const FIRST: Duration = Duration::from_millis(100);
 
-/// What a user types; it prints what `etcdctl` would find.
+/// The commands of a user; the output is what `etcdctl` would read.
 const SCRIPT: &str = r#"settings=$("$0" endpoints "$1" --state-dir "$2" --shell) && eval "$settings" &&
 printf '%s\n' "$ETCDCTL_ENDPOINTS" "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$ETCDCTL_KEY""#;
 
@@ -50,13 +50,13 @@ impl Home {
         let text = String::from_utf8_lossy(&output.stdout);
         let lines: Vec<&str> = text.lines().collect();
         let [endpoints, root, cert, key] = lines.as_slice() else {
-            bail!("`quorate endpoints` gives nothing: {}", String::from_utf8_lossy(&output.stderr).trim());
+            bail!("`quorate endpoints` printed nothing: {}", String::from_utf8_lossy(&output.stderr).trim());
         };
         let endpoints = endpoints.split(',').map(ToOwned::to_owned).collect();
         Ok(Given { endpoints, root: root.into(), pair: Pair { cert: cert.into(), key: key.into() } })
     }
 
-    /// Clients of as many voters as there have to be.
+    /// Waits until `quorate endpoints` lists this number of voters; returns their clients.
     pub async fn voters(&self, voters: usize, patience: Duration) -> Result<Vec<EtcdClient>> {
         let clock = Clock::start();
         loop {
@@ -72,7 +72,7 @@ impl Home {
     }
 }
 
-/// What `quorate endpoints` gave.
+/// The output of `quorate endpoints`.
 #[derive(Debug, PartialEq, Eq)]
 struct Given {
     endpoints: Vec<String>,
@@ -100,7 +100,7 @@ pub struct Application {
 }
 
 impl Application {
-    /// Begins to write as soon as there is a list.
+    /// Starts to write as soon as endpoints are known.
     pub async fn start(home: Home, clock: Clock, patience: Duration) -> Result<Self> {
         let begun = clock.elapsed();
         let (given, clients) = loop {
@@ -127,7 +127,7 @@ impl Drop for Application {
     }
 }
 
-/// While nobody there gives a list, the last one has to do.
+/// Refreshes the endpoints. If that fails, the last ones stay in use.
 async fn renew(home: Home, mut known: Given, writer: Writer) {
     loop {
         tokio::time::sleep(RENEW).await;

@@ -1,4 +1,4 @@
-//! The yardstick: three plain etcd processes with the same binary, timers and TLS, and nothing of ours around them.
+//! The baseline for comparison: three etcd processes with the same binary, timers and TLS, without quorate.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -26,14 +26,14 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Those of an etcd that runs; what is not on its command line is etcd's default.
+    /// The timers of a running etcd: those on its command line, or etcd's defaults.
     pub fn of(etcd: &Process) -> Self {
         let value = |name, default: &str| etcd.flag(name).unwrap_or(default).to_owned();
         Self { heartbeat: value("heartbeat-interval", "100"), election: value("election-timeout", "1000") }
     }
 }
 
-/// A cluster of three.
+/// An etcd cluster of three members.
 pub struct Bare {
     folder: PathBuf,
     etcd: PathBuf,
@@ -55,7 +55,7 @@ impl Bare {
         let bare = Self { folder, etcd, network, pki, timers };
         for number in 1..=MEMBERS {
             free(bare.address(number), &[CLIENT_PORT, PEER_PORT])?;
-            // 127.0.0.1 is where connections over loopback come from, and etcd compares that with the certificate.
+            // Connections over loopback come from 127.0.0.1, and etcd compares that address with the certificate.
             let addresses = vec![bare.address(number).into(), Ipv4Addr::LOCALHOST.into()];
             let leaf = Leaf::EtcdServer { hosts: vec![name(number)], addresses };
             bare.pki.ensure(&leaf, &bare.pair(number))?;
@@ -117,7 +117,7 @@ impl Bare {
         Ok(())
     }
 
-    /// The URLs of its members, and the root and certificate for all of them.
+    /// The client URLs of its members, with the trusted root and a client certificate.
     pub fn user(&self) -> Result<(Vec<String>, PathBuf, Pair)> {
         let pair = Pair::at(&self.folder, "user");
         self.pki.ensure(&Leaf::User { name: "demo".to_owned() }, &pair)?;
@@ -167,7 +167,7 @@ impl Bare {
         run.kill(&name(number), Kind::Etcd);
     }
 
-    /// Waits until a killed member is gone.
+    /// Waits until a killed member has exited.
     pub async fn gone(&self, run: &Run, number: u8, patience: Duration) -> Result<()> {
         run.gone(&name(number), &[Kind::Etcd], patience).await
     }

@@ -1,4 +1,4 @@
-//! The demo that stays up: says what can be tried, and shows how things stand.
+//! The interactive demo: suggests commands to try, and shows the current state.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use super::{FEDERATION, Stage};
 
 const SETTLED: Duration = Duration::from_mins(3);
 const LINE_EVERY: Duration = Duration::from_secs(1);
-/// Without a terminal a line that replaces itself is noise.
+/// Without a terminal the state cannot replace the previous line, so only one of this many is printed.
 const LOG_LINE_EVERY: u32 = 30;
 
 pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
@@ -43,14 +43,14 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
             || "no agent answers".to_owned(),
             |status| {
                 let now = &status.arithmetic;
-                let leader = status.members.iter().find(|m| m.leader).map_or("nobody", |m| m.site.as_str());
+                let leader = status.members.iter().find(|m| m.leader).map_or("none", |m| m.site.as_str());
                 format!("voters {}, alive {}, margin {}, leader {leader}", now.voters, now.alive, now.margin)
             },
         );
         let line = format!("{how}; {} writes/s, gap {gap} ms", acknowledged - before);
         before = acknowledged;
         if terminal {
-            // The rest of the line before is wiped.
+            // Clears the previous line.
             let _ = write!(std::io::stdout(), "\r\x1b[K  {line}");
             let _ = std::io::stdout().flush();
         } else if second % LOG_LINE_EVERY == 0 {
@@ -75,19 +75,19 @@ fn suggestions(stage: &Stage) -> Result<String> {
     Ok(format!(
         "
 Try, in another terminal:
-  look            {quorate} status --state-dir {folder} --watch
+  watch it        {quorate} status --state-dir {folder} --watch
   use it          eval \"$({quorate} endpoints {NAMESPACE}/{FEDERATION} --state-dir {folder} --shell)\"
                   {etcdctl} member list -w table
   kill a member   pkill -KILL -f data-dir={data}
-                    its supervisor starts it again, on its data
+                    its supervisor starts it again with its data
   lose a disk     mv {data} {away} && pkill -KILL -f data-dir={data}
-                    the member is removed, and another one takes its place
+                    a new member replaces it
   change sites    sed 's/{{name: {gone}}}/{{name: {spare}}}/' {manifest} > {new}
                   for file in {files}; do cp {new} $file; done
-                    the member of {gone} moves to {spare} while writes go on
+                    the member of {gone} moves to {spare} while writes continue
   kill a site     pkill -KILL -f {gone_folder}
-                    agent, supervisor and etcd of {gone} die at once; to bring it back: sh {script}
-Ctrl-C ends it and leaves nothing behind.
+                    agent, supervisor and etcd of {gone} stop at once; to start the site again: sh {script}
+Ctrl-C ends it and removes all files, unless --dir is set.
 ",
         folder = first.state().display(),
         etcdctl = etcd.join("etcdctl").display(),

@@ -1,6 +1,6 @@
 //! Sites on this machine: folders, trust roots, settings, manifests; and their agents as separate processes.
 //!
-//! Site n binds `127.<network>.n.1` with the ordinary ports, so everything looks as it would on machines of their own.
+//! Site n binds `127.<network>.n.1` with the default ports, so everything looks as on separate machines.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -30,13 +30,13 @@ pub const NAMESPACE: &str = "demo";
 pub const MESH_PORT: u16 = 8443;
 /// The client port of the first member of a site.
 pub const CLIENT_PORT: u16 = 2379;
-/// What the first two members of a site and its agent bind.
+/// The ports of an agent and the first two members of its site.
 const PORTS: [u16; 12] =
     [MESH_PORT, 8080, 8444, 8081, CLIENT_PORT, 2380, 2381, 8454, 8091, CLIENT_PORT + 10, 2390, 2391];
-/// The federations whose members have a name, and how many members of a site have one.
+/// The federations whose members have host names, and the number of these members for each site.
 const FEDERATIONS: [&str; 2] = ["main", "second"];
 const ORDINALS: u32 = 8;
-/// What runs if the manifest names no version.
+/// The version of etcd if the manifest contains none.
 const DEFAULT_MINOR: Minor = Minor::V3_6;
 /// The longest path that a UNIX socket can have.
 const SOCKET_PATH: usize = 107;
@@ -48,7 +48,7 @@ pub struct Site {
     pub name: String,
     /// Where its listeners bind.
     pub address: Ipv4Addr,
-    /// All that belongs to it.
+    /// The folder with all its files.
     pub folder: PathBuf,
     /// See [`Place::network`].
     pub network: Option<PathBuf>,
@@ -82,7 +82,7 @@ impl Site {
         self.folder.join("hosts")
     }
 
-    /// Where its agent listens for others.
+    /// The address on which its agent listens for other agents.
     pub fn mesh(&self) -> String {
         format!("{}:{MESH_PORT}", self.address)
     }
@@ -123,7 +123,7 @@ impl Site {
         Ok(EtcdClient::connect(&endpoint, &self.user()?).await?)
     }
 
-    /// Says where this site finds the members of sites: running processes see a change at once.
+    /// Writes the host names of members for this site. Running processes see a change immediately.
     pub fn name_members<'a>(&self, sites: impl Iterator<Item = (&'a Self, Ipv4Addr)>) -> Result<()> {
         let mut text =
             fs::read_to_string("/etc/hosts").unwrap_or_else(|_| "127.0.0.1 localhost\n".to_owned());
@@ -148,7 +148,7 @@ impl Site {
         all.get(all.len().saturating_sub(lines)..).unwrap_or_default().join("\n")
     }
 
-    /// Writes a manifest, as a whole or not at all.
+    /// Writes a manifest atomically.
     pub fn apply(&self, name: &str, manifest: &str) -> Result<()> {
         let file = self.manifests().join(format!("{name}.yaml"));
         quorate_link::durable::write_file(&file, manifest.as_bytes(), quorate_link::durable::PUBLIC)?;
@@ -177,14 +177,14 @@ pub struct Place {
     pub name: String,
     /// Where its listeners bind.
     pub address: Ipv4Addr,
-    /// The network namespace that it lives in; none is that of whoever starts it.
+    /// Its network namespace; none is that of the caller.
     pub network: Option<PathBuf>,
     /// Its zones; none is the default one.
     pub zones: Vec<String>,
 }
 
 impl Place {
-    /// Site n at `127.<network>.n.1`, in the network of whoever starts it.
+    /// Site n at `127.<network>.n.1`, in the network namespace of the caller.
     pub fn on_loopback(sites: &[String], network: u8) -> Vec<Self> {
         let place = |(number, name): (u8, &String)| Self {
             name: name.clone(),
@@ -196,7 +196,7 @@ impl Place {
     }
 }
 
-/// What a mesh is made of.
+/// The parameters of a mesh.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// The sites.
@@ -205,16 +205,16 @@ pub struct Plan {
     pub binary: PathBuf,
     /// The folder with `etcd`.
     pub etcd: PathBuf,
-    /// Where everything is put.
+    /// The folder for all files.
     pub folder: PathBuf,
-    /// The folder stays at the end.
+    /// Whether the folder is kept at the end.
     pub keep: bool,
-    /// Where agents and members may be.
+    /// The networks of agents and members.
     pub peer_cidrs: Vec<String>,
 }
 
 impl Mesh {
-    /// Makes the folders, roots, trust and settings of all sites. Starts nothing.
+    /// Creates the folders, roots, trust and settings of all sites. Starts nothing.
     pub fn lay_out(plan: Plan) -> Result<Self> {
         let site = |place: Place| Site {
             folder: plan.folder.join(&place.name),
@@ -267,7 +267,7 @@ impl Mesh {
         self.sites.iter().find(|site| site.name == name).with_context(|| format!("no site {name}"))
     }
 
-    /// The other sites with their true endpoints.
+    /// The other sites with their real endpoints.
     pub fn peers_of(&self, site: &Site) -> Vec<(String, String)> {
         let others = self.sites.iter().filter(|other| other.name != site.name);
         others.map(|other| (other.name.clone(), format!("{}:{MESH_PORT}", other.address))).collect()
@@ -304,7 +304,7 @@ impl Mesh {
         command
     }
 
-    /// Writes a script that starts the agent of a site again, for people; the end of the run is its end too.
+    /// Writes a script with which the user can start the agent of a site again. That agent also ends with the run.
     pub fn script(&self, site: &Site) -> Result<PathBuf> {
         let path = site.folder.join("start.sh");
         let text =
@@ -313,7 +313,7 @@ impl Mesh {
         Ok(path)
     }
 
-    /// Starts the agent of a site as a process of its own.
+    /// Starts the agent of a site as a separate process.
     pub fn start(&self, site: &Site) -> Result<()> {
         let mut command = self.agent(site);
         let log = log_file(&site.log())?;
@@ -322,7 +322,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// A command of this site's processes: it sees the names of the members, and ends with the run.
+    /// Runs `quorate` as a process of this site: it can resolve the host names of the members, and ends with the run.
     pub fn command(&self, site: &Site) -> Command {
         let network = site.network.as_deref();
         self.namespace.command(&self.run, &site.name, network, &site.hosts(), &self.binary)
@@ -334,7 +334,7 @@ impl Mesh {
         if !kinds.contains(&Kind::Agent) {
             return Ok(());
         }
-        // Who is being killed loses its environment, by which it is found, before it lets go of its lock.
+        // A process that is being killed loses its environment, by which it is found, before it releases its lock.
         let path = site.state().join("lock");
         let clock = Clock::start();
         while let Ok(file) = fs::File::open(&path)
@@ -348,8 +348,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// A command of this run that is none of ours and sees the names of the members as `site` does; `name` tells its processes
-    /// from all others.
+    /// Runs another program in this run, with the host names of `site`. `name` identifies its processes.
     pub fn stranger(&self, name: &str, site: &Site, network: Option<&Path>, program: &Path) -> Command {
         self.namespace.command(&self.run, name, network, &site.hosts(), program)
     }
@@ -360,10 +359,10 @@ impl Mesh {
         let mut missed = 0;
         loop {
             let Err(error) = socket::get(&site.socket(), "/v1/federations").await else { return Ok(()) };
-            // A shell may still be on its way to becoming the agent.
+            // A shell may be about to exec the agent.
             let runs =
                 [Kind::Agent, Kind::Other].iter().any(|kind| !self.run.of(&site.name, *kind).is_empty());
-            // Nor does a process that is just becoming another program say whose it is.
+            // The token of a process is not visible during an exec, so one miss is no proof that it has ended.
             missed = if runs { 0 } else { missed + 1 };
             if missed > 5 && clock.elapsed() > Duration::from_secs(1) {
                 bail!("the agent of {} ended; its log:\n{}", site.name, site.log_tail(15));
@@ -379,7 +378,7 @@ impl Mesh {
         }
     }
 
-    /// The site whose member leads, by what etcd itself says.
+    /// The site of the leader, as reported by etcd.
     pub async fn leader(&self) -> Option<&Site> {
         for site in &self.sites {
             let Ok(client) = site.client().await else { continue };
@@ -393,7 +392,7 @@ impl Mesh {
     }
 }
 
-/// A `FederatedEtcd` with so many voters at each of these sites.
+/// A `FederatedEtcd` with a number of voters for each of these sites.
 pub fn spread(name: &str, sites: &[(&str, usize)]) -> String {
     let clusters: Vec<String> =
         sites.iter().map(|(site, voters)| format!("{{name: {site}, members: {voters}}}")).collect();
@@ -410,17 +409,17 @@ pub fn manifest(name: &str, sites: &[String]) -> String {
     )
 }
 
-/// The same with a minor of etcd, where that is not what a manifest without a word of it gets.
+/// Adds the minor version of etcd to a manifest, unless it is the default.
 pub fn with_etcd(manifest: String, minor: Minor) -> String {
     if minor == DEFAULT_MINOR { manifest } else { format!("{manifest}  version: \"{minor}\"\n") }
 }
 
-/// Kills the etcd of a site and removes its data directory. The directory goes first, so that nothing starts on it again.
+/// Kills the etcd of a site and removes its data directory. It moves the directory first, so that no etcd starts on it.
 pub fn wipe(mesh: &Mesh, site: &Site) -> Result<()> {
     let etcd = mesh.run.of(&site.name, Kind::Etcd);
     let [etcd] = etcd.as_slice() else { bail!("{} runs {} etcd processes, not one", site.name, etcd.len()) };
     let data = PathBuf::from(etcd.flag("data-dir").context("etcd has no --data-dir")?);
-    // In the same file system, which may be one of its own.
+    // In the state folder, because that may be a file system of its own.
     let aside = site.state().join("wiped");
     fs::rename(&data, &aside).with_context(|| format!("cannot move {} away", data.display()))?;
     kill(etcd.pid);
@@ -436,19 +435,19 @@ fn shell(command: &Command) -> String {
     variables.chain(words).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether nobody listens on these ports.
+/// Fails if one of these ports is in use.
 pub fn free(address: Ipv4Addr, ports: &[u16]) -> Result<()> {
     for port in ports {
         if let Err(error) = TcpListener::bind((address, *port)) {
             bail!(
-                "{address}:{port} cannot be used ({error}): stop what listens there (another demo? give this one another --network), then try again"
+                "{address}:{port} cannot be used ({error}): stop the process that listens there, or if it is another demo, use another --network"
             );
         }
     }
     Ok(())
 }
 
-/// Each site trusts the roots of the others: what `quorate mesh invite` and `accept`, or files in Git, bring about.
+/// Makes each site trust the roots of the others, as `quorate mesh invite` and `accept` or files in Git would do.
 fn exchange_roots(sites: &[Site]) -> Result<()> {
     for from in sites {
         let roots = from.pki()?.roots()?;

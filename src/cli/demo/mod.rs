@@ -1,8 +1,8 @@
 //! `quorate demo`: four sites with a real etcd on this machine.
 //!
-//! Everything is as it would be on four machines: separate processes, separate trust roots, mTLS, names. With `--once`
-//! it is a tour that breaks things and proves at the end that nothing was lost; without, it stays up to be played with.
-//! The parts are public because the end-to-end tests use them too.
+//! The setup corresponds to four machines: separate processes, separate trust roots, mTLS, host names. With `--once` it
+//! runs a tour that causes failures and verifies that no acknowledged write was lost. Otherwise it stays up for
+//! experiments. The parts are public because the end-to-end tests use them too.
 
 pub mod application;
 pub mod bare;
@@ -31,35 +31,35 @@ use mesh::{Mesh, Place, Plan};
 pub use story::Output;
 use story::Story;
 
-/// Three sites and a spare one with a real etcd on this machine.
+/// The options of the demo.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Take the tour: grow, wipe two data directories, kill sites, prove that nothing was lost; then end.
+    /// Run a tour and exit: scale up, lose two data directories, kill sites, move, restore, and verify all data.
     #[arg(long)]
     pub once: bool,
-    /// What to print; with `json` the text goes to stderr and the last line of stdout is one JSON object.
+    /// Output format; with `json` the text goes to stderr, and the last line of stdout is a JSON object.
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
-    /// Put everything here and leave it there at the end (default: a temporary folder that is removed).
+    /// New folder for all files, which is kept at the end (default: a temporary folder that is removed).
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Four names of sites; the last one is the spare.
+    /// Names of the four sites; the last one is the spare site.
     #[arg(long, value_delimiter = ',', value_name = "NAMES", default_value = "east,west,north,south")]
     pub sites: Vec<String>,
-    /// The minor version of etcd: 3.5, 3.6 or 3.7. The bare etcd that is compared with is the same one.
+    /// Minor version of etcd: 3.5, 3.6 or 3.7. The bare etcd for comparison has the same version.
     #[arg(long, value_name = "MINOR", default_value_t = Minor::V3_6)]
     pub etcd: Minor,
-    /// Use the addresses 127.N.x.1, if 127.0.x.1 is taken by another demo.
+    /// Use the addresses 127.N.x.1, for example because another demo uses 127.0.x.1.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub network: u8,
 }
 
 /// The federation of the demo.
 const FEDERATION: &str = "main";
-/// How long an agent may take to come up.
+/// Time limit for the start of an agent.
 const UP: Duration = Duration::from_secs(30);
 
-/// Where it all happens.
+/// The running demo.
 struct Stage {
     mesh: Mesh,
     /// The sites of the federation, without the spare one.
@@ -96,7 +96,7 @@ impl Stage {
     }
 }
 
-/// Runs it.
+/// Runs the demo.
 pub async fn run(args: Args) -> Result<ExitCode> {
     let (etcd, version) = mesh::find_etcd(args.etcd)?;
     let [sites @ .., spare] = args.sites.as_slice() else { bail!("no sites") };
@@ -111,13 +111,13 @@ pub async fn run(args: Args) -> Result<ExitCode> {
         Some(folder) => (empty_folder(folder)?, true),
         None => (temporary.path().to_owned(), false),
     };
-    // From here on signals end the demo through its own way out, which clears up.
+    // From here on signals end the demo through its regular shutdown, which removes everything.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let plan = Plan {
         sites: Place::on_loopback(&args.sites, args.network),
-        binary: std::env::current_exe().context("where is this program?")?,
+        binary: std::env::current_exe().context("cannot determine the path of this program")?,
         etcd: etcd.clone(),
         folder,
         keep,
@@ -158,7 +158,7 @@ pub async fn run(args: Args) -> Result<ExitCode> {
     }
     match ended {
         Some(ended) => ended,
-        // Ctrl-C is how the interactive demo is meant to end; a tour was not finished.
+        // Ctrl-C is the regular end of the interactive demo; a tour was interrupted.
         None if args.once => Ok(ExitCode::from(130)),
         None => Ok(ExitCode::SUCCESS),
     }
@@ -167,7 +167,7 @@ pub async fn run(args: Args) -> Result<ExitCode> {
 fn empty_folder(folder: &Path) -> Result<PathBuf> {
     std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     if std::fs::read_dir(folder)?.next().is_some() {
-        bail!("{} is not empty; give --dir a new folder", folder.display());
+        bail!("{} is not empty; use a new folder for --dir", folder.display());
     }
     folder.canonicalize().with_context(|| format!("cannot use {}", folder.display()))
 }

@@ -1,5 +1,5 @@
-//! Names of the members for one site only: a hosts file that is mounted over `/etc/hosts` in a mount namespace of the
-//! site's processes. Nothing outside sees it.
+//! Host names of the members for the processes of one site: a hosts file that is mounted over `/etc/hosts` in their own
+//! mount namespace. It has no effect outside.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,7 +17,7 @@ const ENTER: &str = r#"mount --bind "$1" /etc/hosts && shift && exec "$@""#;
 pub enum Namespace {
     /// As root.
     Plain,
-    /// As anybody, with a user namespace around it.
+    /// As any user, inside of a user namespace.
     User,
 }
 
@@ -29,7 +29,7 @@ impl Namespace {
         }
     }
 
-    /// Finds out what this machine permits, by trying it with `hosts`.
+    /// Tests with `hosts` which way this machine permits.
     pub fn probe(hosts: &Path) -> Result<Self> {
         let mut complaints = String::new();
         for way in [Self::Plain, Self::User] {
@@ -47,14 +47,14 @@ impl Namespace {
             }
         }
         bail!(
-            "the sites cannot get an /etc/hosts of their own: `unshare` and `mount --bind` (util-linux) are needed, as \
+            "cannot create a separate /etc/hosts for each site: `unshare` and `mount --bind` (util-linux) are needed, as \
              root or with user namespaces permitted (sysctl user.max_user_namespaces, \
              kernel.unprivileged_userns_clone, kernel.apparmor_restrict_unprivileged_userns){complaints}"
         )
     }
 
-    /// A command of the run that starts `program` with `hosts` as its `/etc/hosts`, under the process id of the command,
-    /// in a network namespace if one is given.
+    /// A command of the run that starts `program` with `hosts` as its `/etc/hosts`, under the process id of the
+    /// command, in a network namespace if one is given.
     pub fn command(
         self,
         run: &Run,

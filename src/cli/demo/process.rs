@@ -1,7 +1,7 @@
-//! The processes of one run: how they are told from all others, looked at, killed, and swept away at the end.
+//! The processes of one run: finds them, kills them, and removes all of them at the end.
 //!
-//! Members outlive their agent on purpose, and an agent adopts members that it did not start. So nobody can find them
-//! by parentage: each process of a run carries a token in its environment instead, which its children inherit.
+//! Members outlive their agent on purpose, and an agent takes over members that it did not start. So they cannot be
+//! found by their parent. Instead, each process of a run has a token in its environment, which its children inherit.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,8 +18,8 @@ use rustix::process::{Pid, Signal, WaitOptions};
 /// The variable that carries `<run>.<site>`. Its prefix is not `QUORATE_`: those are settings of the agent.
 const TOKEN: &str = "DEMO_OF_QUORATE";
 
-/// Waits until whoever started it is gone, however that happened, then kills what carries the token and removes the
-/// folder. `kill` takes single process ids that were found by the token; nothing is matched by name.
+/// Waits until the process that started it has exited for any reason, then kills all processes with the token and
+/// removes the folder. `kill` gets single process ids that were found by the token; nothing is matched by name.
 const SWEEP: &str = r#"
 trap '' INT TERM HUP
 cat >/dev/null
@@ -43,7 +43,7 @@ pub enum Kind {
     Member,
     /// etcd.
     Etcd,
-    /// Something short-lived, such as a shell on its way to becoming one of the others.
+    /// A short-lived process, such as a shell that is about to exec one of the others.
     Other,
 }
 
@@ -61,7 +61,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Sends it a signal; one that is gone needs none.
+    /// Sends it a signal; has no effect if the process has exited.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = Pid::from_raw(self.pid) {
             let _ = rustix::process::kill_process(pid, signal);
@@ -82,8 +82,8 @@ impl Process {
     }
 }
 
-/// One run: a folder, and all processes that were started for it. When it is dropped, or its owner dies in any way at
-/// all, the processes are killed and the folder is removed unless it is to be kept.
+/// One run: a folder, and all processes that were started for it. When it is dropped, or its owner exits for any
+/// reason, the processes are killed, and the folder is removed unless it is to be kept.
 #[derive(Debug)]
 pub struct Run {
     token: String,
@@ -104,9 +104,9 @@ impl Run {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()
-            .context("cannot start a shell (`sh`), which clears up at the end")?;
+            .context("cannot start a shell (`sh`), which is needed to clean up at the end")?;
         let alive = sweeper.stdin.take();
-        // Orphans become our children, so that a dead one does not stay a zombie that looks alive to its agent.
+        // Orphans become children of this process, which reaps them: a zombie would look alive to its agent.
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         Ok(Self { token, folder: folder.to_owned(), sweeper, alive })
     }
@@ -116,7 +116,7 @@ impl Run {
         &self.folder
     }
 
-    /// A command that belongs to this run, quiet and in a process group of its own (Ctrl-C is meant for us alone).
+    /// A command that belongs to this run, without output, and in its own process group, which Ctrl-C does not reach.
     pub fn command(&self, program: &Path, site: &str) -> Command {
         let mut command = Command::new(program);
         command
@@ -127,7 +127,7 @@ impl Run {
             .process_group(0);
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
-            // The settings of whoever calls us are not those of the sites, whose files name their etcd too.
+            // The caller's settings do not apply to the sites, whose configuration files also name the etcd folder.
             if text.starts_with("QUORATE_") {
                 command.env_remove(&name);
             }
@@ -156,7 +156,7 @@ impl Run {
         found.into_iter().map(|process| process.pid).collect()
     }
 
-    /// Kills a site: its agent, which would start the others again, and its supervisors. Each etcd dies with its supervisor.
+    /// Kills a site: its agent, which would restart the rest, and its supervisors. Each etcd ends with its supervisor.
     pub fn kill_site(&self, site: &str) -> Result<()> {
         let agents = self.kill(site, Kind::Agent);
         let members = self.kill(site, Kind::Member);
@@ -182,7 +182,7 @@ impl Run {
         }
     }
 
-    /// Collects dead processes of this run until `drain` says stop: nobody else waits for orphans.
+    /// Reaps dead processes of this run until `drain` starts: no other process waits for orphans.
     pub fn collect_dead(&self, drain: &Drain) {
         let token = self.token.clone();
         drain.spawn_until(async move {
@@ -195,8 +195,8 @@ impl Run {
     }
 }
 
-/// Collects those of the `known` that are dead, and learns of new ones. A short-lived program is not an orphan: whoever
-/// started it waits for how it ends.
+/// Reaps the dead processes among `known`, and adds new ones. Short-lived processes are left out: their parent waits
+/// for their exit status.
 fn collect_once(token: &str, known: &mut BTreeSet<i32>) {
     known.extend(find(token).filter(|process| process.kind != Kind::Other).map(|process| process.pid));
     known.retain(|pid| {
@@ -207,9 +207,9 @@ fn collect_once(token: &str, known: &mut BTreeSet<i32>) {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        // The sweeper hears that the pipe is closed, and does the same as if we had been killed.
+        // The sweeper notices the closed pipe, and does the same as if this process had been killed.
         drop(self.alive.take());
-        // Nothing can be done about a failure here, and nobody is left to hear of it.
+        // A failure can be neither handled nor reported here.
         let _ = self.sweeper.wait();
     }
 }
@@ -241,7 +241,7 @@ fn look_at(pid: i32, prefix: &str) -> Option<Process> {
     Some(Process { pid, kind, site, args })
 }
 
-/// Kills one process by its id; one that is gone already is what was wished.
+/// Kills one process by its id; has no effect if it has exited.
 pub fn kill(pid: i32) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ = rustix::process::kill_process(pid, Signal::KILL);
@@ -259,7 +259,7 @@ pub fn random_id() -> uuid::Uuid {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid()
 }
 
-/// Opens a log file for what a process says.
+/// Opens a log file for the output of a process.
 pub fn log_file(path: &Path) -> io::Result<std::fs::File> {
     std::fs::File::options().create(true).append(true).open(path)
 }

@@ -1,4 +1,4 @@
-//! What an agent says about itself, asked on the UNIX socket in its state folder.
+//! Queries an agent on the UNIX socket in its state folder.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub async fn get(socket: &Path, path: &str) -> Result<(u16, Bytes)> {
             let code = answer.status().as_u16();
             anyhow::Ok((code, answer.into_body().collect().await?.to_bytes()))
         };
-        // The connection does its work only while somebody waits for it.
+        // The connection makes progress only while it is polled.
         tokio::select! {
             answer = answer => answer,
             end = connection => {
@@ -47,7 +47,7 @@ pub struct Event {
     pub number: u64,
     /// One word.
     pub kind: String,
-    /// The sentence.
+    /// The message.
     pub text: String,
 }
 

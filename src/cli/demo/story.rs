@@ -1,4 +1,4 @@
-//! What the demo tells: text as things happen, and one JSON object at the end if that is wished.
+//! The output of the demo: text while it runs, and optionally one JSON object at the end.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -11,29 +11,29 @@ use serde::Serialize;
 /// How the result is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Output {
-    /// All of it as text on stdout.
+    /// Text on stdout.
     #[default]
     Text,
     /// Text on stderr, and the last line of stdout is a JSON object.
     Json,
 }
 
-/// The teller.
+/// Prints the output.
 #[derive(Debug, Clone)]
 pub struct Story {
     output: Output,
     clock: Clock,
-    /// From when the times are counted, in milliseconds on the clock.
+    /// The time on the clock that is printed as zero, in milliseconds.
     zero: Arc<AtomicU64>,
 }
 
 impl Story {
-    /// Begins now.
+    /// Starts the output.
     pub fn new(output: Output, clock: Clock) -> Self {
         Self { output, clock, zero: Arc::default() }
     }
 
-    /// Counts from now on, and says so; returns the time on the clock.
+    /// Prints times relative to now from here on; returns the time on the clock.
     pub fn begin_to_count(&self) -> Duration {
         let now = self.clock.elapsed();
         self.zero.store(u64::try_from(now.as_millis()).unwrap_or(0), Ordering::Relaxed);
@@ -45,25 +45,25 @@ impl Story {
         self.line(&format!("\n== {text}"));
     }
 
-    /// A time on the clock, in seconds as they are told.
+    /// Converts a time on the clock to the seconds that are printed.
     pub fn seconds(&self, time: Duration) -> f64 {
         time.saturating_sub(Duration::from_millis(self.zero.load(Ordering::Relaxed))).as_secs_f64()
     }
 
-    /// Something that happened now.
+    /// An event, with the current time.
     pub fn say(&self, text: &str) {
         let time = self.seconds(self.clock.elapsed());
         self.line(&format!("{time:7.2} s  {text}"));
     }
 
-    /// Lines that belong to what was said.
+    /// Details of the previous event.
     pub fn more(&self, text: &str) {
         for line in text.lines() {
             self.line(&format!("           {line}"));
         }
     }
 
-    /// A line as it is. A reader that went away is no reason to end: the run has to be cleared up.
+    /// A plain line. It ignores a closed output, because the demo still has to remove its processes and files.
     pub fn line(&self, text: &str) {
         let _ = match self.output {
             Output::Text => writeln!(std::io::stdout(), "{text}"),

@@ -1,5 +1,5 @@
-//! The tour: grow, wipe, wipe the leader, kill sites, exchange a site, move everything, and prove that nothing was lost; then lose
-//! almost everything, and bring it back.
+//! The tour: scale up, wipe a follower and the leader, kill sites, replace a site, move everything, and verify that no
+//! write was lost; then lose two of three disks, and restore a backup.
 
 mod disaster;
 mod moves;
@@ -30,12 +30,12 @@ const SETTLED: Duration = Duration::from_mins(5);
 const FAILOVER: Duration = Duration::from_secs(30);
 /// Between two kills.
 const BETWEEN: Duration = Duration::from_secs(1);
-/// Longer than the rules ask for between two changes: a loss is measured in a calm cluster, not on the heels of a change.
+/// Longer than the minimum time between two changes, so that each loss is measured in an idle cluster.
 const CALM: Duration = Duration::from_secs(6);
-/// An answer that was on its way when a leader was killed can still come in.
+/// A response that was sent before the leader was killed can still arrive during this time.
 const IN_FLIGHT: Duration = Duration::from_millis(300);
 
-/// The figures; the first twelve are what is promised, in this order.
+/// The figures in the JSON output. The first twelve are guaranteed, in this order.
 #[derive(Debug, Default, Serialize)]
 struct Figures {
     etcd: String,
@@ -78,7 +78,7 @@ struct Tour<'a> {
     /// When the last agent was up.
     zero: Duration,
     watch: Watch,
-    /// Where the application is: this site is in the federation all the time, if without a member for a while.
+    /// The site of the application. It stays in the spec all the time, although it has no member for a while.
     home: Home,
     application: Application,
     figures: Figures,
@@ -138,7 +138,7 @@ impl<'a> Tour<'a> {
                 let error = writer.last_error().unwrap_or_else(|| "no attempt has failed".to_owned());
                 let how = self.watch.describe();
                 bail!(
-                    "waited {} s for an acknowledged write ({error}); this is how it stands:\n{how}",
+                    "waited {} s for an acknowledged write ({error}); current state:\n{how}",
                     patience.as_secs()
                 );
             }
@@ -169,7 +169,7 @@ impl<'a> Tour<'a> {
         loop {
             match stage.mesh.leader().await {
                 Some(site) => return Ok(site),
-                None if self.now() > begun + FAILOVER => bail!("nobody leads:\n{}", self.watch.describe()),
+                None if self.now() > begun + FAILOVER => bail!("no leader:\n{}", self.watch.describe()),
                 None => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
@@ -208,7 +208,7 @@ impl<'a> Tour<'a> {
         self.say(&format!("killed etcd of {name} (member {}) and removed its data", join(&old)));
         self.settled(&format!("a new member at {name}, and three settled voters"), &old).await?;
         let took = ms(self.now().saturating_sub(at));
-        // The gap that the kill itself makes is not a planned one; it is measured below, against bare etcd.
+        // The gap of the kill itself does not count as planned; the failover measures it, compared with a bare etcd.
         let own = self.application.writer.longest_gap_beginning(at.saturating_sub(IN_FLIGHT), at + IN_FLIGHT);
         let from = if leader { own.to + Duration::from_micros(1) } else { at };
         let gap = self.application.writer.longest_gap(from, self.now());
@@ -228,9 +228,9 @@ impl<'a> Tour<'a> {
         Ok(())
     }
 
-    /// Hands leadership over while the writer runs.
+    /// Transfers the leadership while the writer runs.
     async fn move_leader(&mut self) -> Result<()> {
-        self.stage.story.chapter("the leader hands over");
+        self.stage.story.chapter("the leadership moves to another site");
         let from = self.leader().await?;
         let to = self.stage.sites.iter().find(|name| **name != from.name).context("no other site")?;
         let target = self.stage.mesh.site(to)?.client().await?.status().await?.header.member_id;
@@ -239,27 +239,25 @@ impl<'a> Tour<'a> {
         let patience = at + FAILOVER;
         while self.leader().await?.name != *to {
             if self.now() > patience {
-                bail!("{to} does not lead {} s after it was asked to", FAILOVER.as_secs());
+                bail!("{to} is not the leader {} s after the request", FAILOVER.as_secs());
             }
         }
-        // A put that was lost on the way shows only when its deadline is over.
+        // A put that was dropped shows up as a gap only after its deadline.
         self.acknowledged(&self.application.writer, self.now() + writer::DEADLINE, FAILOVER).await?;
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.planned("leader move", gap);
-        self.say(&format!("{} handed over to {to}; longest gap {}", from.name, self.gap(gap)));
+        self.say(&format!("{} transferred the leadership to {to}; longest gap {}", from.name, self.gap(gap)));
         Ok(())
     }
 
     /// Kills the leader's site, and the leader of a bare cluster, in turn.
     async fn failover(&mut self) -> Result<()> {
         let Stage { mesh, sites, etcd, .. } = self.stage;
-        self.stage
-            .story
-            .chapter("the leader's site dies and returns, beside a bare etcd cluster killed the same way");
+        self.stage.story.chapter("the leader's site fails and returns, compared with a bare etcd cluster");
         let running = mesh.run.of(sites.first().context("no sites")?, Kind::Etcd);
         let timers = Timers::of(running.first().context("no etcd runs")?);
         self.say(&format!(
-            "bare etcd: heartbeat {} ms, election {} ms, as here",
+            "bare etcd with the same timers: heartbeat {} ms, election {} ms",
             timers.heartbeat, timers.election
         ));
         let bare = Bare::start(&mesh.run, etcd.clone(), self.stage.network, timers)?;
@@ -290,14 +288,14 @@ impl<'a> Tour<'a> {
         let old = member_ids(&self.watch.statuses(), &site.name);
         let at = self.now();
         mesh.run.kill_site(&site.name)?;
-        self.say(&format!("killed the agent and the supervisor of {}, which leads", site.name));
+        self.say(&format!("killed the agent and the supervisor of {}, the leader's site", site.name));
         mesh.gone(site, &[Kind::Agent, Kind::Member, Kind::Etcd], FAILOVER).await?;
         self.acknowledged(&self.application.writer, at + IN_FLIGHT, FAILOVER).await?;
         mesh.start(site)?;
         mesh.up(site, UP).await?;
         self.say(&format!("{} is back", site.name));
         self.settled(
-            &format!("{} to resume on its data, and three settled voters", site.name),
+            &format!("{} to resume with its data, and three settled voters", site.name),
             &BTreeSet::new(),
         )
         .await?;
@@ -325,14 +323,14 @@ impl<'a> Tour<'a> {
         Ok((number, writer.longest_gap(at, self.now())))
     }
 
-    /// Lets some time of undisturbed writing pass, so that one event does not run into the next.
+    /// Waits for some time of undisturbed writes, so that events do not overlap.
     async fn calm(&self, writer: &Writer, time: Duration) -> Result<()> {
         self.acknowledged(writer, self.now() + time, FAILOVER).await
     }
 
-    /// Looks for everything that was acknowledged, through every voter.
+    /// Verifies every acknowledged key through every voter.
     async fn prove(&mut self) -> Result<bool> {
-        self.stage.story.chapter("proof");
+        self.stage.story.chapter("verification");
         self.figures.acknowledged = self.application.writer.stop().await;
         self.figures.retried_puts = self.application.writer.retries();
         let voters = self.home.voters(VOTERS, FAILOVER).await?;
@@ -358,14 +356,14 @@ impl<'a> Tour<'a> {
     fn summary(&self) {
         let f = &self.figures;
         let story = &self.stage.story;
-        story.chapter(&format!("etcd {}, {} s; reach in brackets", f.etcd, f.seconds));
+        story.chapter(&format!("etcd {}, {} s; targets in brackets", f.etcd, f.seconds));
         let rows = [
-            ("lost of the acknowledged writes", format!("{} of {} [0]", f.lost, f.acknowledged)),
+            ("lost acknowledged writes", format!("{} of {} [0]", f.lost, f.acknowledged)),
             ("cluster ids ever seen", format!("{} [1]", f.cluster_ids)),
             ("first acknowledged write", format!("{} ms [5000]", f.quorate_ms)),
             ("three settled voters", format!("{} ms [25000]", f.voters_ms)),
             (
-                "wiped to three settled voters again",
+                "from data loss to three settled voters",
                 format!(
                     "{} ms [20000] (follower {}, leader {})",
                     f.replace_ms, f.replaced_follower_ms, f.replaced_leader_ms
@@ -376,7 +374,7 @@ impl<'a> Tour<'a> {
                 format!("{} ms [300] {:?}", f.planned_gap_ms, f.planned_gaps_ms),
             ),
             (
-                "gap when the leader's site dies",
+                "gap when the leader's site fails",
                 format!(
                     "{} ms, bare etcd {} ms [1.2 x] (medians of {:?} and {:?})",
                     f.failover_gap_ms, f.failover_bare_ms, f.failover_gaps_ms, f.failover_bare_gaps_ms
@@ -384,18 +382,18 @@ impl<'a> Tour<'a> {
             ),
         ];
         let rows = rows.into_iter().chain([
-            ("a site exchanged for another one", format!("{} ms", f.swap_ms)),
+            ("a site replaced by another one", format!("{} ms", f.swap_ms)),
             (
                 "everything moved to two other sites",
                 format!(
-                    "gap {} ms [300], {} ms in all, {} ms with as many old voters as new ones",
+                    "gap {} ms [300], {} ms in total, {} ms with six voters",
                     f.move_gap_ms, f.move_ms, f.balanced_ms
                 ),
             ),
             ("other sites with a backup after a minute", format!("{} [2]", f.backup_sites)),
             (
                 "two of three disks lost at once",
-                format!("{} ms until it served again, {} revisions lost", f.dr_ms, f.dr_loss_revisions),
+                format!("restored in {} ms, {} revisions lost", f.dr_ms, f.dr_loss_revisions),
             ),
         ]);
         for (what, figure) in rows {
@@ -404,13 +402,13 @@ impl<'a> Tour<'a> {
     }
 }
 
-/// Every voter's own list has to be the same: three voters, no learner.
+/// Checks that all voters have the same member list: three voters, no learner.
 async fn member_lists(voters: &[EtcdClient]) -> Result<String> {
     let mut all = BTreeSet::new();
     for voter in voters {
         let list = voter.member_list(false).await.with_context(|| format!("asking {}", voter.endpoint()))?;
         if list.members.len() != VOTERS || list.members.iter().any(|member| member.is_learner) {
-            bail!("{} has another list of members: {:?}", voter.endpoint(), list.members);
+            bail!("{} has a wrong member list: {:?}", voter.endpoint(), list.members);
         }
         all.insert(
             list.members.iter().map(|m| format!("{:x} {}", m.id, m.name)).collect::<Vec<_>>().join(", "),
@@ -418,7 +416,7 @@ async fn member_lists(voters: &[EtcdClient]) -> Result<String> {
     }
     match all.pop_first() {
         Some(list) if all.is_empty() => Ok(list),
-        _ => bail!("the voters' lists of members differ: {all:?}"),
+        _ => bail!("the member lists of the voters differ: {all:?}"),
     }
 }
 

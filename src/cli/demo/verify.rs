@@ -1,4 +1,4 @@
-//! Proof at the end: every acknowledged key through every voter, equal hashes, the members as wished.
+//! Verifies the data at the end: every acknowledged key through every voter, and equal hashes.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use quorate_link::etcd::EtcdClient;
 
 use super::writer::{PREFIX, key, value};
 
-/// After the last key: `/` is the last character of the prefix, and `0` follows it.
+/// End of the range of keys: `/` is the last character of the prefix, and `0` follows it.
 const END: &str = "quorate-demo0";
 const PAGE: i64 = 2_000;
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// What was found.
+/// The result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Proof {
     /// Acknowledged keys that are missing or hold something else, at the voter where it is worst.
@@ -38,7 +38,7 @@ pub async fn verify(voters: &[EtcdClient], acknowledged: usize) -> Result<Proof>
     Ok(Proof { lost, revision, hash })
 }
 
-/// How many of the acknowledged keys this voter does not answer with their values.
+/// Number of acknowledged keys that this voter does not return with their values.
 async fn missing(voter: &EtcdClient, acknowledged: usize) -> Result<usize> {
     let mut from = PREFIX.to_owned();
     let mut number = 0;
@@ -48,7 +48,7 @@ async fn missing(voter: &EtcdClient, acknowledged: usize) -> Result<usize> {
         let Some((last, _)) = page.last() else { break };
         from = format!("{last}\0");
         for (name, text) in &page {
-            // Both run upwards; a key that is missing here is passed by.
+            // Both are in ascending order; a key that is missing here is skipped.
             while number < acknowledged && key(number) < *name {
                 number += 1;
             }

@@ -1,4 +1,4 @@
-//! Looks at all sites all the time: the newest status of each, every cluster id that was ever seen, and what changed.
+//! Polls all sites continuously: the newest status of each, every cluster id that was ever seen, and events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,9 +25,9 @@ struct Seen {
     statuses: Statuses,
     errors: BTreeMap<String, String>,
     cluster_ids: BTreeSet<String>,
-    /// The number of the last event that was told, by site.
+    /// The number of the last printed event, by site.
     told: BTreeMap<String, u64>,
-    /// Every sentence that a status ever held, with its site.
+    /// Every message that a status ever contained, with its site.
     said: BTreeSet<String>,
     smallest_margin: Option<i64>,
 }
@@ -39,7 +39,7 @@ impl Seen {
         let conditions =
             conditions.map(|c| format!("{site}: {:?}={:?} {}: {}", c.kind, c.status, c.reason, c.message));
         self.said.extend(conditions.chain([format!("{site}: {}", status.decision)]));
-        // Only the site that executes sees everybody; any other one may itself be cut off.
+        // Only the executor has a complete view; any other site may itself be disconnected.
         if status.executor.as_deref() == Some(site) && status.arithmetic.voters > 0 {
             let margin = status.arithmetic.margin;
             self.smallest_margin = Some(self.smallest_margin.map_or(margin, |least| least.min(margin)));
@@ -64,7 +64,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins to watch; with a story, what the agents report is told.
+    /// Starts to poll; with a story, it prints the events of the agents.
     pub fn start(mesh: &Mesh, federation: &str, story: Option<&Story>) -> Self {
         let watch = Self {
             federation: federation.to_owned(),
@@ -82,7 +82,7 @@ impl Watch {
         watch
     }
 
-    /// Ends it.
+    /// Stops polling.
     pub async fn stop(&self) {
         self.drain.finish(Duration::from_secs(2)).await;
     }
@@ -96,29 +96,29 @@ impl Watch {
         self.seen().statuses.clone()
     }
 
-    /// Every cluster id that an agent or an etcd has ever told.
+    /// Every cluster id that an agent or an etcd has ever reported.
     pub fn cluster_ids(&self) -> BTreeSet<String> {
         self.seen().cluster_ids.clone()
     }
 
-    /// Every sentence that a condition or decision ever said: `site: Type=Status Reason: message`.
+    /// Every message that a condition or decision ever had: `site: Type=Status Reason: message`.
     pub fn said(&self) -> Vec<String> {
         self.seen().said.iter().cloned().collect()
     }
 
-    /// Forgets what was said and the smallest margin: what is asked for from now on happened from now on.
+    /// Clears the messages and the smallest margin, so that later queries only cover the time from now on.
     pub fn from_now(&self) {
         let mut seen = self.seen();
         seen.said.clear();
         seen.smallest_margin = None;
     }
 
-    /// The smallest margin (alive voters less the quorum) that an executing site has told.
+    /// The smallest margin (alive voters minus the quorum) that an executor has reported.
     pub fn smallest_margin(&self) -> Option<i64> {
         self.seen().smallest_margin
     }
 
-    /// Waits until `good` holds for the statuses; says what was awaited and how things stand if it never does.
+    /// Waits until `good` holds for the statuses. The error after the time limit contains `what` and the current state.
     pub async fn until(
         &self,
         what: &str,
@@ -134,18 +134,14 @@ impl Watch {
             }
             let left = patience.saturating_sub(clock.elapsed());
             if left.is_zero() {
-                bail!(
-                    "waited {} s for {what}; this is how it stands:\n{}",
-                    patience.as_secs(),
-                    self.describe()
-                );
+                bail!("waited {} s for {what}; current state:\n{}", patience.as_secs(), self.describe());
             }
-            // Either way it is looked at again.
+            // The condition is checked again after a change and after a timeout.
             let _ = tokio::time::timeout(left.min(Duration::from_secs(1)), changed).await;
         }
     }
 
-    /// How things stand, for people.
+    /// The current state as text.
     pub fn describe(&self) -> String {
         let seen = self.seen();
         let mut lines: Vec<String> = seen.statuses.values().map(describe).collect();
@@ -174,14 +170,14 @@ impl Watch {
             }
             Err(error) => {
                 seen.statuses.remove(site);
-                // Whoever answers next may be a new agent, which counts from one.
+                // The next response may be from a restarted agent, which counts its events from one.
                 seen.told.remove(site);
                 seen.errors.insert(site.to_owned(), format!("{error:#}"));
             }
         }
     }
 
-    /// Tells the transitions that an agent reports, each once.
+    /// Prints each transition of an agent once.
     async fn tell(self, site: Site, story: Story) {
         loop {
             let events =
@@ -206,10 +202,10 @@ impl Watch {
     }
 }
 
-/// What is not told: the same is told when it is done.
+/// Events that are not printed, because another event follows when the step is done.
 const QUIET: [&str; 2] = ["IntentAcknowledged", "StepPlanned"];
 
-/// A status in a few lines: what is decided, what is not well, and the members.
+/// A status in a few lines: the decision, the conditions with problems, and the members.
 pub fn describe(status: &Status) -> String {
     let now = &status.arithmetic;
     let head = format!(
@@ -248,8 +244,8 @@ pub fn condition(status: &Status, kind: ConditionType) -> Option<ConditionStatus
     status.conditions.iter().find(|condition| condition.kind == kind).map(|condition| condition.status)
 }
 
-/// Whether each of `sites` sees `voters` voters and nothing else, all alive and the same ones, and whether the site that
-/// executes has nothing left to do: it finds the last change settled in all of them.
+/// Whether all `sites` report the same members, exactly `voters` voters that are all alive, and the executor has
+/// nothing left to do, because the last change has settled in all of them.
 pub fn settled(statuses: &Statuses, sites: &[String], voters: usize) -> bool {
     let mut members = BTreeSet::new();
     let all = sites.iter().all(|site| {
@@ -267,7 +263,7 @@ pub fn settled(statuses: &Statuses, sites: &[String], voters: usize) -> bool {
     all && members.len() == 1 && statuses.values().any(done)
 }
 
-/// The same, with so many voters at each of these sites.
+/// The same, with a number of voters for each of these sites.
 pub fn settled_as(statuses: &Statuses, shape: &[(&str, usize)]) -> bool {
     let sites: Vec<String> = shape.iter().map(|(site, _)| (*site).to_owned()).collect();
     let voters = shape.iter().map(|(_, voters)| voters).sum();
@@ -278,7 +274,8 @@ pub fn settled_as(statuses: &Statuses, shape: &[(&str, usize)]) -> bool {
     settled(statuses, &sites, voters) && sites.iter().filter_map(|site| statuses.get(site)).all(shaped)
 }
 
-/// Whether this site executes and has nothing left to do: the list shows a step before its end is taken note of.
+/// Whether this site is the executor and has nothing left to do. The member list shows the result of a step before the
+/// step is recorded as done.
 fn done(status: &Status) -> bool {
     let executes = status.executor.as_deref() == Some(status.observed_from.as_str());
     let rests = |c: &Condition| c.kind == ConditionType::Progressing && c.reason == "AsWished";

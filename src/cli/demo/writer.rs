@@ -1,13 +1,13 @@
-//! One writer that notes what was acknowledged and when.
+//! A writer that records which keys were acknowledged, and when.
 //!
-//! It writes each key until that key is acknowledged, with the same value, and only then the next key. What is not
-//! acknowledged may be there or not; what is acknowledged must be there for ever.
+//! It repeats the put of a key with the same value until it is acknowledged, and only then writes the next key. A key
+//! that is not acknowledged may exist or not; an acknowledged key must never be lost.
 //!
-//! A put has a deadline of one second. It is repeated at another endpoint as soon as it fails, and also when there is no
-//! answer after a fifth of that: etcd drops what a follower forwards while leadership changes hands, without a word, and
-//! whoever only waits for the deadline sees the deadline instead of the gap.
+//! A put has a deadline of one second. It is repeated at another endpoint as soon as it fails, and also if there is no
+//! response after a fifth of that time: during a change of the leader, etcd silently drops the requests that a follower
+//! forwards, and a client that only waits for the deadline would measure the deadline instead of the gap.
 //!
-//! It stays with the endpoint that acknowledged last. When it is told of other endpoints it goes to the first of them.
+//! The writer stays with the endpoint that acknowledged last. When it gets new endpoints, it uses the first one.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,13 +20,13 @@ use tokio::time::MissedTickBehavior;
 
 /// How long a put may take.
 pub const DEADLINE: Duration = Duration::from_secs(1);
-/// After this long without an answer it is tried at another endpoint too.
+/// After this time without a response the put is sent to another endpoint too.
 const IMPATIENCE: Duration = Duration::from_millis(200);
-/// The pace: fast enough to see short gaps, slow enough to leave the machine to etcd.
+/// Time between two puts: short enough to measure short gaps, long enough to leave the CPU to etcd.
 const PACE: Duration = Duration::from_millis(7);
 /// The wait after each endpoint has failed once.
 const PAUSE: Duration = Duration::from_millis(20);
-/// What all keys begin with.
+/// Prefix of all keys.
 pub const PREFIX: &str = "quorate-demo/";
 
 /// The key with this number.
@@ -39,7 +39,7 @@ pub fn value(number: usize) -> String {
     format!("value of key {number}")
 }
 
-/// A stretch without an acknowledgement.
+/// A period without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Gap {
     /// When the last acknowledgement before it came.
@@ -74,7 +74,7 @@ struct Log {
     last_error: Option<String>,
 }
 
-/// A writer at work.
+/// A running writer.
 #[derive(Clone)]
 pub struct Writer {
     clock: Clock,
@@ -89,7 +89,7 @@ impl Writer {
         Self::paced(clients, clock, PACE)
     }
 
-    /// The same with at least so much time between two puts.
+    /// The same with a minimum time between two puts.
     pub fn paced(clients: Vec<EtcdClient>, clock: Clock, pace: Duration) -> Self {
         let clients = Arc::new(Mutex::new(hasty(clients)));
         let writer = Self { clock, clients, log: Arc::default(), drain: Drain::new() };
@@ -97,7 +97,7 @@ impl Writer {
         writer
     }
 
-    /// Goes to other endpoints with the next key, the first one first.
+    /// Uses other endpoints from the next key on, and starts with the first one.
     pub fn go_to(&self, clients: Vec<EtcdClient>) {
         *self.clients.lock().unwrap_or_else(PoisonError::into_inner) = hasty(clients);
     }
@@ -114,7 +114,7 @@ impl Writer {
         self.log().last_error = Some(error);
     }
 
-    /// Stops it after the put in flight, and returns how many keys were acknowledged: the first ones, without a hole.
+    /// Stops it after the current put, and returns how many keys were acknowledged: all keys with a lower number.
     pub async fn stop(&self) -> usize {
         self.drain.finish(2 * DEADLINE).await;
         self.acknowledged()
@@ -145,7 +145,7 @@ impl Writer {
         self.log().acknowledged.last().copied()
     }
 
-    /// The longest gap of those that touch the time from `from` to `to`; one that is still open counts until now.
+    /// The longest gap that overlaps the time from `from` to `to`; a gap that has not ended yet counts until now.
     pub fn longest_gap(&self, from: Duration, to: Duration) -> Gap {
         longest(&self.log().acknowledged, self.clock.elapsed(), from, to)
     }
@@ -202,8 +202,7 @@ async fn write(writer: Writer, pace: Duration) {
     }
 }
 
-/// Writes one key, at the endpoint `first` to begin with; returns the endpoint that acknowledged it, none if the writer
-/// is to end.
+/// Writes one key, starting at the endpoint `first`. Returns the endpoint that acknowledged it; none if it is stopped.
 async fn put(clients: &[EtcdClient], first: usize, number: usize, writer: &Writer) -> Option<usize> {
     let mut attempts = FuturesUnordered::new();
     let (mut started, mut failed) = (0, 0);
@@ -216,7 +215,7 @@ async fn put(clients: &[EtcdClient], first: usize, number: usize, writer: &Write
                 Err(error) => {
                     writer.failed(format!("{error}"));
                     failed += 1;
-                    // When each endpoint has failed, asking again at once would only keep the machine busy.
+                    // After all endpoints have failed, an immediate retry would only use CPU.
                     wait = if failed % clients.len() == 0 { PAUSE } else { Duration::ZERO };
                 }
             },

@@ -1,4 +1,4 @@
-//! How results look: tables for people, JSON and YAML for programs, a spinner while somebody waits.
+//! Output: tables, JSON and YAML, and a spinner while a command waits.
 
 pub mod json;
 pub mod progress;
@@ -6,33 +6,33 @@ pub mod table;
 
 use std::ffi::OsStr;
 
-/// The form of a result.
+/// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Text
     #[default]
     Table,
-    /// For people with a wide screen.
+    /// Text with more columns
     Wide,
-    /// For programs.
+    /// JSON
     Json,
-    /// For programs, and easier to read.
+    /// YAML
     Yaml,
 }
 
-/// The form of a result that has no wide form.
+/// The output format of commands without a wide one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Plain {
-    /// For people.
+    /// Text
     #[default]
     Table,
-    /// For programs.
+    /// JSON
     Json,
-    /// For programs, and easier to read.
+    /// YAML
     Yaml,
 }
 
-/// A word as a shell reads it back, whatever is in it.
+/// Quotes a word for a shell.
 pub fn quote(word: &OsStr) -> String {
     format!("'{}'", word.to_string_lossy().replace('\'', r"'\''"))
 }
@@ -41,6 +41,6 @@ pub fn quote(word: &OsStr) -> String {
 pub fn print(text: &str) {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
-    // Nobody is left to be told.
+    // There is no other place to report an error of stdout.
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

@@ -1,4 +1,4 @@
-//! Something that moves while a person waits; one plain line per change when stderr is no terminal.
+//! A spinner and a progress bar on stderr. Without a terminal, the spinner prints one plain line per change.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use quorate_link::backup::remote::Meter;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A spinner on stderr; it goes away when it is dropped.
+/// A spinner on stderr; it is cleared when dropped.
 #[derive(Debug)]
 pub struct Spinner {
     /// None when stderr is no terminal.
@@ -16,7 +16,7 @@ pub struct Spinner {
 }
 
 impl Spinner {
-    /// Says what is waited for.
+    /// Starts with what the command waits for.
     pub fn start(text: &str) -> Self {
         let mut spinner = Self { bar: None, last: String::new() };
         if std::io::stderr().is_terminal() {
@@ -32,7 +32,7 @@ impl Spinner {
         spinner
     }
 
-    /// Says what is waited for now; the same text again changes nothing.
+    /// Shows what the command waits for now; the same text again has no effect.
     pub fn say(&mut self, text: &str) {
         if self.last == text {
             return;
@@ -44,7 +44,7 @@ impl Spinner {
         }
     }
 
-    /// Leaves a line behind: something is over that a person wants to read later.
+    /// Prints a line that stays on the screen, for a finished step.
     pub fn keep(&mut self, text: &str) {
         match &self.bar {
             Some(bar) => bar.println(text),
@@ -61,16 +61,16 @@ impl Drop for Spinner {
     }
 }
 
-/// How many bytes of something are done, how fast, and how long it still takes. Nothing is shown where stderr is no terminal.
+/// A progress bar with bytes, speed and remaining time. It is hidden if stderr is not a terminal.
 #[derive(Debug)]
 pub struct Bar {
     bar: ProgressBar,
-    /// Nothing may be left out.
+    /// Fail on a damaged file instead of continuing without it.
     strict: bool,
 }
 
 impl Bar {
-    /// Says what is done.
+    /// Starts with the name of the work.
     pub fn start(text: &'static str) -> Self {
         let bar = ProgressBar::no_length().with_message(text);
         let style = "{msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta}";
@@ -78,14 +78,14 @@ impl Bar {
         Self { bar, strict: false }
     }
 
-    /// The same for work that fails if anything is damaged.
+    /// The same, for work that must fail if a file is damaged.
     pub fn strict(text: &'static str) -> Self {
         let mut bar = Self::start(text);
         bar.strict = true;
         bar
     }
 
-    /// Says how far it is.
+    /// Sets the number of bytes that are done and left.
     pub fn at(&self, done: u64, left: u64) {
         self.bar.set_length(done + left);
         self.bar.set_position(done);

@@ -1,8 +1,8 @@
-//! Tables as kubectl has them: no borders, three blanks between columns, capitals on top.
+//! Tables in the style of kubectl: no borders, three spaces between columns, headings in capitals.
 
 use comfy_table::{ContentArrangement, Table, presets};
 
-/// Rows under headings; indented by `indent` blanks. Empty cells are shown as `-`.
+/// Formats rows below headings, indented by `indent` spaces. Empty cells are shown as `-`.
 pub fn table(indent: usize, headings: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -21,7 +21,7 @@ pub fn table(indent: usize, headings: &[&str], rows: Vec<Vec<String>>) -> String
     text
 }
 
-/// A size for people: at most three digits and a binary unit.
+/// A size with a binary unit, and with one decimal below 10.
 pub fn bytes(n: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;
@@ -44,7 +44,7 @@ pub fn count(n: usize, word: &str) -> String {
     if n == 1 { format!("1 {word}") } else { format!("{n} {word}s") }
 }
 
-/// Text broken at blanks so that no line is longer than `width`; each line indented by `indent`.
+/// Wraps text at spaces so that no line is longer than `width`; each line is indented by `indent`.
 pub fn wrap(text: &str, indent: usize, width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

@@ -12,7 +12,7 @@ struct World {
     layout: Layout,
     records: Vec<(SiteName, Record)>,
     cut: Vec<SiteName>,
-    /// The site whose agent tells the linearizable list, and the sites with a member in it.
+    /// The site whose agent reports the linearizable list, and the sites with a member in it.
     leads: Option<SiteName>,
     listed: Vec<SiteName>,
     measuring: bool,
@@ -85,7 +85,7 @@ impl World {
         next(Situation { me, spec, digest, layout, record, heard: &heard, measuring: self.measuring })
     }
 
-    /// Asks a question of the situation of a site, with what it heard.
+    /// Asks a question about the situation of a site that received these observations.
     fn ask<T>(
         &self,
         me: &SiteName,
@@ -140,7 +140,7 @@ fn three_sites_agree_on_one_seed() {
     assert_eq!(w.next(&west), BallotMove::Done);
 }
 
-/// A foreign etcd is taken over by the site that declares it, with the same votes; no seed ever starts.
+/// An external etcd is adopted by the site that declares it, with the same votes; no seed ever starts.
 #[test]
 fn a_foreign_etcd_needs_the_same_grant_and_no_seed() {
     let pem = "-----BEGIN CERTIFICATE-----";
@@ -241,7 +241,7 @@ fn a_skipped_site_joins_later() {
     let BallotMove::Join(joining) = w.next(&west) else { panic!("joins") };
     let joined = join(w.record(&west), joining, w.spec.digest(&w.key), &w.spec);
     assert_eq!((joined.uid, joined.seeded), (Some(Uid(7)), Some(seeded)));
-    // An old list shows nothing, and whoever holds anything is not fresh.
+    // An old list proves nothing, and a site with any state is not new.
     let mut heard = w.heard();
     assert!(w.ask(&west, &heard, joinable).is_some());
     for (_, heard) in &mut heard {
@@ -265,14 +265,14 @@ fn no_etcd_is_begun_over_volumes_that_nobody_has_a_record_of() {
     w.lost = vec![west.clone()];
     let BallotMove::Wait(reason) = w.next(&east) else { panic!("nothing is born") };
     assert_eq!((reason.code, reason.site), (Code::VolumesWithoutRecord, Some(west.clone())));
-    // Somebody holds a record: then it is only lost here.
+    // Another site holds a record: it is lost only here.
     let ballot = w.ballot(&east, Uid(7), Epoch(1));
     w.put(&site("north"), w.vote(&site("north"), &ballot).unwrap());
     let BallotMove::Wait(reason) = w.next(&east) else { panic!("nothing is born") };
     assert_eq!((reason.code, reason.site), (Code::NoRecord, Some(west)));
 }
 
-/// The seed of epoch 1 may be running: it must vote in epoch 2, also when the spec no longer names its site.
+/// The seed of epoch 1 may be running: its site must vote in epoch 2, even if the spec no longer names it.
 #[test]
 fn the_seed_site_of_a_lower_ballot_must_vote_in_every_later_one() {
     let mut w = three();
@@ -296,7 +296,7 @@ fn the_seed_site_of_a_lower_ballot_must_vote_in_every_later_one() {
     assert_eq!((refused.code, refused.site), (Code::VoteRefused, Some(east)));
 }
 
-/// Two sites that a running federation moves to: each is bound by the activation, and neither has heard of the birth.
+/// Two sites that a running federation moves to: the activation binds both, and neither knows of the bootstrap.
 #[test]
 fn who_was_brought_in_by_an_activation_never_gives_birth() {
     use crate::id::{OpId, Seq};
@@ -343,7 +343,7 @@ fn the_distance_is_measured_before_and_written_down_with_the_ballot() {
     assert_eq!(world.next(&a), wait(&b));
     world.links = vec![(a.clone(), b.clone(), 12), (c.clone(), a.clone(), 90)];
     assert_eq!(world.next(&a), wait(&c), "b and c have not measured each other");
-    // It is not waited for without end; what is known counts.
+    // The wait is limited; after it the known distances count.
     world.measuring = false;
     assert!(matches!(world.next(&a), BallotMove::Mint { .. }));
     assert_eq!(world.ballot(&a, Uid(7), Epoch(1)).timing, Some(Timing::from_rtt_us(90_000)));
@@ -352,7 +352,7 @@ fn the_distance_is_measured_before_and_written_down_with_the_ballot() {
     assert!(matches!(world.next(&a), BallotMove::Mint { .. }));
     let ballot = world.ballot(&a, Uid(7), Epoch(1));
     assert_eq!(ballot.timing, Some(Timing { rtt_ms: 110, heartbeat_ms: 150, election_ms: 2_500 }));
-    // Everybody renders what the ballot says, before birth and after.
+    // Every site uses the timers of the ballot, before the bootstrap and after it.
     let voted = world.vote(&a, &ballot).unwrap();
     assert_eq!(voted.timing(), ballot.timing);
     let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
@@ -420,7 +420,7 @@ fn a_ballot_counts_as_long_as_the_spec_says_the_same() {
         Ballot { skipped: vec![site("south")], ..ballot },
     ];
     assert!(!others.iter().any(same));
-    // Then there is another one, under the same uid.
+    // A ballot that does not match is replaced by another one, under the same uid.
     w.put(&east, Record { vote: Some(Arc::new(others[0].clone())), ..mine });
     assert_eq!(w.next(&east), BallotMove::Mint { uid: Some(Uid(7)), epoch: Epoch(2) });
 }

@@ -1,10 +1,10 @@
-//! The agents among each other.
+//! Checks of the links between the agents.
 
 use super::{Finding, Severity, error, finding, warning};
 use crate::federation::view::HEARD_MS;
 use crate::report::{PeerReport, SiteReport};
 
-/// More than this is worth a word (safety.md 2.4); certificates and logs suffer, decisions do not.
+/// Larger clock differences are reported. They affect certificates and logs, but no decisions.
 pub(super) const SKEW_MS: u64 = 5_000;
 
 const fn fresh(age_ms: Option<u64>) -> bool {
@@ -18,7 +18,7 @@ fn ago(age_ms: Option<u64>) -> String {
     }
 }
 
-/// Who does not hear whom.
+/// Which agents cannot reach each other.
 pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
     let mut found = Vec::new();
     for peer in &agent.peers {
@@ -34,13 +34,14 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
                 .as_ref()
                 .map(|why| format!("; dialling {}: {why}", peer.endpoint))
                 .unwrap_or_default();
-            let message = format!("{} was last heard: {}{why}", peer.name, ago(peer.age_ms));
+            let message = format!("last message from {}: {}{why}", peer.name, ago(peer.age_ms));
             let remedy = "check that agent, its address in peers, and the mesh port in firewalls on the way";
             found.push(error("mesh", &place, &message, remedy));
             continue;
         }
         if let Some(trouble) = &peer.trouble {
-            let message = format!("{} is heard, but {} does not answer: {trouble}", peer.name, peer.endpoint);
+            let message =
+                format!("{} is reachable, but {} does not respond: {trouble}", peer.name, peer.endpoint);
             let remedy = "check the address in peers and the mesh port in firewalls on the way there";
             found.push(error("mesh", &format!("{} to {}", agent.site, peer.name), &message, remedy));
         }
@@ -49,35 +50,39 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
     found
 }
 
-/// What a peer says of links that do not end here.
+/// Links between peers on which one of them receives nothing, as it reports itself.
 fn one_way(agent: &SiteReport, peer: &PeerReport) -> Vec<Finding> {
     let here =
         |name: &str| name == agent.site || agent.peers.iter().any(|p| p.name == name && fresh(p.age_ms));
     let broken = peer.hears.iter().filter(|link| !fresh(link.age_ms) && here(&link.site));
     broken
         .map(|link| {
-            let message =
-                format!("{} last heard {}: {}; both are heard here", peer.name, link.site, ago(link.age_ms));
+            let message = format!(
+                "last message from {} at {}: {}; both are reachable from here",
+                link.site,
+                peer.name,
+                ago(link.age_ms)
+            );
             let remedy = "check that one link: peers and trust at both sites, firewalls on the way";
             error("mesh", &format!("{} to {}", link.site, peer.name), &message, remedy)
         })
         .collect()
 }
 
-/// Wall clocks.
+/// Checks the wall clocks of the peers.
 pub(super) fn clocks(agent: &SiteReport) -> Vec<Finding> {
     let wrong = agent.peers.iter().filter_map(|peer| {
         let skew = peer.clock_skew_ms.filter(|skew| skew.unsigned_abs() > SKEW_MS)?;
         let way = if skew > 0 { "ahead of" } else { "behind" };
         let message = format!("its clock is {} s {way} that of {}", skew.unsigned_abs() / 1000, agent.site);
         let remedy =
-            "run a time service at both sites; no decision rests on these clocks, but certificates do";
+            "run a time service at both sites; no decision depends on these clocks, but certificates do";
         Some(warning("clocks", &format!("site {}", peer.name), &message, remedy))
     });
     wrong.collect()
 }
 
-/// Versions of quorate and of the protocol.
+/// Checks the versions of quorate and of the protocol.
 pub(super) fn versions(agent: &SiteReport) -> Vec<Finding> {
     let mut found = Vec::new();
     for peer in &agent.peers {

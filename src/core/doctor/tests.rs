@@ -74,16 +74,19 @@ fn an_agent_that_is_silent_never_heard_or_heard_one_way_is_told_apart() {
     }));
     assert_eq!(
         silent,
-        "Error mesh west to east: west was last heard: 93 s ago; dialling west.test:8443: connection refused"
+        "Error mesh west to east: last message from west: 93 s ago; dialling west.test:8443: connection refused"
     );
     let never = only(&examined(|a, _| a.peers[0].age_ms = None));
-    assert!(never.contains("last heard: never"), "{never}");
+    assert!(never.contains("last message from west: never"), "{never}");
     let there = only(&examined(|a, _| a.peers[0].trouble = Some("timed out".to_owned())));
-    assert!(there.starts_with("Error mesh east to west: west is heard, but west.test:8443"), "{there}");
+    assert!(there.starts_with("Error mesh east to west: west is reachable, but west.test:8443"), "{there}");
     let deaf = only(&examined(|a, _| a.peers[0].hears[0].age_ms = Some(60_000)));
-    assert!(deaf.starts_with("Error mesh east to west: west last heard east: 60 s ago"), "{deaf}");
+    assert!(deaf.starts_with("Error mesh east to west: last message from east at west: 60 s ago"), "{deaf}");
     let between = only(&examined(|a, _| a.peers[0].hears[1].age_ms = None));
-    assert!(between.starts_with("Error mesh north to west: west last heard north: never"), "{between}");
+    assert!(
+        between.starts_with("Error mesh north to west: last message from north at west: never"),
+        "{between}"
+    );
     let trust = only(&examined(|a, _| a.peers[1].trusted = false));
     assert!(trust.contains("no root of north is trusted here"), "{trust}");
 }
@@ -107,13 +110,16 @@ fn certificates_are_judged_by_what_is_left_of_them() {
     };
     assert_eq!(left(NOW + 20 * DAY, false), []);
     assert!(
-        only(&left(NOW + 13 * DAY, false)).starts_with("Warning certificates agent.crt: it ends in 13 days")
+        only(&left(NOW + 13 * DAY, false))
+            .starts_with("Warning certificates agent.crt: it expires in 13 days")
     );
-    assert!(only(&left(NOW + DAY / 2, false)).starts_with("Error certificates agent.crt: it ends in 12 h"));
+    assert!(
+        only(&left(NOW + DAY / 2, false)).starts_with("Error certificates agent.crt: it expires in 12 h")
+    );
     assert!(only(&left(NOW - 1, false)).starts_with("Error certificates agent.crt: it has expired"));
     assert!(only(&left(NOW + 20 * DAY, true)).starts_with("Warning certificates agent-ca.crt"));
     let early = only(&examined(|_, host| host.certificates[0].begins = NOW + 60));
-    assert!(early.contains("not good yet"), "{early}");
+    assert!(early.contains("not valid yet"), "{early}");
     let shown = only(&examined(|agent, _| agent.peers[0].certificate_ends = Some(NOW + 3 * DAY)));
     assert!(shown.starts_with("Warning certificates site west"), "{shown}");
 }

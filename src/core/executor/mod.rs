@@ -1,7 +1,7 @@
-//! One step from decision to resolution, as a machine without IO (safety.md section 4, rules I8 and I14).
+//! One step from decision to resolution, as a state machine without IO (docs/design/agreement.md, rules I8 and I14).
 //!
-//! The agent and the simulator drive the same machine: it says what to do next ([`Effect`]), they do it and say what
-//! came of it ([`Answer`]). A crash is simply a dropped machine: everything that must survive is in the records.
+//! The agent and the simulator drive the same machine: they execute the [`Effect`] that it returns and pass back the
+//! [`Answer`]. A crash is simply a dropped machine: everything that must survive is in the records.
 
 mod words;
 
@@ -56,19 +56,19 @@ pub struct Executor {
     role: Option<Role>,
     records: Vec<(SiteName, Option<RecordSummary>)>,
     opens: Vec<Arc<Intent>>,
-    /// Open ops that never had their acknowledgements, or of which a late copy changes nothing.
+    /// Pending ops that never had their acknowledgements, or of which a late copy changes nothing.
     over: Vec<OpId>,
-    /// Every number under which an open op is held somewhere, and every op and number that those close.
+    /// Every number under which a pending op is held at any site, and every number that those ops close.
     open_seqs: Vec<Seq>,
     look: Option<Box<Look>>,
     intent: Option<Arc<Intent>>,
-    /// Open intents that the proposal closes.
+    /// Pending intents that the proposal closes.
     closing: Vec<Arc<Intent>>,
     acked: Vec<(SiteName, bool)>,
 }
 
 impl Executor {
-    /// A machine at its beginning.
+    /// A machine at the start of a run.
     pub const fn new(id: Identity) -> Self {
         Self {
             id,
@@ -85,12 +85,12 @@ impl Executor {
         }
     }
 
-    /// What this run is about, once it has proposed something.
+    /// The intent of this run, once it has proposed one.
     pub fn intent(&self) -> Option<&Arc<Intent>> {
         self.intent.as_ref()
     }
 
-    /// Takes the answer to the last effect and says what is next. An answer of the wrong kind ends the run.
+    /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
     pub fn step(&mut self, answer: Answer) -> Effect {
         let state = std::mem::replace(&mut self.state, State::Finished);
         match (state, answer) {
@@ -135,7 +135,7 @@ impl Executor {
         Reason::new(Code::NoRecord).site(&self.id.me)
     }
 
-    /// Step 1 is done; step 2: records of everybody, own one included.
+    /// Step 1 is done; step 2: the records of all agents, including the local one.
     fn proved(&mut self, role: Option<Role>) -> Effect {
         let Some(role) = role.filter(|role| role.leads) else {
             return self.not_leader();
@@ -169,7 +169,7 @@ impl Executor {
             self.state = State::Telling(Outcome::Interrupted(reason));
             return Effect::Tell(known, Vec::new());
         }
-        // What an open intent was to close is open itself: it may not have come so far.
+        // What a pending intent was to close is pending itself: closing it may not have succeeded.
         let readable = self.records.iter().filter_map(|(_, r)| r.as_ref()).filter(bound);
         let before = readable.filter_map(|r| r.intent.as_ref()).flat_map(|held| held.unended());
         let closed = opens.iter().flat_map(|open| &open.closed);
@@ -187,14 +187,14 @@ impl Executor {
         self.go(State::Looking, Effect::Look)
     }
 
-    /// An op that is open at one agent and resolved at another: the message was lost, so it is told again.
+    /// An op that is pending at one agent and resolved at another: the resolution was lost, so it is sent again.
     fn known_ending(&self, opens: &[Arc<Intent>]) -> Option<Arc<Resolution>> {
         let resolved = |held: &&Arc<HeldIntent>| {
             !held.open()
                 && held.intent.epoch == self.id.epoch
                 && opens.iter().any(|open| open.op == held.intent.op)
         };
-        // One other site alone may say anything: then the list and the executors decide, as if nobody had said it.
+        // A single other site may report anything: then the list and the executors decide, as if it had not.
         let backed = |held: &&Arc<HeldIntent>| {
             let same = |h: &HeldIntent| h.state == held.state && h.intent.same_step(&held.intent);
             let says = |r: &RecordSummary| r.intent.as_ref().is_some_and(|held| same(held));
@@ -202,9 +202,9 @@ impl Executor {
         };
         let told = self.records.iter().filter_map(|(_, r)| r.as_ref()?.intent.as_ref());
         let held = told.filter(resolved).find(backed)?;
-        // Only if nobody proposed it again under a higher number since.
+        // Only if the op was not proposed again under a higher number since.
         let latest = opens.iter().all(|open| open.op != held.intent.op || open.seq <= held.intent.seq);
-        // What it closed ended with it only if it happened.
+        // What it closed ended with it only if it was applied.
         let applied = held.state == IntentState::Applied;
         let closed = if applied { held.intent.closes_ops.clone() } else { Vec::new() };
         latest.then(|| Self::resolution(&held.intent, held.state, closed))
@@ -219,8 +219,8 @@ impl Executor {
         Generation(self.furthest(|r| if r.missing { 0 } else { r.generation.0 }))
     }
 
-    /// The highest number in the records of this federation. No honest one is so far ahead of the own record that a lie could
-    /// use the numbers up.
+    /// The highest number in the records of this federation. It is limited to a distance from the local record that no
+    /// honest record reaches, so that a false report cannot use the numbers up.
     fn furthest(&self, number: impl Fn(&RecordSummary) -> u64) -> u64 {
         let bound = |r: &&RecordSummary| r.uid == Some(self.id.uid) && r.epoch == self.id.epoch;
         let told = |own: bool| {
@@ -230,7 +230,7 @@ impl Executor {
         told(false).min(told(true).saturating_add(u64::from(u32::MAX)))
     }
 
-    /// Voters whose agents answered with a readable record of this federation.
+    /// The number of voters whose agents answered with a readable record of this federation.
     fn covered(&self, view: &View) -> usize {
         let counts = |r: &RecordSummary| r.uid == Some(self.id.uid) && !r.missing && r.epoch == self.id.epoch;
         let answered = self.records.iter().filter(|(_, r)| r.as_ref().is_some_and(counts));
@@ -251,7 +251,7 @@ impl Executor {
             return self.go(State::Resting, Effect::Wait(self.id.deadline_ms));
         }
         look.view.open = None;
-        // Missed an activation: then the own effective spec is not the federation's, and only a newer one may follow.
+        // If an activation was missed, the local effective spec is outdated, and only a newer one may follow.
         let newest = self.newest_generation();
         let outdated = look.wish.generation < newest;
         look.wish.generation = look.wish.generation.max(newest);
@@ -296,7 +296,7 @@ impl Executor {
         self.go(State::LookingAfterRest, Effect::Look)
     }
 
-    /// Step 3: open intents end first.
+    /// Step 3: pending intents are resolved first.
     fn close_open(&mut self, mut look: Box<Look>) -> Effect {
         look.view.open = None;
         let Some(role) = self.role.clone() else {
@@ -307,7 +307,7 @@ impl Executor {
         self.opens = resolve::credible(&self.opens, evidence);
         let endings: Vec<(Arc<Intent>, Ending)> =
             self.opens.iter().map(|open| (Arc::clone(open), resolve::ending(open, evidence))).collect();
-        // What has happened is told at once, but only if nothing else can be forgotten with it.
+        // An applied intent is resolved immediately, but only if no other intent can be forgotten with it.
         let happened =
             endings.iter().filter(|(_, ending)| *ending == Ending::Applied).map(|(intent, _)| intent);
         let ended =
@@ -322,7 +322,7 @@ impl Executor {
             {
                 return self.tell(intent, IntentState::Applied, Vec::new());
             }
-            // It happened although a Void was under way: said under a new number, which closes the Void too.
+            // It was applied despite a Void in progress: it is proposed under a new number, which closes the Void too.
             self.closing.clone_from(&self.opens);
             return self.propose_again(look, &intent, intent.kind.clone(), intent.op);
         }
@@ -345,10 +345,10 @@ impl Executor {
         if endings.iter().any(|(_, ending)| *ending == Ending::BackupFirst) {
             return finish(Outcome::Decided(Decision::Step(Box::new(plan::snapshot(&look.view)))));
         }
-        // An add may always be closed instead, so it never stands in the way of another one.
+        // An add may always be closed instead, so it never blocks another intent.
         let add = |intent: &Intent| matches!(intent.kind, IntentKind::AddLearner { .. });
         let strict: Vec<_> = again.iter().filter(|(intent, _)| !add(intent)).collect();
-        // Of several that cannot be closed by a Void one is repeated, if the others end with it.
+        // Of several intents that a Void cannot close one is repeated, if the others end with it.
         let last = |kind: &IntentKind| strict.iter().all(|(i, _)| resolve::ends_with(&i.kind, kind));
         let first = strict.iter().find(|(intent, _)| last(&intent.kind)).copied();
         let crossed = first.is_none() && !strict.is_empty();
@@ -357,7 +357,7 @@ impl Executor {
         {
             return finish(Outcome::Interrupted(resolve::unresolved(intent)));
         }
-        // If none can be, their executors may still attest to a Void.
+        // If none can be repeated, their executors may still attest to a Void.
         let chosen = first.or_else(|| again.first().filter(|_| !crossed));
         let chosen = chosen.map(|(intent, ending)| (Arc::clone(intent), ending.clone()));
         self.closing = self.opens.clone();
@@ -385,7 +385,7 @@ impl Executor {
             _ => open.operation,
         };
         let step = StepKind::again(&kind);
-        // An exception that a person made since is stored with the intent, and acknowledged where the CR holds it too.
+        // An exception that was added since is stored with the intent, and acknowledged only where the CR has it too.
         let needs = step.as_ref().is_some_and(|step| {
             let (view, wish) = (&look.view, &look.wish);
             Proposed { view, wish, kind: step, operation }.needs_exception()
@@ -414,8 +414,8 @@ impl Executor {
         self.send_proposal(look, intent)
     }
 
-    /// Members at silent executors of the ops that end with this one, which only a person declared lost: agents
-    /// acknowledge what rests on that only if their own CR says the same.
+    /// Members at unreachable executors of the ops that end with this one, which only the operator declared lost:
+    /// agents acknowledge an intent that rests on that only if their own CR declares the same.
     fn declared_executors(&self, view: &View, op: OpId) -> Vec<MemberId> {
         let ended = self.opens.iter().filter(|open| open.op != op);
         let sites: Vec<&SiteName> = ended.flat_map(|open| &open.executors).collect();
@@ -427,12 +427,12 @@ impl Executor {
         declared.map(|m| m.id).collect()
     }
 
-    /// Who may have sent under this op; for a Void, who may have sent what it closes. An add needs no attestation.
+    /// The sites that may have sent this op; for a Void, what it closes. An add needs no attestation.
     fn executors(&self, open: &Intent, kind: &IntentKind, op: OpId) -> Vec<SiteName> {
         let mut executors = Vec::new();
         if matches!(kind, IntentKind::Void { .. }) {
             let add = |intent: &&Arc<Intent>| matches!(intent.kind, IntentKind::AddLearner { .. });
-            // A Void sends nothing, and what it closes is among the open ones itself.
+            // A Void sends nothing, and what it closes is among the pending intents itself.
             let void = |intent: &&Arc<Intent>| matches!(intent.kind, IntentKind::Void { .. });
             let rest = self.opens.iter().filter(|i| !add(i) && !void(i));
             let closed = rest.filter(|i| !self.over.contains(&i.op));
@@ -470,7 +470,7 @@ impl Executor {
             IntentKind::ActivateSpec { .. } => look.spec.clone(),
             _ => None,
         };
-        // Only a removal can rest on a declared death.
+        // Only a removal can rest on an operator's declaration.
         let lost_members = match &kind {
             IntentKind::Remove { member, .. } if look.wish.lost_members.contains(member) => vec![*member],
             _ => Vec::new(),
@@ -506,13 +506,13 @@ impl Executor {
         self.go(State::Proposing, Effect::Propose(intent, sites))
     }
 
-    /// Step 5: q(n) voters' agents, the own one, and the target's if the target is alive.
+    /// Step 5: q(n) voters' agents, the local one, and the target's if the target is alive or new.
     fn acknowledged(&mut self, acks: Vec<(SiteName, Result<bool, Reason>)>) -> Effect {
         let (Some(look), Some(intent)) = (&self.look, self.intent.clone()) else {
             return self.not_leader();
         };
         let view = &look.view;
-        // A site whose record is lost or rolled back says yes without knowing what it says yes to.
+        // A site whose record is lost or rolled back acknowledges without knowing what it agrees to.
         let readable = |site: &SiteName| {
             !self.records.iter().any(|(name, r)| name == site && r.as_ref().is_some_and(|r| r.missing))
         };
@@ -552,7 +552,7 @@ impl Executor {
                 let closed = self.closed_ops(intent.op);
                 self.tell(&intent, IntentState::Applied, closed)
             }
-            // Telling that a spec is effective is its call: marked and fenced like one, so that "not sent" means it.
+            // An activation is announced instead of called: marked and fenced like a call, so that "not sent" is true.
             IntentKind::ActivateSpec { .. }
             | IntentKind::AddLearner { .. }
             | IntentKind::Promote { .. }
@@ -561,7 +561,7 @@ impl Executor {
         }
     }
 
-    /// Ops other than the proposed one end with it, void, if their executors have attested.
+    /// Other ops end with the proposed one, as void, if their executors have attested that they did not send.
     fn closed_for_good(&self) -> Result<(), Reason> {
         let (Some(look), Some(role), Some(intent)) = (&self.look, &self.role, &self.intent) else {
             return Ok(());
@@ -581,7 +581,7 @@ impl Executor {
         Ok(())
     }
 
-    /// The open ops, and what they close themselves, without the proposed one.
+    /// The pending ops, and those that they close themselves, without the proposed one.
     fn closed_ops(&self, op: OpId) -> Vec<OpId> {
         let all = self.opens.iter().flat_map(|open| open.closes_ops.iter().copied().chain([open.op]));
         let mut ops: Vec<OpId> = all.filter(|closed| *closed != op).collect();
@@ -590,7 +590,7 @@ impl Executor {
         ops
     }
 
-    /// Nothing was sent under this number. A fresh op is void by that; an older one may have been sent before.
+    /// Nothing was sent under this number. That makes a new op void; an older one may have been sent before.
     fn give_up(&mut self, reason: Reason) -> Effect {
         let fresh = self.intent.as_ref().is_some_and(|i| i.executors.len() == 1 && self.closing.is_empty());
         if fresh { self.void(reason) } else { finish(Outcome::Interrupted(reason)) }
@@ -616,7 +616,7 @@ impl Executor {
         Arc::new(Resolution { uid, epoch, seq, op, state, closed, intent: Arc::clone(intent) })
     }
 
-    /// Step 7: leader, term and list unchanged, then send within a second.
+    /// Step 7: if leader, term and list are unchanged, the call is sent within a second.
     fn fenced(&mut self, role: Option<Role>) -> Effect {
         let Some(intent) = self.intent.clone() else {
             return self.not_leader();
@@ -682,7 +682,7 @@ impl Executor {
         if refused {
             return self.unmark(Reason::new(Code::TooSoon).site(&self.id.me));
         }
-        // etcd said yes and the list does not show it: only a later read can tell.
+        // etcd reported success, but the list does not show it: only a later read can tell.
         self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms))
     }
 

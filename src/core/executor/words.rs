@@ -1,4 +1,4 @@
-//! What the machine says and hears: one answer of the matching kind follows each effect.
+//! The interface of the state machine: one answer of the matching kind follows each effect.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::membership::check;
 use crate::membership::step::{Decision, StepKind};
 use crate::reason::Reason;
 
-/// Between the fence and the call at most this long (safety.md 4, step 7): a longer pause may have changed the term.
+/// Maximum time between the fence and the call: after a longer pause the term may have changed.
 pub const FENCE_MS: u64 = 1_000;
 
-/// Between the look on which a step was judged and its fence at most this long. The fence reads term and list again, but
-/// not who is alive: a process that was paused in between would act on observations that prove nothing any more.
+/// Maximum time between the observation on which a step was judged and its fence. The fence reads term and list again,
+/// but not which members are alive: a process that was paused in between would act on outdated observations.
 pub const LOOK_MS: u64 = 3_000;
 
 /// A membership call of etcd.
@@ -36,63 +36,63 @@ pub enum Call {
 /// How a call ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallResult {
-    /// etcd said yes.
+    /// etcd reported success.
     Done,
-    /// etcd refused before it proposed anything: definite, whatever the code (etcd-facts.md section 4).
+    /// etcd refused before it proposed anything: definite, whatever the code (docs/design/etcd.md).
     Refused(String),
-    /// Timeout, cancel or transport error: nobody knows.
+    /// Timeout, cancellation or transport error: the outcome is unknown.
     Unknown,
     /// It was too late after the fence; nothing was sent.
     NotSent,
 }
 
-/// The proof of leadership: Status and a linearizable member list of the own member.
+/// The proof of leadership: Status and a linearizable member list of the local member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Role {
-    /// `Status.leader` is the own member.
+    /// `Status.leader` is the local member.
     pub leads: bool,
     /// The header's term.
     pub term: Term,
     /// The list.
     pub list: MemberList,
-    /// Own clock when the read was complete, ms.
+    /// Local clock when the read was complete, ms.
     pub at_ms: u64,
 }
 
 /// What to do next. Exactly one [`Answer`] of the matching kind follows each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Read Status and the linearizable list from the own local member. Answer: `Role`.
+    /// Read Status and the linearizable list from the local member. Answer: `Role`.
     ProveRole,
-    /// Ask these agents for their records (the own one is read locally). Answer: `Records`.
+    /// Ask these agents for their records (the local one is read directly). Answer: `Records`.
     Collect(Vec<SiteName>),
     /// Build a fresh view. Answer: `Looked`.
     Look,
-    /// Ask these agents to acknowledge; the own agent persists first. Answer: `Acks`.
+    /// Ask these agents to acknowledge; the local agent persists first. Answer: `Acks`.
     Propose(Arc<Intent>, Vec<SiteName>),
-    /// Persist `sent_by_me` in the own record. Answer: `Marked`.
+    /// Persist `sent_by_me` in the local record. Answer: `Marked`.
     MarkSent(Seq, bool),
-    /// Send to the own local member, with this deadline (ms), unless the clock is past `not_after`. Answer: `Sent`.
+    /// Send to the local member, with this deadline (ms), unless the clock is past `not_after_ms`. Answer: `Sent`.
     Send {
         /// The call.
         call: Call,
         /// Client deadline, ms.
         deadline_ms: u64,
-        /// Own clock after which nothing may be sent, ms.
+        /// Local clock after which nothing may be sent, ms.
         not_after_ms: u64,
     },
-    /// Wait so long. Answer: `Waited`.
+    /// Wait so many milliseconds. Answer: `Waited`.
     Wait(u64),
-    /// Tell all agents how an intent ended; the own agent persists first. Answer: `Told`.
+    /// Send the resolution of an intent to all agents; the local agent persists first. Answer: `Told`.
     Tell(Arc<Resolution>, Vec<SiteName>),
     /// The end of this run.
     Finish(Outcome),
 }
 
-/// What came of an effect.
+/// The result of an effect.
 #[derive(Debug, Clone)]
 pub enum Answer {
-    /// Begins a run.
+    /// Starts a run.
     Start,
     /// Of `ProveRole`; none if the read failed.
     Role(Option<Role>),
@@ -112,12 +112,12 @@ pub enum Answer {
     Told,
 }
 
-/// A fresh look at everything.
+/// Fresh observations of everything that a decision needs.
 #[derive(Debug, Clone)]
 pub struct Look {
     /// The view.
     pub view: View,
-    /// The wish.
+    /// The desired state.
     pub wish: Wish,
     /// The raw observations for the independent check.
     pub raw: Vec<(SiteName, Heard)>,
@@ -130,24 +130,24 @@ pub struct Look {
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// A step happened.
+    /// A step was applied.
     Applied(IntentKind, Operation),
     /// Leadership was moved.
     Moved(MemberId),
-    /// There was nothing to execute: the decision says why.
+    /// Nothing was executed: the decision contains the reason.
     Decided(Decision),
-    /// A step was given up, and that is known everywhere; it will be planned again.
+    /// A step was given up, and its resolution was sent to all agents; it will be planned again.
     Voided(IntentKind, Reason),
-    /// A step is open still.
+    /// A step is still pending.
     Interrupted(Reason),
-    /// The independent check refused what the planner wanted: a bug. Nothing was done.
+    /// The independent check rejected the planned step: a bug. Nothing was done.
     Rejected(Box<StepKind>, check::Violation),
 }
 
 /// What the executor must know of its federation.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The own site.
+    /// The local site.
     pub me: SiteName,
     /// The federation.
     pub uid: Uid,

@@ -1,5 +1,5 @@
-//! How far the leader was, and when. A busy etcd commits a thousand entries between two looks: the lag of a member is counted from
-//! what was read of the leader before the member was asked (safety.md 2.2).
+//! The leader's recent commit indexes. A busy etcd commits a thousand entries between two polls, so the lag of a member
+//! is counted from the commit index that was read before the member was polled.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use crate::federation::observed::LeaderClaim;
 use crate::federation::view::HEARD_MS;
 use crate::id::{Index, MemberId, Term};
 
-/// See the module. Times are of the own clock, ms.
+/// See the module. Times are milliseconds of the local clock.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     leader: Option<(MemberId, Term)>,
@@ -15,7 +15,7 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// The leader had committed so far at that time.
+    /// Records the leader's commit index at that time.
     pub(super) fn note(&mut self, claim: &LeaderClaim, at: u64) {
         let leader = (claim.member, claim.term);
         if self.leader.is_some_and(|(_, term)| claim.term < term) {
@@ -27,14 +27,14 @@ impl Commits {
         if self.seen.back().is_none_or(|(last, _)| *last < at) {
             self.seen.push_back((at, claim.commit));
         }
-        // Nobody who was heard longer ago counts as alive. The first one that is older serves those that are just young enough.
+        // Only observations younger than `HEARD_MS` count as alive; one older entry stays for the oldest of them.
         while self.seen.get(1).is_some_and(|(next, _)| next + HEARD_MS < at) {
             self.seen.pop_front();
         }
     }
 
-    /// How far the leader was, as it was read last by that time. If it is only known later, that: a lag that seems too large
-    /// permits nothing.
+    /// The leader's commit index as last read at or before that time. Without such a reading it is the current one: a
+    /// lag that seems too large permits nothing.
     pub(super) fn by(&self, claim: &LeaderClaim, at: u64) -> Index {
         let same = self.leader == Some((claim.member, claim.term));
         let before = self.seen.iter().rev().find(|(seen, _)| same && *seen <= at);

@@ -1,33 +1,33 @@
-//! How far members and sites are from each other: what each agent measured, without the trembling, and the worst pair.
+//! Round-trip times between members and sites: what each agent measured, smoothed, and the worst pair.
 
 use std::collections::VecDeque;
 
 use crate::federation::observed::SiteObservation;
 use crate::id::{MemberId, SiteName};
 
-/// Only what was measured within this time counts (networking.md 7).
+/// Older samples do not count (docs/concepts/distance.md).
 const WINDOW_MS: u64 = 60_000;
 
-/// So many samples are kept however old they are while new ones come: calm probes are fifteen seconds apart.
+/// So many samples are kept however old they are, as long as new ones arrive: idle probes are fifteen seconds apart.
 const KEPT: usize = 8;
 
-/// From so few samples nothing is concluded: one pause of a busy machine would be taken for distance.
+/// With fewer samples no conclusion is drawn: one pause of a busy machine would look like distance.
 const ENOUGH: usize = 5;
 
-/// How far something is, as measured over the last minute.
+/// A distance, as measured over the last minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Distance {
-    /// The 99th percentile, microseconds: what timers have to bear.
+    /// The 99th percentile, microseconds: what timers must tolerate.
     pub rtt_us: u32,
-    /// The shortest, microseconds: what no pause of a machine can have made longer.
+    /// The shortest round trip, microseconds: the one that is free of pauses of a machine.
     pub least_us: u32,
 }
 
-/// A round trip that takes more than twice the shortest one and this tells of a machine that pauses, not of a way: voters are
-/// not restarted with other timers for it.
+/// A round trip above twice the shortest one plus this value indicates a machine that pauses, not distance. Voters are
+/// not restarted with other timers because of it.
 const PAUSES_US: u32 = 20_000;
 
-/// The round-trip times of one link over the last minute, and what others are told of them.
+/// The round-trip times of one link over the last minute, and the distance that is published to other agents.
 #[derive(Debug, Clone, Default)]
 pub struct Window {
     samples: VecDeque<(u64, u32)>,
@@ -35,7 +35,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Takes note of a round trip that was complete at `now_ms`.
+    /// Records a round trip that was complete at `now_ms`.
     pub fn add(&mut self, now_ms: u64, rtt_us: u32) {
         self.samples.push_back((now_ms, rtt_us.max(1)));
         let old = |sample: Option<&(u64, u32)>| {
@@ -46,15 +46,15 @@ impl Window {
         }
         let samples = || self.samples.iter().map(|(_, us)| *us);
         let (Some(rtt_us), Some(least_us)) = (percentile(samples()), samples().min()) else { return };
-        // A number that trembles would be a change with each sample, and news for every other site: only a clear one
-        // counts.
+        // Small variations would change the value with each sample, and every change is sent to all other sites: only a
+        // clear difference counts.
         let clear = |now: u32, told: u32| now.abs_diff(told) > told / 8 + 500;
         if self.told.is_none_or(|told| clear(rtt_us, told.rtt_us) || clear(least_us, told.least_us)) {
             self.told = Some(Distance { rtt_us, least_us });
         }
     }
 
-    /// The distance that is told; none before the first sample.
+    /// The published distance; none before the first sample.
     pub const fn told(&self) -> Option<Distance> {
         self.told
     }
@@ -65,14 +65,14 @@ impl Window {
         self.told.filter(|_| young && self.samples.len() >= ENOUGH)
     }
 
-    /// Whether there are enough samples to conclude something.
+    /// Whether there are enough samples to draw a conclusion.
     pub fn enough(&self) -> bool {
         self.samples.len() >= ENOUGH
     }
 }
 
-/// The 99th percentile. Of few samples that would be the largest one, which tells of a pause of some machine rather
-/// than of distance: at least one is left out, of very few a quarter.
+/// The 99th percentile. With few samples that would be the largest one, which reflects a pause of some machine rather
+/// than distance: at least one is left out, below twenty samples a quarter.
 fn percentile(samples: impl Iterator<Item = u32>) -> Option<u32> {
     let mut sorted: Vec<u32> = samples.collect();
     sorted.sort_unstable();
@@ -81,18 +81,18 @@ fn percentile(samples: impl Iterator<Item = u32>) -> Option<u32> {
     sorted.get(n.checked_sub(1 + left_out)?).copied()
 }
 
-/// What is said of the distance between sites.
+/// The largest distance between some sites.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Worst {
-    /// The largest round-trip time between two of the sites that is known, microseconds; zero for one site.
+    /// The largest known round-trip time between two of the sites, microseconds; zero for one site.
     pub rtt_us: u32,
-    /// The same without what tells of machines that pause.
+    /// The same without the part that pauses of machines explain.
     pub likely_us: u32,
-    /// A pair that nobody has measured.
+    /// A pair that was not measured.
     pub unknown: Option<(SiteName, SiteName)>,
 }
 
-/// The worst pair of some sites.
+/// Finds the worst pair among some sites.
 pub fn worst<'a>(
     sites: &[SiteName],
     observation: impl Fn(&SiteName) -> Option<&'a SiteObservation> + Copy,
@@ -117,8 +117,8 @@ pub fn worst<'a>(
     worst
 }
 
-/// The round-trip time between two sites, microseconds: by their probes of each other's members, and before there are
-/// any by the link of their agents. The slower direction counts.
+/// The round-trip time between two sites, microseconds: from the probes of each other's members, or from the link
+/// between the agents before there are any. The slower direction counts.
 pub fn between<'a>(
     a: &SiteName,
     b: &SiteName,
@@ -139,8 +139,8 @@ pub fn between<'a>(
     by_members.or_else(|| linked(here, b).max(linked(there, a)))
 }
 
-/// The shortest round trip between two sites in the last minute, microseconds, by whatever measured it: a machine that
-/// is slow to answer makes a way longer and never shorter.
+/// The shortest round trip between two sites in the last minute, microseconds, as measured by members' probes and
+/// agents: a slow machine makes a round trip longer and never shorter.
 pub fn least_between<'a>(
     a: &SiteName,
     b: &SiteName,
@@ -159,7 +159,7 @@ pub fn least_between<'a>(
     one_way(a, b).into_iter().chain(one_way(b, a)).min()
 }
 
-/// What a site's own probes say of a member, microseconds.
+/// The round-trip time of a site's probes of a member, microseconds.
 pub fn row(from: &SiteObservation, member: MemberId) -> Option<u32> {
     from.link(member).filter(|link| link.up() && link.rtt_us > 0).map(|link| link.rtt_us)
 }
@@ -188,7 +188,7 @@ mod tests {
             assert_eq!(window.told().map(|d| d.rtt_us), Some(1_100), "at {at}");
         }
         assert_eq!(window.proven(80_000), None, "nothing is proven by old samples");
-        // The way is longer now: after a while the window holds nothing else.
+        // The distance has grown: after a while the window contains nothing else.
         for at in 60..400 {
             window.add(at * 200, 120_000);
         }

@@ -1,14 +1,14 @@
-//! The flags of etcd that a spec may set. What quorate decides itself, and what would switch a protection off, is not among them.
+//! The etcd flags that a spec may set. Excluded are those that quorate sets itself, and those that disable a safeguard.
 
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::federation::spec::{CompactionMode, EtcdSettings};
 
-/// What a value has to be: an etcd that cannot read one does not start.
+/// The type of a value. An etcd that cannot parse one does not start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Value {
     Number,
-    /// As Go writes it: `1m30s`.
+    /// In Go's notation: `1m30s`.
     Duration,
     Switch,
     Text,
@@ -16,7 +16,7 @@ enum Value {
 
 use Value::{Duration, Number, Switch, Text};
 
-/// What `spec.etcd.flags` may hold, by the names that etcd has for them from 3.6 on. The last word: 3.5 calls it experimental.
+/// The flags that `spec.etcd.flags` may contain, named as from etcd 3.6 on; `true`: experimental in 3.5.
 const FLAGS: [(&str, Value, bool); 30] = [
     ("auth-token", Text, false),
     ("auth-token-ttl", Number, false),
@@ -55,7 +55,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     FLAGS.iter().map(|(name, ..)| *name)
 }
 
-/// The field of `spec.etcd` that sets a flag, if it has one of its own.
+/// The dedicated field of `spec.etcd` for a flag, if there is one.
 pub fn field(flag: &str) -> Option<&'static str> {
     Some(match flag {
         "quota-backend-bytes" => "quotaBytes",
@@ -70,7 +70,7 @@ pub fn field(flag: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether text is a duration as Go writes it, and how long; none if it is not.
+/// The length in seconds of a duration in Go's notation; none if the text is not a duration.
 fn seconds(text: &str) -> Option<f64> {
     let mut rest = text;
     let mut total = 0.0;
@@ -94,14 +94,14 @@ fn seconds(text: &str) -> Option<f64> {
     (!text.is_empty()).then_some(total)
 }
 
-/// What is wrong with a setting: its path below `spec.etcd`, and what would be right.
+/// Checks the settings. Each error has the path below `spec.etcd` and the expected value.
 pub fn errors(settings: &EtcdSettings) -> Vec<(String, String)> {
     let EtcdSettings { auto_compaction_mode: mode, auto_compaction_retention: retention, .. } = settings;
     let mut errors = Vec::new();
     let mut wrong = |path: &str, why: String| errors.push((path.to_owned(), why));
     let count = |text: &str| text.parse::<u64>().is_ok();
     match (mode, retention.as_deref()) {
-        (Some(_), None) => wrong("autoCompactionRetention", "must say how much is kept".to_owned()),
+        (Some(_), None) => wrong("autoCompactionRetention", "must state how much history is kept".to_owned()),
         (None, Some(_)) => wrong("autoCompactionMode", "must be periodic or revision".to_owned()),
         (Some(CompactionMode::Periodic), Some(text)) if !count(text) && seconds(text).is_none() => {
             wrong(
@@ -118,7 +118,7 @@ pub fn errors(settings: &EtcdSettings) -> Vec<(String, String)> {
         // Backups hold a whole revision in memory.
         ("maxRequestBytes", settings.max_request_bytes.map(u64::from), 1, 100 << 20),
         ("maxTxnOps", settings.max_txn_ops.map(u64::from), 1, 100_000),
-        // With fewer, each follower that was away for a moment gets the whole database.
+        // With fewer, each follower that was disconnected for a moment is sent the whole database.
         ("snapshotCount", settings.snapshot_count.map(u64::from), 1_000, 10_000_000),
     ];
     for (path, value, least, most) in bounds {
@@ -149,7 +149,7 @@ pub fn errors(settings: &EtcdSettings) -> Vec<(String, String)> {
     errors
 }
 
-/// All settings as flags, in order: `name=value`, with the names of 3.6.
+/// All settings as sorted flags: `name=value`, with the names of etcd 3.6.
 pub fn of(settings: &EtcdSettings) -> Vec<SmolStr> {
     let number = |value: Option<u32>| value.map(|value| value.to_string());
     let own = [
@@ -166,7 +166,7 @@ pub fn of(settings: &EtcdSettings) -> Vec<SmolStr> {
     all
 }
 
-/// The argument for a flag of [`of`]. `old`: for a 3.5.
+/// The command-line argument for a flag of [`of`]. `old`: for etcd 3.5.
 pub fn argument(flag: &str, old: bool) -> String {
     let name = flag.split('=').next().unwrap_or_default();
     let experimental = old && FLAGS.iter().any(|(known, _, experimental)| *known == name && *experimental);
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn what_etcd_could_not_read_is_refused_before_it_is_started() {
         for (text, why) in [
-            (r#"{"autoCompactionMode": "periodic"}"#, "autoCompactionRetention: must say"),
+            (r#"{"autoCompactionMode": "periodic"}"#, "autoCompactionRetention: must state"),
             (r#"{"autoCompactionRetention": "1h"}"#, "autoCompactionMode: must be"),
             (r#"{"autoCompactionMode": "periodic", "autoCompactionRetention": "1 hour"}"#, "is no time"),
             (

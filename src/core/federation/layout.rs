@@ -1,4 +1,4 @@
-//! From the words of a spec to slots: how many voters, and where.
+//! Turns a spec into slots: how many voters, and where.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use crate::federation::flags;
 use crate::federation::spec::{BackupSpec, ClusterSpec, STORES, Spec, SpecError, Survive};
 use crate::id::{ObjectName, SiteName, Slot, ZoneName};
 
-/// More voters cost every write a longer wait and survive hardly more; etcd's own advice is at most 7.
+/// More voters make every write slower and add little fault tolerance; etcd itself recommends at most 7.
 pub const MAX_VOTERS: u32 = 7;
 
 /// The slots that a spec asks for.
@@ -14,11 +14,11 @@ pub const MAX_VOTERS: u32 = 7;
 pub struct Layout {
     /// One voter each, sorted.
     pub slots: Vec<Slot>,
-    /// What this layout survives at best.
+    /// The largest failure that this layout survives.
     pub survives: Option<Survive>,
     /// The slot that would be the seed.
     pub seed: Slot,
-    /// Whether one voter is accepted as a goal.
+    /// Whether the spec allows a single voter.
     pub allow_single_voter: bool,
 }
 
@@ -33,7 +33,7 @@ fn error(path: impl Into<String>, message: impl Into<String>) -> SpecError {
     SpecError { path: path.into(), message: message.into() }
 }
 
-/// Voters by number of sites (decisions.md 1).
+/// The default number of voters by number of sites.
 const fn default_voters(sites: usize) -> u32 {
     if sites >= 5 { 5 } else { 3 }
 }
@@ -176,25 +176,25 @@ fn backup(spec: &Spec, errors: &mut Vec<SpecError>) {
             errors.push(error(format!("spec.backup.{field}"), format!("must be at least {least}")));
         }
     }
-    // Otherwise rule I17 would hold back every removal.
+    // Otherwise rule I17 would block every removal.
     let changes = changes_interval_seconds.unwrap_or(BackupSpec::CHANGES_S);
     if max_age_seconds.unwrap_or(BackupSpec::MAX_AGE_S) / 2 < changes {
         errors.push(error("spec.backup", "maxAgeSeconds must be at least 2 x changesIntervalSeconds"));
     }
 }
 
-/// What can be said of a foreign etcd without asking it.
+/// Checks `spec.adopt` as far as possible without contacting the external etcd.
 fn adopt(spec: &Spec, errors: &mut Vec<SpecError>) {
     let Some(adopt) = &spec.adopt else { return };
     if !spec.has_site(&adopt.cluster) {
         errors.push(error("spec.adopt.cluster", format!("{:?} is not one of spec.clusters", adopt.cluster)));
     }
     if spec.skipped().contains(&adopt.cluster) {
-        let message = format!("{:?} speaks for the foreign members; it cannot be skipped", adopt.cluster);
+        let message = format!("{:?} manages the external members; it cannot be skipped", adopt.cluster);
         errors.push(error("spec.bootstrap.skipClusters", message));
     }
     if adopt.endpoints.is_empty() {
-        errors.push(error("spec.adopt.endpoints", "must name a client URL of each foreign member"));
+        errors.push(error("spec.adopt.endpoints", "must name a client URL of each external member"));
     }
     for (i, endpoint) in adopt.endpoints.iter().enumerate() {
         let path = format!("spec.adopt.endpoints[{i}]");
@@ -210,7 +210,10 @@ fn adopt(spec: &Spec, errors: &mut Vec<SpecError>) {
     if adopt.peer_ca.contains("PRIVATE KEY") {
         errors.push(error("spec.adopt.peerCA", "holds a private key; it must hold certificates only"));
     } else if !adopt.peer_ca.contains("-----BEGIN CERTIFICATE-----") {
-        errors.push(error("spec.adopt.peerCA", "must hold the root of the foreign peers as PEM"));
+        errors.push(error(
+            "spec.adopt.peerCA",
+            "must contain the root certificate of the external peers as PEM",
+        ));
     }
 }
 
@@ -249,7 +252,7 @@ fn shares(spec: &Spec, errors: &mut Vec<SpecError>) -> Vec<u32> {
     spread(spec, &explicit, total - given, errors)
 }
 
-/// Spreads the voters that no cluster claims: one each in turn, preferred clusters first.
+/// Distributes the voters that no cluster claims: one each in turn, preferred clusters first.
 fn spread(spec: &Spec, explicit: &[Option<u32>], rest: u32, errors: &mut Vec<SpecError>) -> Vec<u32> {
     if rest > MAX_VOTERS {
         return Vec::new(); // already refused; do not allocate what a typing error asks for
@@ -277,7 +280,7 @@ fn slot(cluster: &ClusterSpec, ordinal: u32) -> Slot {
     Slot { site: cluster.name.clone(), ordinal, zone: zone.unwrap_or_else(default_zone) }
 }
 
-/// The zone of a site that names none.
+/// The zone of a site whose spec names none.
 #[expect(clippy::expect_used, reason = "a literal that is a DNS label; tested")]
 pub fn default_zone() -> ZoneName {
     ZoneName::new("default").expect("a DNS label")
@@ -295,7 +298,7 @@ fn seed(spec: &Spec, slots: &[Slot]) -> Option<Slot> {
     slots.iter().filter(|slot| slot.site == *site).min_by_key(|slot| slot.ordinal).cloned()
 }
 
-/// The strongest promise that the arithmetic allows.
+/// The largest failure after which a majority of the voters is left.
 fn survives(slots: &[Slot]) -> Option<Survive> {
     let n = slots.len();
     let spare = n - (n / 2 + 1);
@@ -401,7 +404,7 @@ mod tests {
         assert_eq!(shape(one("a", &["https://[fd00::1]:2379", "https://old:2379"], ca)).len(), 3);
         assert!(refusal(one("d", &["https://h:1"], ca)).contains("spec.adopt.cluster: d is not one of"));
         assert!(refusal(one("b", &["https://h:1"], ca)).contains("cannot be skipped"));
-        assert!(refusal(one("a", &[], ca)).contains("each foreign member"));
+        assert!(refusal(one("a", &[], ca)).contains("each external member"));
         for bad in ["http://h:2379", "https://h", "https://:2379", "https://h:x"] {
             assert!(refusal(one("a", &[bad], ca)).contains("https://host:port"), "{bad}");
         }

@@ -1,4 +1,4 @@
-//! What agent and supervisor say to each other about one member, and what stands beside its data directory.
+//! What agent and supervisor exchange about one member, and the files beside its data directory.
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -8,12 +8,12 @@ use crate::id::{
 };
 use crate::reason::Reason;
 
-/// How far the life of a data directory is (safety.md 2.1). The order matters: `< Removing` is compared.
+/// The state of an incarnation of a data directory (docs/design/rules.md). The order matters: `< Removing` is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum IncarnationState {
-    /// Its uuid exists; nothing else.
+    /// It has a uuid; nothing else exists.
     Planned,
-    /// It is listed by etcd, with an id.
+    /// etcd lists it under a member id.
     Added,
     /// The first start was permitted; persisted before etcd is started.
     Started,
@@ -28,22 +28,22 @@ pub enum IncarnationState {
 }
 
 impl IncarnationState {
-    /// It was permitted to run, and nothing has ended it: its directory may hold acknowledged writes.
+    /// It was permitted to run and has not ended: its directory may contain acknowledged writes.
     #[must_use]
     pub const fn may_have_run(self) -> bool {
         matches!(self, Self::Started | Self::Voter)
     }
 }
 
-/// One life of one data directory. Stored beside the directory and in the site's durable record.
+/// One incarnation of a data directory. Stored beside the directory and in the site's durable record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Incarnation {
     /// The slot that it fills.
     pub slot: Slot,
-    /// Its name.
+    /// Its id.
     pub id: IncarnationId,
-    /// How far it is.
+    /// Its state.
     pub state: IncarnationState,
     /// The epoch that it belongs to.
     pub epoch: Epoch,
@@ -51,21 +51,21 @@ pub struct Incarnation {
     pub cluster: Option<ClusterId>,
     /// The member id, once known.
     pub member: Option<MemberId>,
-    /// How far it was seen.
+    /// The highest term and index at which it was seen.
     pub mark: Mark,
     /// It is the seed of its epoch (state `new` was permitted once).
     #[serde(default)]
     pub seed: bool,
-    /// Its grant was delivered: an empty directory after that is a lost one.
+    /// Its grant was delivered: if the directory is empty after that, its data are lost.
     #[serde(default)]
     pub granted: bool,
-    /// It has ended and nothing of it is left beside the data directory: its supervisor has said so.
+    /// It has ended, and its supervisor has confirmed that nothing of it is left beside the data directory.
     #[serde(default)]
     pub archived: bool,
 }
 
-/// High-water mark: the highest term and index that an incarnation was seen at (rule I5). An index counts only once
-/// a later Status showed a higher one, since etcd shows an index before its own fsync of it (decisions.md 2).
+/// High-water mark: the highest term and index at which an incarnation was seen (rule I5). An index counts only once a
+/// later Status showed a higher one, since etcd reports an index before its own fsync of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mark {
@@ -76,14 +76,14 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// The higher of two marks, each part for itself.
+    /// The maximum of two marks, term and index separately.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self { term: self.term.max(other.term), index: self.index.max(other.index) }
     }
 }
 
-/// A high-water mark as it is kept outside the member's volume.
+/// A high-water mark that is stored outside the member's volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutsideMark {
@@ -91,11 +91,11 @@ pub struct OutsideMark {
     pub incarnation: IncarnationId,
     /// The state that the incarnation had reached.
     pub state: IncarnationState,
-    /// How far it was.
+    /// Its high-water mark.
     pub mark: Mark,
 }
 
-/// The data of a member that never runs again, in the archive of its slot: what is left after a disaster (safety.md 8.3).
+/// Recoverable data of a member that never runs again, in the archive of its slot (docs/design/agreement.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Left {
@@ -105,8 +105,8 @@ pub struct Left {
     pub member: MemberId,
     /// The epoch of its etcd.
     pub epoch: Epoch,
-    /// Term and index of the last entry of its log. Of two logs of one epoch the one with the higher pair has all that was
-    /// acknowledged, if either has.
+    /// Term and index of the last entry of its log. Of two logs of one epoch, the one with the higher pair contains all
+    /// acknowledged writes, if either does.
     pub end: (Term, Index),
     /// Its folder in the archive.
     #[serde(default)]
@@ -114,13 +114,13 @@ pub struct Left {
 }
 
 impl Left {
-    /// How much it holds, to compare.
+    /// A sort key: how recent its data are.
     pub const fn reach(&self) -> (Epoch, Term, Index) {
         (self.epoch, self.end.0, self.end.1)
     }
 }
 
-/// What was found in a data directory, read from its write-ahead log.
+/// The state of a data directory, read from its write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirFacts {
     /// No `member/wal` with a file in it.
@@ -136,16 +136,16 @@ pub enum DirFacts {
         /// The last index.
         index: Index,
     },
-    /// Something is there, but not readable.
+    /// There is something that cannot be read.
     Unreadable(String),
 }
 
-/// What a supervisor says of its process.
+/// The state of the etcd process, as its supervisor reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Process {
-    /// The agent does not reach the supervisor.
+    /// The agent cannot reach the supervisor.
     Unknown,
-    /// The directory is empty and no grant is there.
+    /// The directory is empty, and there is no grant.
     AwaitingGrant,
     /// etcd was started and does not answer yet.
     Starting,
@@ -155,7 +155,7 @@ pub enum Process {
     Exited,
     /// It was stopped on purpose.
     Stopped,
-    /// It is barred for ever.
+    /// It is permanently barred from running.
     Fenced,
     /// The guard refused the start (rule I5).
     Quarantined(Reason),
@@ -198,26 +198,26 @@ pub struct Grant {
     pub peer_url: PeerUrl,
     /// etcd's `--initial-cluster`, names and URLs exactly as listed.
     pub initial_cluster: Vec<(SmolStr, PeerUrl)>,
-    /// How far the agent has seen this incarnation.
+    /// The highest term and index at which the agent has seen this incarnation.
     pub mark: Mark,
     /// etcd's settings.
     pub settings: EtcdOptions,
-    /// With what a seed begins; none = it begins empty.
+    /// The data with which a seed starts; none = it starts empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Origin>,
 }
 
-/// What is there before the first start of a seed.
+/// The source of a seed's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    /// A backup, at a place that the supervisor reaches.
+    /// A backup, at a location that the supervisor can reach.
     Backup(String),
     /// The data of an earlier member, in this folder of the archive.
     Left(SmolStr),
 }
 
 impl Grant {
-    /// `--initial-cluster-token`: a new one with each epoch, so that old directories cannot join (safety.md 8).
+    /// `--initial-cluster-token`: a new one for each epoch, so that old directories cannot join.
     pub fn token(&self) -> String {
         format!("{}/{}", self.uid, self.epoch)
     }
@@ -227,7 +227,7 @@ impl Grant {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EtcdOptions {
-    /// Minor or exact version asked for.
+    /// The requested version, minor or exact.
     pub version: SmolStr,
     /// `--heartbeat-interval`, ms.
     pub heartbeat_ms: u32,
@@ -235,28 +235,28 @@ pub struct EtcdOptions {
     pub election_ms: u32,
     /// `--quota-backend-bytes`.
     pub quota_bytes: u64,
-    /// The ports on which etcd listens for peers; none = only the one of its slot. More than one while its peer URL
-    /// changes: the old one and the new one are served then.
+    /// The ports on which etcd listens for peers; none = only the one of its slot. There are two while its peer URL
+    /// changes: etcd then serves the old and the new one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peer_ports: Vec<u16>,
-    /// The sites whose peer roots it knows, in order; none = not said. etcd reads them once, at its start: a member at any
-    /// other site could not speak to it.
+    /// The sites whose peer roots it trusts, in order; none = not known. etcd reads them only when it starts, so a
+    /// member at any other site could not connect to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusts: Vec<SiteName>,
-    /// Further flags as [`crate::federation::flags::of`] gives them. Not there without any: a supervisor of before knows none.
+    /// Further flags, from [`crate::federation::flags::of`]. Left out if empty, as older supervisors reject the field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<SmolStr>,
 }
 
 impl EtcdOptions {
-    /// These, with what is decided beside the member alone as in `own`: its version, where it listens and whom it trusts.
+    /// These options, except for those that `own` has for its member alone: version, peer ports and trusted sites.
     #[must_use]
     pub fn beside(&self, own: &Self) -> Self {
         let (version, peer_ports) = (own.version.clone(), own.peer_ports.clone());
         Self { version, peer_ports, trusts: own.trusts.clone(), ..self.clone() }
     }
 
-    /// It is known not to trust a member at this site.
+    /// Whether it is known not to trust members at this site.
     pub fn distrusts(&self, site: &SiteName) -> bool {
         !self.trusts.is_empty() && !self.trusts.contains(site)
     }
@@ -277,26 +277,26 @@ pub struct MemberReport {
     pub pid: Option<u32>,
     /// How often etcd was started by this supervisor.
     pub starts: u64,
-    /// What the running etcd was started with; none if none runs.
+    /// The options of the running etcd; none if it does not run.
     #[serde(default)]
     pub options: Option<EtcdOptions>,
     /// The last line that etcd wrote before it ended.
     pub last_words: Option<String>,
     /// Directories in the archive.
     pub archived: Vec<String>,
-    /// The one of them that goes furthest.
+    /// The one of them with the most recent data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Left>,
-    /// What on its host keeps it from running.
+    /// What on its host prevents it from running.
     #[serde(default)]
     pub hindered: Option<Reason>,
-    /// It is about to start etcd again on its directory, and waits a moment for what agents have seen of it (rule I5).
+    /// It is about to restart etcd on its directory, and waits briefly for the marks that agents have seen (rule I5).
     #[serde(default)]
     pub asks: bool,
 }
 
 impl MemberReport {
-    /// Of a slot of which nothing is known yet.
+    /// The report for a slot about which nothing is known yet.
     pub const fn unknown(slot: Slot) -> Self {
         Self {
             slot,

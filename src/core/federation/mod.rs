@@ -1,4 +1,4 @@
-//! What is wanted, what each agent saw, and the merge of both.
+//! The desired state, the observation of each agent, and the merge of both.
 
 mod commits;
 pub mod distance;

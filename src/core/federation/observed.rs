@@ -1,5 +1,5 @@
-//! What one agent saw: of its own members, of its links, and of the raft leader if that is beside it.
-//! A failed look is data too: it shows as a missing value, never as an old one.
+//! What one agent observed: its local members, its links, and the raft leader if that is a local member. A failed poll
+//! is data too: it shows as a missing value, never as an old one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct ListedMember {
     pub id: MemberId,
     /// Empty until the member has published it at its first start.
     pub name: SmolStr,
-    /// The peer URL; with quorate there is exactly one, a foreign etcd may join several by commas.
+    /// The peer URL. quorate's members have exactly one; those of an external member are joined by commas.
     pub peer_url: PeerUrl,
     /// Whether it is a learner.
     pub learner: bool,
@@ -39,8 +39,8 @@ pub struct MemberList {
 }
 
 impl MemberList {
-    /// Sorts by id and computes the digest over id, peer URL and learner flag; the name appears only at the first
-    /// start and so is left out (networking.md 5).
+    /// Sorts by id and computes the digest over id, peer URL and learner flag. The name is left out, since it appears
+    /// only at the first start.
     pub fn new(mut members: Vec<ListedMember>) -> Self {
         use sha2::Digest as _;
         members.sort_by_key(|member| member.id);
@@ -97,7 +97,7 @@ impl From<MemberList> for Vec<ListedMember> {
     }
 }
 
-/// A version of etcd; only major and minor decide anything.
+/// A version of etcd. Decisions depend only on major and minor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     /// Major.
@@ -114,13 +114,13 @@ impl std::fmt::Display for Version {
     }
 }
 
-/// What a running member says of itself (Maintenance.Status and its local member list).
+/// The status that a running member reports (Maintenance.Status and its local member list).
 #[expect(clippy::struct_excessive_bools, reason = "each is one fact that etcd reports")]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Cluster id of the answer's header.
+    /// Cluster id in the header of the response.
     pub cluster: ClusterId,
-    /// Member id of the answer's header.
+    /// Member id in the header of the response.
     pub member: MemberId,
     /// The leader that it follows.
     pub leader: Option<MemberId>,
@@ -134,27 +134,27 @@ pub struct Status {
     pub revision: Revision,
     /// Size of its database in bytes.
     pub db_size: u64,
-    /// Its binary's version.
+    /// The version of its binary.
     pub version: Version,
-    /// Whether it calls itself a learner.
+    /// Whether it reports that it is a learner.
     pub learner: bool,
-    /// NOSPACE or CORRUPT is active (rule I13), whoever raised it.
+    /// A NOSPACE or CORRUPT alarm is active (rule I13), whichever member raised it.
     pub alarm: bool,
-    /// The same one by one. None of an agent that tells no more than that there is one.
+    /// The active alarms one by one. Empty if the agent reports only that there is one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<Alarm>,
     /// `Status.errors` names something that is not an alarm.
     pub faulty: bool,
-    /// Digest of the list that it answers locally (serializable); rule I15 compares it with the leader's.
+    /// Digest of its local member list (a serializable read); rule I15 compares it with the leader's.
     pub list: Option<Digest>,
-    /// `/readyz` is good.
+    /// `/readyz` succeeds.
     pub ready: bool,
     /// An administrator has enabled a downgrade (from 3.6).
     pub downgrading: bool,
 }
 
 impl Status {
-    /// All alarms of the cluster, as this member knows them. Of one without a name nothing is known that could permit a step.
+    /// All alarms of the cluster, as this member knows them. One without details counts as one that permits no step.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
         let unnamed = self.alarm && self.alarms.is_empty();
         let unnamed = unnamed.then_some(Alarm { member: self.member, kind: AlarmKind::NoSpace });
@@ -162,70 +162,70 @@ impl Status {
     }
 }
 
-/// Why etcd refuses writes. Every member tells all alarms of the cluster, and none ends by itself.
+/// An alarm: etcd refuses writes. Every member reports all alarms, and none is cleared automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The member that it is about; 0 if etcd does not know whose data are the wrong ones.
+    /// The member that it concerns; 0 if etcd does not know which member has the wrong data.
     pub member: MemberId,
-    /// What is wrong there.
+    /// Its kind.
     pub kind: AlarmKind,
 }
 
-/// What is wrong with a member.
+/// The kind of an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AlarmKind {
     /// Its database is full.
     NoSpace,
-    /// Its data are not those of most voters.
+    /// Its data differ from those of most voters.
     Corrupt,
 }
 
-/// One look at a running member, as its supervisor tells it.
+/// One poll of a running member, as its supervisor reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// What it says of itself.
+    /// The status that it reports.
     pub status: Status,
     /// The client URLs of all members, as far as it knows them.
     pub clients: Vec<(MemberId, String)>,
-    /// The linearizable list of the same term, if it says that it leads. It was read after the status (safety.md 2.2).
+    /// The linearizable member list of the same term, if it reports that it leads. It is read after the status.
     pub leading: Option<MemberList>,
 }
 
-/// One of the agent's own members.
+/// A local member of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalMember {
     /// Its slot.
     pub slot: Slot,
-    /// The life of its data directory.
+    /// The incarnation of its data directory.
     pub incarnation: IncarnationId,
-    /// How far that life is, from the agent's durable record.
+    /// The state of that incarnation, from the agent's durable record.
     pub state: IncarnationState,
     /// Its member id, once added.
     pub member: Option<MemberId>,
     /// Its peer URL.
     pub peer_url: PeerUrl,
-    /// What its supervisor says of the process.
+    /// The state of the process, as its supervisor reports it.
     pub process: Process,
-    /// What its etcd was started with; none if it does not run.
+    /// The options of its etcd; none if it does not run.
     #[serde(default)]
     pub options: Option<EtcdOptions>,
-    /// The peer URL that it is to have instead of the listed one; it is served already.
+    /// The peer URL that replaces the listed one; etcd already serves it.
     #[serde(default)]
     pub moves_to: Option<PeerUrl>,
-    /// Its etcd listens on other ports than its peer URLs need, or does not know the peer roots of a site that is to have a
-    /// member: it has to be restarted. Or its host wants it away for a while.
+    /// It needs a restart: its etcd listens on other ports than its peer URLs need, or does not know the peer roots of
+    /// a site that is to have a member. Or its host wants to stop it for a while, for example for a node drain.
     #[serde(default)]
     pub restart: bool,
-    /// Its host may take it away at any moment: it holds the token.
+    /// Its host may stop it at any moment: it holds the token for a planned restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub admitted: bool,
-    /// What etcd says of itself; none if it does not answer.
+    /// The status that etcd reports; none if it does not respond.
     pub status: Option<Status>,
-    /// Its certificates are good for more than 24 h, or a quarter of their life if that is less (rule I9).
+    /// Its certificates are valid for more than 24 h, or a quarter of their lifetime if that is less (rule I9).
     pub certificates_good: bool,
 }
 
-/// A slot that its agent is ready to fill: endpoints, certificates and volume are there.
+/// A slot that its agent is ready to fill: endpoints, certificates and volume exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotOffer {
     /// The slot.
@@ -236,39 +236,39 @@ pub struct SlotOffer {
     pub incarnation: IncarnationId,
 }
 
-/// One row of the connectivity matrix: what this agent's own probe of a member's peer port found.
+/// One row of the connectivity matrix: this agent's own probes of a member's peer port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// The member that was probed; TLS, member id and cluster id were checked.
     pub member: MemberId,
-    /// Probes that failed in a row; 3 = down (safety.md 2.2).
+    /// Consecutive failed probes; 3 = down.
     pub misses: u32,
-    /// For how long it was good without a break, milliseconds.
+    /// How long it has been good without interruption, milliseconds.
     pub good_ms: u64,
     /// Round-trip time of the good probes, microseconds; see [`crate::federation::distance::Distance`].
     pub rtt_us: u32,
     /// The shortest of them, microseconds.
     #[serde(default)]
     pub least_us: u32,
-    /// The last probe was more than [`PROBE_MS`] old when this row was made: good enough to call a member alive in calm
-    /// times, not good enough for a step (rule I13).
+    /// The last probe was more than [`PROBE_MS`] old when this row was made. That is enough to count a member as alive
+    /// while the cluster is idle, but not for a step (rule I13).
     #[serde(default)]
     pub stale: bool,
 }
 
-/// What this agent's own probe of the URL that a voter is to have found: TLS with the certificate of its slot, and the id
-/// of the cluster.
+/// This agent's own probe of the URL that a voter is about to get: TLS with the certificate of its slot, and the id of
+/// the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
     /// The voter.
     pub member: MemberId,
-    /// The URL that it is to have.
+    /// The URL that it is about to get.
     pub peer_url: PeerUrl,
-    /// For how long it was good without a break, milliseconds; 0 = it is not good.
+    /// How long it has been good without interruption, milliseconds; 0 = it is not.
     pub good_ms: u64,
 }
 
-/// How far the agent of another site is, by pings on the link between the agents.
+/// The distance to the agent of another site, from pings on the link between the agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerLink {
     /// The other site.
@@ -280,10 +280,10 @@ pub struct PeerLink {
     pub least_us: u32,
 }
 
-/// Probes come every second while a step is wished; one that is older than this belongs to calm times.
+/// Probes run every second while a step is due. An older one dates from a time when the cluster was idle.
 pub const PROBE_MS: u64 = 4_000;
 
-/// What one agent has seen of another site: a site whose own record or data say less was rolled back (rules I5, I18).
+/// What one agent has seen of another site. A record or data that show less were rolled back (rules I5, I18).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     /// The other site.
@@ -292,25 +292,25 @@ pub struct Seen {
     pub epoch: Epoch,
     /// The highest number of its record in that epoch.
     pub seq: Seq,
-    /// How far its incarnations were seen; an index counts once a later Status showed a higher one.
+    /// The high-water marks of its incarnations; an index counts once a later Status showed a higher one.
     pub marks: Vec<(IncarnationId, Mark)>,
 }
 
 impl Link {
-    /// Three misses in a row mean down; a link that was never good is down too.
+    /// Three consecutive misses mean down; a link that was never good is down too.
     pub const fn up(&self) -> bool {
         self.misses < 3 && (self.good_ms > 0 || self.rtt_us > 0)
     }
 }
 
-/// What the agent beside the raft leader knows, and nobody else.
+/// What only the agent beside the raft leader knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderClaim {
-    /// The leading member: this agent's own.
+    /// The leading member, which is local to this agent.
     pub member: MemberId,
     /// The term in which the linearizable read succeeded.
     pub term: Term,
-    /// The commit index that was read before the followers were asked.
+    /// The commit index, read before the followers were polled.
     pub commit: Index,
     /// The linearizable member list.
     pub list: MemberList,
@@ -323,21 +323,21 @@ pub struct LeaderClaim {
 pub struct DataCheck {
     /// The member that was compared.
     pub member: MemberId,
-    /// At which revision.
+    /// The revision.
     pub revision: Revision,
     /// Whether HashKV was equal.
     pub equal: bool,
-    /// The member was a voter when it was asked: after a promotion it is compared again (rule I9).
+    /// The member was a voter at that time: after a promotion it is compared again (rule I9).
     pub as_voter: bool,
-    /// An earlier comparison as a voter was equal: whatever happened to the data since, it was no empty promotion.
+    /// An earlier comparison as a voter was equal: whatever happened to the data since, no empty member was promoted.
     #[serde(default)]
     pub was_equal: bool,
-    /// What it gave, where that was not what the leader gave: several members that say the same there contradict the leader.
+    /// Its hash, if it differs from the leader's. Several members with the same other hash contradict the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<u32>,
 }
 
-/// What others must know of an agent's durable record.
+/// The part of an agent's durable record that other agents need (docs/design/agreement.md).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSummary {
     /// The federation that this site is bound to.
@@ -346,21 +346,21 @@ pub struct RecordSummary {
     pub epoch: Epoch,
     /// The last intent that it acknowledged.
     pub intent: Option<Arc<HeldIntent>>,
-    /// The highest number that was held here before the record was lost and rebuilt.
+    /// The highest number that is known to have been held here before the record was lost and rebuilt.
     #[serde(default)]
     pub forgotten: Seq,
     /// Digest of the ballot that it voted for in this epoch.
     pub vote: Option<Digest>,
-    /// The cluster that was born in this epoch.
+    /// The cluster that was bootstrapped in this epoch.
     pub seeded: Option<Seeded>,
     /// The effective spec.
     pub generation: Generation,
     /// Digest of the effective spec.
     pub effective: Option<Digest>,
-    /// etcd's timers as they were activated with it.
+    /// etcd's timers, as activated with it.
     #[serde(default)]
     pub timing: Option<Timing>,
-    /// The last membership change that happened.
+    /// The last membership change that took effect.
     #[serde(default)]
     pub changed: Option<Arc<Change>>,
     /// Ids that were removed.
@@ -371,12 +371,12 @@ pub struct RecordSummary {
     pub seeds: Vec<SiteName>,
     /// The record is missing or unreadable although members or votes exist here.
     pub missing: bool,
-    /// This site was taken out of the spec (decisions.md 4).
+    /// This site was removed from the spec.
     pub retired: bool,
-    /// Sites that had a part once and are not named by the effective spec.
+    /// Former participants that the effective spec does not name.
     #[serde(default)]
     pub former: Vec<SiteName>,
-    /// It has concluded that the federation was deleted everywhere, and stopped its members.
+    /// Its agent has concluded that the federation was deleted everywhere, and has stopped its members.
     #[serde(default)]
     pub deleted: bool,
 }
@@ -388,7 +388,7 @@ impl RecordSummary {
     }
 }
 
-/// The birth of a cluster in one epoch (safety.md 7.5).
+/// The bootstrap of a cluster in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seeded {
     /// The epoch.
@@ -399,34 +399,34 @@ pub struct Seeded {
     pub member: MemberId,
 }
 
-/// Everything that one agent tells the others about one federation.
+/// Everything that one agent publishes to the others about one federation.
 #[expect(clippy::struct_excessive_bools, reason = "facts that a site tells, independent of each other")]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteObservation {
-    /// The site that speaks.
+    /// The site that publishes it.
     pub site: SiteName,
-    /// Digest of the spec in its own CR; none if it has no CR.
+    /// Digest of the spec in its local CR; none if it has no CR.
     pub spec: Option<Digest>,
-    /// Its CR was deleted. Without a CR and without this nobody knows why there is none.
+    /// Its CR was deleted. If it has no CR and this is not set, the reason for that is unknown.
     #[serde(default)]
     pub deleted: bool,
     /// Its durable record.
     pub record: Arc<RecordSummary>,
-    /// Its own members.
+    /// Its local members.
     pub members: Vec<LocalMember>,
     /// Slots that it is ready to fill.
     pub offers: Vec<SlotOffer>,
     /// Its probes of all listed members.
     pub links: Vec<Link>,
-    /// Its pings of the agents of other sites, those that are proven.
+    /// Its pings of the agents of other sites, as far as there are enough recent ones.
     #[serde(default)]
     pub peers: Vec<PeerLink>,
-    /// Its probes of the peer URLs that voters are to have.
+    /// Its probes of the peer URLs that voters are about to get.
     #[serde(default)]
     pub reached: Vec<Reached>,
-    /// Only if its own member leads.
+    /// Only set if a local member leads.
     pub leader: Option<LeaderClaim>,
-    /// It wishes or runs a step, or misses a voter: everybody probes every second.
+    /// A step is due or running, or a voter is missing: all agents then probe every second.
     pub attention: bool,
     /// Seconds since the newest verified backup that it knows of; none if no backups are configured.
     pub backup_age_s: Option<u64>,
@@ -437,28 +437,28 @@ pub struct SiteObservation {
     /// What it has seen of the other sites.
     #[serde(default)]
     pub seen: Vec<Seen>,
-    /// Why the site does not offer its slots yet, if there is something to tell.
+    /// Why the site does not offer its slots yet, if there is a reason to report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<Reason>,
-    /// It moved leadership to this member, away from this term: the change that follows is planned (rule I13).
+    /// It moved leadership to this member, away from this term: the leader change that follows is planned (rule I13).
     #[serde(default)]
     pub moved: Option<(MemberId, Term)>,
-    /// What on this site's host keeps its members, or the agent itself, from working.
+    /// What on this site's host prevents its members, or the agent itself, from working.
     #[serde(default)]
     pub hindered: Vec<Hindrance>,
-    /// Its CR asks for no changes at present.
+    /// Its CR is paused: no changes are wanted at present.
     #[serde(default)]
     pub paused: bool,
-    /// Where others reach its members.
+    /// Where other sites reach its members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<MemberEndpoint>,
-    /// What it holds of the federation's backups; none if it keeps none.
+    /// The backups of the federation that it holds; none if it keeps none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Copies>,
-    /// A recovery from survivors is asked for, and no member of the past runs here any more: the data that are left of them.
+    /// Data of former local members, once a recovery from survivors is requested and none of them runs any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Vec<Left>>,
-    /// On which nodes its members run, where a site has several.
+    /// The nodes on which its members run, if the site has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Placed>,
 }
@@ -472,32 +472,32 @@ pub struct Placed {
     pub node: String,
 }
 
-/// Where the peer port of a member is reached from other sites, if its peer URL alone does not say it there
-/// (networking.md 2.2).
+/// Where other sites reach the peer port of a member, if its peer URL alone does not lead there
+/// (docs/design/networking.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberEndpoint {
-    /// The slot; the site that hosts it speaks for it, and no other.
+    /// The slot. Only the site that hosts it may publish its addresses.
     pub slot: Slot,
-    /// Rises with each change of the addresses: what is older is not heard.
+    /// Increases with each change of the addresses; older messages are ignored.
     pub seq: u64,
     /// All addresses on which it is reached, sorted.
     pub addresses: Vec<SocketAddr>,
-    /// The same for applications at other sites, sorted; none while it does not serve them.
+    /// The same for client applications at other sites, sorted; none while it does not serve them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<SocketAddr>,
 }
 
-/// A trouble of a site's host.
+/// A problem of a site's host that blocks a member or the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hindrance {
-    /// The slot whose member cannot run; none if it is the agent that cannot work.
+    /// The slot whose member cannot run; none if the agent itself is blocked.
     pub slot: Option<Slot>,
     /// What is wrong, and where.
     pub reason: Reason,
 }
 
 impl SiteObservation {
-    /// An observation of a site that has seen nothing yet.
+    /// The observation of a site that has seen nothing yet.
     pub fn empty(site: SiteName) -> Self {
         Self {
             site,
@@ -535,7 +535,7 @@ impl SiteObservation {
 /// An observation with its age, as the receiver counts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
-    /// What was said.
+    /// The observation.
     pub observation: Arc<SiteObservation>,
     /// Milliseconds since it was true: local receive time on the monotonic clock plus the sample's age when sent.
     pub age_ms: u64,

@@ -1,11 +1,11 @@
-//! Which ordinal a wanted member gets where others are already. A spec names zones, and a member keeps its address, which
-//! is made of its ordinal, for life: a voter that is wanted in another zone needs another ordinal than the one that it
-//! replaces (safety.md 5, replace live).
+//! Which ordinal a desired member gets if the site already has members. A spec names zones, and a member permanently
+//! keeps its address, which contains its ordinal: a voter that should be in another zone needs another ordinal than the
+//! one that it replaces (docs/design/rules.md, replace live).
 
 use crate::id::Slot;
 
-/// The wanted slots, each with the ordinal of a member that is there in its zone, or with one that nobody has. What is
-/// there already, as listed or in the own directories, decides; so every agent that knows the list says the same.
+/// The desired slots, each with the ordinal of an existing member in its zone, or with a free one. The result depends
+/// only on existing members, as listed or in the local directories; so all agents that know the list agree on it.
 pub fn seated(wanted: &[Slot], there: &[Slot]) -> Vec<Slot> {
     let mut seats: Vec<Slot> = wanted.iter().filter(|slot| there.contains(slot)).cloned().collect();
     for slot in wanted.iter().filter(|slot| !there.contains(slot)) {
@@ -21,7 +21,7 @@ pub fn seated(wanted: &[Slot], there: &[Slot]) -> Vec<Slot> {
     seats
 }
 
-/// The ordinal of the spec, or the lowest that nobody has or will have.
+/// The ordinal of the spec, or the lowest one that is neither taken nor going to be.
 fn free(slot: &Slot, there: &[Slot], seats: &[Slot], wanted: &[Slot]) -> u32 {
     let taken = |ordinal: u32| {
         let same = |other: &Slot| other.site == slot.site && other.ordinal == ordinal;
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(seats(&wanted, &before), ["a/x-0", "a/y-1", "a/w-3"]);
         assert_eq!(seats(&wanted, &[&before[..], &["a/w-3"]].concat()), ["a/x-0", "a/y-1", "a/w-3"]);
         assert_eq!(seats(&wanted, &["a/x-0", "a/y-1", "a/w-3"]), ["a/x-0", "a/y-1", "a/w-3"]);
-        // It is lost and no longer listed: the address that nobody has any more is good again.
+        // That member is lost and no longer listed: its address is free again.
         assert_eq!(seats(&wanted, &["a/x-0", "a/y-1"]), ["a/x-0", "a/y-1", "a/w-2"]);
         // And back.
         assert_eq!(seats(&before, &["a/x-0", "a/y-1", "a/w-3"]), ["a/x-0", "a/y-1", "a/z-2"]);

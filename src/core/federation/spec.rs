@@ -1,4 +1,4 @@
-//! A `FederatedEtcd` in core's words: what a user wants, byte-identical in every site.
+//! The `spec` of a `FederatedEtcd`: the desired state, identical at every site.
 
 use std::collections::BTreeMap;
 
@@ -8,76 +8,77 @@ use crate::federation::layout::{self, Layout};
 use crate::id::{ClusterId, Confirmed, Digest, FederationKey, MemberId, SiteName, ZoneName};
 use crate::reason::Rule;
 
-/// The version of etcd of a spec that names none.
+/// The etcd version that is used if the spec names none.
 pub const DEFAULT_VERSION: &str = "3.6";
 
-/// The spec without the parts that only concern one site. Defaults are applied by [`Spec::layout`], never stored:
-/// the digest is taken before defaulting (decisions.md 1).
+/// The `spec` of a `FederatedEtcd`, without the settings that concern only one site. It must be the same at every site.
+/// Defaults are never written into it: the sites compare a digest of the fields that are set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spec {
-    /// Total number of voters; absent = by number of clusters.
+    /// Total number of voters: odd, at most 7. Default: the sum of `clusters[].members`, and at least 3 (from five
+    /// sites on 5) if any site does not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u32>,
-    /// The sites by name.
+    /// The sites that share this etcd cluster.
     pub clusters: Vec<ClusterSpec>,
-    /// What the layout must survive; absent = the best that can be reached.
+    /// The failure that the layout must survive. A layout that cannot survive it is rejected. Default: no requirement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<Survive>,
-    /// Minor (`3.6`) or exact version (`3.6.16`) of etcd; absent = 3.6.
+    /// Version of etcd: a minor (`3.6`) or an exact version (`3.6.16`). Default: 3.6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
-    /// Permits a layout of one voter and the way down to it (safety.md 5).
+    /// Allows a single voter, which has no fault tolerance, and scaling down to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_single_voter: Option<bool>,
-    /// The first start.
+    /// How the etcd cluster is bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
-    /// An etcd that quorate did not create and that becomes this federation; absent = one is born.
+    /// An existing etcd cluster to adopt. Default: a new etcd cluster is bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<AdoptSpec>,
-    /// Backups beside those that are made anyway.
+    /// An additional store for backups, and how often they run. The sites themselves keep copies in any case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
-    /// After a disaster: begin anew from a backup (safety.md 8).
+    /// Restores the etcd cluster after a disaster. `quorate recover` writes this section.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreSpec>,
-    /// One exception for one operation; acts from the CR without activation.
+    /// An exception from one rule for one operation. It takes effect immediately, without activation of the spec.
     #[serde(default, rename = "override", skip_serializing_if = "Option::is_none")]
     pub exception: Option<Override>,
 }
 
-/// One site of a federation.
+/// One site of the federation: a Kubernetes cluster, or a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterSpec {
-    /// The site's name in the mesh.
+    /// Name of the site in the mesh.
     pub name: SiteName,
-    /// Voters at this site; absent = an even share.
+    /// Number of voters at this site. Default: an even share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u32>,
-    /// Zones to spread over; absent = one zone.
+    /// Zones over which its voters are spread, in this order. Default: one zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones: Option<Vec<ZoneName>>,
-    /// Gets the odd voter, and the seed.
+    /// This site gets the extra voter if they cannot be spread evenly, and the first member of a new etcd cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred: Option<bool>,
-    /// Ids of members that a person declares lost for ever (safety.md 2.2).
+    /// Ids of members that are permanently lost, for example with their disks. Such a member can never come back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_members: Option<Vec<MemberId>>,
 }
 
-/// What must not stop writes when it is lost.
+/// The failure that must not stop writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Survive {
-    /// Any one member.
+    /// The loss of any one member.
     Member,
-    /// Any one zone.
+    /// The loss of any one zone.
     Zone,
-    /// Any one cluster (site).
+    /// The loss of any one site.
     Cluster,
 }
 
@@ -85,36 +86,36 @@ pub enum Survive {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EtcdSettings {
-    /// Backend quota in bytes; absent = 2 GiB.
+    /// Maximum size of the database in bytes. Default: 2 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
-    /// Heartbeat interval in milliseconds; absent = from the measured round-trip time.
+    /// Heartbeat interval in milliseconds. Default: derived from the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u32>,
-    /// Election timeout in milliseconds; absent = from the measured round-trip time.
+    /// Election timeout in milliseconds, at least five heartbeats. Default: derived from the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u32>,
-    /// How etcd compacts by itself; absent = it does not, see [`crate::compaction`].
+    /// How etcd compacts automatically. Default: it does not, and quorate compacts a database that grows too large.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<CompactionMode>,
-    /// How much history that leaves.
+    /// How much history etcd keeps: a time such as `30m`, or a number of revisions, depending on the mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_retention: Option<String>,
-    /// The largest request; absent = 1.5 MiB.
+    /// Largest request in bytes. Default: 1.5 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_request_bytes: Option<u32>,
-    /// Operations in one transaction; absent = 128.
+    /// Maximum number of operations in one transaction. Default: 128.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_txn_ops: Option<u32>,
-    /// Raft entries from one snapshot to the next; absent = etcd's default.
+    /// Number of raft entries between two snapshots. Default: etcd's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_count: Option<u32>,
-    /// Further flags by name; see [`crate::federation::flags`].
+    /// Further etcd flags by name, without `--`; see [`crate::federation::flags`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flags: Option<BTreeMap<String, String>>,
 }
 
-/// What etcd's own compaction counts.
+/// What etcd's automatic compaction counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CompactionMode {
@@ -125,7 +126,7 @@ pub enum CompactionMode {
 }
 
 impl CompactionMode {
-    /// As etcd spells it.
+    /// The value of etcd's `--auto-compaction-mode`.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Periodic => "periodic",
@@ -134,119 +135,121 @@ impl CompactionMode {
     }
 }
 
-/// The first start of a federation.
+/// How the etcd cluster of a federation is bootstrapped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BootstrapSpec {
-    /// Sites that need not vote, and cannot (safety.md 7.4).
+    /// Sites that need not agree before the etcd cluster is bootstrapped. They cannot vote later either, so list a site
+    /// only if it does not exist yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_clusters: Option<Vec<SiteName>>,
 }
 
-/// An etcd that quorate did not create (safety.md 4, a member without an agent of ours).
+/// An existing etcd cluster that quorate did not create and that it adopts (docs/how-to/adopt.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdoptSpec {
-    /// The site that declares the endpoints: its agent speaks for the foreign members.
+    /// The site whose agent connects to the external members and reports their state.
     pub cluster: SiteName,
-    /// The one etcd cluster that is meant, so that an endpoint that leads elsewhere changes nothing.
+    /// Id of the etcd cluster to adopt. An endpoint that leads to any other cluster has no effect.
     pub cluster_id: ClusterId,
-    /// Client URLs, one for each foreign member; reached from the declaring site only.
+    /// Client URLs of the external members, one for each. Only the site in `cluster` needs to reach them.
     pub endpoints: Vec<String>,
-    /// PEM of the roots that vouch for the foreign members' peer ports; all sites believe them as long as this stands.
+    /// PEM with the root certificates for the external members' peer ports. All sites trust them while this is set.
     #[serde(rename = "peerCA")]
     pub peer_ca: String,
 }
 
-/// Where backups go beside the copies at the sites.
+/// Where backups are stored in addition to the copies at the sites, and how often they run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupSpec {
-    /// The URL of a bucket or folder; the agents know the credentials.
+    /// URL of a bucket or folder. Default: only the sites keep copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
-    /// By what name they find those of this federation.
+    /// Name of the credentials for the store: a Secret on Kubernetes, else a file. Default: those of the agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<String>,
-    /// Rule I17: no voter is removed while changes are not in a verified backup for longer, in seconds.
+    /// No voter is removed while there are writes older than this, in seconds, without a verified backup (I17).
+    /// Default: 900.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age_seconds: Option<u32>,
-    /// From one full snapshot to the next, in seconds.
+    /// Seconds between two full snapshots. Default: 43200, which is twice a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_interval_seconds: Option<u32>,
-    /// Changes are saved after so many seconds.
+    /// Seconds between two incremental backups. Default: 60.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes_interval_seconds: Option<u32>,
 }
 
 impl BackupSpec {
-    /// Without a word about it: 15 minutes (decisions.md 6).
+    /// Default of `maxAgeSeconds`: 15 minutes.
     pub const MAX_AGE_S: u32 = 900;
-    /// The same for full snapshots: twice a day (backup.md 4).
+    /// Default of `fullIntervalSeconds`: twice a day.
     pub const FULL_S: u32 = 12 * 3_600;
-    /// The same for changes: at most so much is lost with all sites but one.
+    /// Default of `changesIntervalSeconds`: if only one site survives, at most the writes of this time are lost.
     pub const CHANGES_S: u32 = 60;
 }
 
-/// The forms that [`BackupSpec::store`] may have.
+/// The URL schemes that [`BackupSpec::store`] accepts.
 pub const STORES: [&str; 4] = ["s3://", "gs://", "az://", "file:///"];
 
-/// What a person decided after a disaster.
+/// How to restore the etcd cluster after a disaster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreSpec {
-    /// From what.
+    /// The data to restore.
     pub mode: RestoreMode,
-    /// Which federation, and the epoch that begins.
+    /// The federation and the epoch that the restore starts, `<uid>/<epoch>` as `quorate plan` prints it.
     pub confirm: Confirmed,
-    /// Sites that are gone for good, or that cannot be asked and serve nothing: they do not vote, and join if they come back.
+    /// Sites that are permanently lost, or unreachable and serve nothing. They do not vote, and join if they return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_sites: Option<Vec<SiteName>>,
 }
 
-/// What a restored cluster begins with.
+/// The data with which a restored etcd cluster starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreMode {
     /// The newest backup.
     Snapshot,
-    /// The data of the member that goes furthest of those that are left.
+    /// The most recent data that a member still has.
     Survivors,
-    /// Nothing: all data are given up.
+    /// None: the etcd cluster starts empty, and all data are given up.
     Empty,
 }
 
-/// A human exception: only I3, I13 and I17 can be overridden, for one operation (safety.md 3).
+/// An exception for one operation, decided by the operator. Only the rules I3, I13 and I17 can be overridden.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Override {
-    /// The rule.
+    /// The rule to override.
     pub rule: Rule,
     /// The operation as `quorate plan` prints it, for example `ReplaceDead/8e9e05c52164694d`.
     pub operation: String,
-    /// Who decided it.
+    /// Who decided it, for the record.
     pub by: String,
 }
 
-/// What is wrong with a spec, and where.
+/// An error in a spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {message}")]
 pub struct SpecError {
     /// Path of the field, for example `spec.clusters[1].name`.
     pub path: String,
-    /// What is wrong and what would be right; the CRD's CEL rules say the same words.
+    /// What is wrong and what would be right. The CRD's CEL rules use the same wording.
     pub message: String,
 }
 
 impl Spec {
-    /// Checks everything that can be checked without other sites, and gives the layout that the spec asks for.
+    /// Checks everything that can be checked without other sites, and returns the layout that the spec asks for.
     ///
     /// # Errors
-    /// All mistakes at once, each with the path of its field.
+    /// All errors at once, each with the path of its field.
     pub fn layout(&self) -> Result<Layout, Vec<SpecError>> {
         layout::of(self)
     }
 
-    /// SHA-256 over RFC 8785 JSON of everything that must be identical in every site (decisions.md 1).
+    /// SHA-256 over the RFC 8785 JSON of everything that must be identical at every site.
     pub fn digest(&self, key: &FederationKey) -> Digest {
         let document = serde_json::json!({
             "apiVersion": "quorate.dev/v1alpha1",
@@ -259,7 +262,7 @@ impl Spec {
         Digest::of(&serde_json_canonicalizer::to_vec(&document).unwrap_or_default())
     }
 
-    /// Set-like lists in one order, so that their order in the file does not matter.
+    /// Sorts the lists whose order has no meaning, so that it does not matter in the file either.
     fn sorted(&self) -> Self {
         let mut spec = self.clone();
         spec.clusters.sort_by(|a, b| a.name.cmp(&b.name));
@@ -290,7 +293,7 @@ impl Spec {
         self.clusters.iter().any(|cluster| cluster.name == *site)
     }
 
-    /// Sites of the spec that need not vote for the first start.
+    /// Sites of the spec that need not vote for the bootstrap.
     pub fn skip_clusters(&self) -> &[SiteName] {
         self.bootstrap.as_ref().and_then(|b| b.skip_clusters.as_deref()).unwrap_or_default()
     }
@@ -305,18 +308,18 @@ impl Spec {
         all
     }
 
-    /// The site that speaks for members which quorate did not create.
+    /// The site whose agent reports the external members of an adopted etcd cluster.
     pub fn adopts(&self) -> Option<&SiteName> {
         self.adopt.as_ref().map(|adopt| &adopt.cluster)
     }
 
-    /// Member ids that a person declared lost.
+    /// Member ids that the operator declared lost.
     pub fn lost_members(&self) -> impl Iterator<Item = MemberId> {
         self.clusters.iter().flat_map(|cluster| cluster.lost_members.iter().flatten().copied())
     }
 
-    /// Heartbeat and election timeout in milliseconds as they are written; what is absent counts as etcd's default, for
-    /// the check that both fit. What etcd gets is [`crate::timing::timers`].
+    /// Heartbeat and election timeout in milliseconds as written in the spec, with etcd's defaults for absent values,
+    /// to check that both fit. What etcd gets is [`crate::timing::timers`].
     pub fn timers(&self) -> (u32, u32) {
         let etcd = self.etcd.as_ref();
         (etcd.and_then(|e| e.heartbeat_ms).unwrap_or(100), etcd.and_then(|e| e.election_ms).unwrap_or(1000))

@@ -1,5 +1,5 @@
-//! What one agent remembers over time, and the view that follows from it. Pure: the caller says what time it is,
-//! in milliseconds of its own monotonic clock (safety.md 2.4).
+//! What one agent remembers over time, and the view that follows from it. Pure: the caller passes the time, in
+//! milliseconds of its own monotonic clock (docs/design/rules.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::reason::Code;
 /// Window of rule I13 for unplanned leader changes.
 const LEADER_WINDOW_MS: u64 = 5 * 60 * 1000;
 
-/// Why leadership changed may be known only afterwards: a site that dies is missed later than its leader, whose followers
-/// wait for an election timeout, and one that comes back at once has to start its etcd first.
+/// The cause of a leader change may become known only afterwards: a lost site is noticed later than its leader, whose
+/// followers wait for an election timeout, and one that returns immediately has to start its etcd first.
 const EXPLAINED_MS: u64 = 10_000;
 
-/// How long a freed peer URL is remembered; rule I6 needs 1.1 s, the rest is for people who read the view.
+/// How long a freed peer URL is remembered. Rule I6 needs 1.1 s, the rest is for operators who read the view.
 const FREED_MS: u64 = 10_000;
 
 struct Told {
     observation: Arc<SiteObservation>,
-    /// Own clock, at which the sample was true.
+    /// Local time at which the sample was true.
     true_at: u64,
-    /// Own clock, at which its agent spoke last. One whose etcd stands still has old samples and speaks all the same.
+    /// Local time of its agent's last message, which is recent even if etcd hangs and the sample is old.
     heard_at: u64,
 }
 
@@ -45,7 +45,7 @@ struct Learner {
     progress_at: u64,
 }
 
-/// Leadership went from `old` to `member` in `term`; before, it was seen in term `from`.
+/// Leadership moved from `old` to `member` in `term`; before that, it was seen in term `from`.
 #[derive(Debug, Clone, Copy)]
 struct LeaderChange {
     at: u64,
@@ -55,7 +55,7 @@ struct LeaderChange {
     term: Term,
 }
 
-/// How far an incarnation was seen. An index counts once a later Status showed a higher one (decisions.md 2).
+/// The progress of an incarnation. An index counts once a later Status showed a higher one.
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
     last: Mark,
@@ -67,49 +67,49 @@ pub struct Tracker {
     me: SiteName,
     federation: FederationKey,
     sites: BTreeMap<SiteName, Told>,
-    /// Highest (epoch, seq) that each site's record was seen at: a lower one later is a rolled-back record.
+    /// Highest (epoch, seq) seen in each site's record. A lower one later means that the record was rolled back.
     highest: BTreeMap<SiteName, (Epoch, Seq)>,
     list: Option<MemberList>,
     changed_at: Option<u64>,
     leader: Option<(MemberId, Term)>,
-    /// The leader's process was seen down since it was seen leading: its loss explains the next change, also if its
-    /// supervisor has started it again by then.
+    /// The leader's process was seen down after it was seen leading. That explains the next leader change, even if its
+    /// supervisor has restarted it by then.
     leader_down: bool,
     leader_changes: Vec<LeaderChange>,
     commits: Commits,
-    /// Moves that executors announced, with the time at which they were heard.
+    /// Leadership transfers that executors announced, with the time of receipt.
     announced: Vec<(MemberId, Term, u64)>,
-    /// The last move of the own executor.
+    /// The last leadership transfer by the local executor.
     moved: Option<(MemberId, Term)>,
-    /// How far the incarnations of other sites were seen: the last index, and the last one below a later one.
+    /// The progress of incarnations at other sites: the last index, and the last one below a later one.
     marks: BTreeMap<IncarnationId, Progress>,
     learner: Option<Learner>,
     freed: Vec<(PeerUrl, u64)>,
     backing_off: Vec<(Slot, u64)>,
     removed: Arc<BTreeSet<MemberId>>,
-    /// The site that speaks for foreign members.
+    /// The site that reports the external members.
     adopts: Option<SiteName>,
 }
 
-/// What the tracker is told beside observations.
+/// The input of the tracker besides observations.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
-    /// The own clock, ms.
+    /// The local clock, ms.
     pub now: u64,
-    /// The cluster that is ours, once born.
+    /// The etcd cluster of this federation, once bootstrapped.
     pub cluster: Option<ClusterId>,
     /// Ids removed so far.
     pub removed: &'a BTreeSet<MemberId>,
-    /// The wish, for slots and declared losses; none before birth.
+    /// The desired state, for slots and members that are declared lost; none before the bootstrap.
     pub wish: Option<&'a Wish>,
-    /// Sites that are expected, heard or not.
+    /// Sites that are expected, whether reachable or not.
     pub expected: &'a [SiteName],
     /// 5 s + 2 x the worst round-trip time, ms (rule I13).
     pub settle_ms: u64,
 }
 
 impl Tracker {
-    /// A memory that has seen nothing. A fresh agent counts as having seen a change just now: it cannot know better.
+    /// An empty memory. A fresh agent assumes that a change happened just now, since it cannot know better.
     pub fn new(me: SiteName, federation: FederationKey, now: u64) -> Self {
         Self {
             me,
@@ -133,7 +133,7 @@ impl Tracker {
         }
     }
 
-    /// Takes note of an observation that was true `age_ms` ago.
+    /// Records an observation that was true `age_ms` ago.
     pub fn hear(&mut self, observation: Arc<SiteObservation>, age_ms: u64, now: u64) {
         let record = &observation.record;
         let seen = (record.epoch, record.seq());
@@ -144,7 +144,7 @@ impl Tracker {
         let true_at = now.saturating_sub(age_ms);
         let last = self.sites.get(&self.me).filter(|_| observation.site == self.me).map(|own| own.heard_at);
         if last.is_some_and(|last| now.saturating_sub(last) > HEARD_MS) {
-            // This process was stopped: a member may have come and gone meanwhile, and the list be the same again.
+            // This process was suspended. Meanwhile a member may have come and gone, and the list look the same again.
             self.changed_at = Some(now);
         }
         if let Some((to, term)) = observation.moved
@@ -169,7 +169,7 @@ impl Tracker {
         self.explain(now);
     }
 
-    /// The last observation of a site is still true.
+    /// Records that the last observation of a site is still true.
     pub fn renew(&mut self, site: &SiteName, age_ms: u64, now: u64) {
         if let Some(told) = self.sites.get_mut(site) {
             told.true_at = told.true_at.max(now.saturating_sub(age_ms));
@@ -180,22 +180,22 @@ impl Tracker {
         }
     }
 
-    /// Forgets what a site said that has no part any more; what it said, and the own clock at which that was true.
+    /// Drops the observation of a non-participant; returns it with the local time at which it was true.
     pub fn forget(&mut self, site: &SiteName) -> Option<(Arc<SiteObservation>, u64)> {
         self.sites.remove(site).map(|told| (told.observation, told.true_at))
     }
 
-    /// The sites that were heard and not forgotten, the own one included.
+    /// The sites with an observation, including the local one.
     pub fn known(&self) -> impl Iterator<Item = &SiteName> {
         self.sites.keys()
     }
 
-    /// How many sites have told lately what they see, the own one included: whoever falls silent is missed by this alone.
+    /// How many sites have reported recently, including the local one: this alone reveals an unreachable site.
     pub fn fresh(&self, now: u64) -> usize {
         self.sites.values().filter(|told| now.saturating_sub(told.true_at) < HEARD_MS).count()
     }
 
-    /// Whether another site looks at everything every second.
+    /// Whether another site is active, which means that it polls everything every second.
     pub fn others_attend(&self) -> bool {
         self.sites.iter().any(|(site, told)| *site != self.me && told.observation.attention)
     }
@@ -205,25 +205,25 @@ impl Tracker {
         self.sites.get(site).map(|told| &told.observation)
     }
 
-    /// Highest (epoch, seq) that a site's record was ever seen at.
+    /// Highest (epoch, seq) that was ever seen in a site's record.
     pub fn highest(&self, site: &SiteName) -> Option<(Epoch, Seq)> {
         self.highest.get(site).copied()
     }
 
-    /// The own executor moves leadership to this member: the change that follows does not count as unplanned, here and
-    /// wherever the announcement is heard.
+    /// The local executor moves leadership to this member. The change that follows does not count as unplanned, neither
+    /// here nor at sites that receive the announcement.
     pub fn expect_leader_change(&mut self, to: MemberId, now: u64) {
         let Some((_, term)) = self.leader else { return };
         self.moved = Some((to, term));
         self.announced.push((to, term, now));
     }
 
-    /// The last move of the own executor, for the own observation.
+    /// The last leadership transfer by the local executor, for the local observation.
     pub const fn moved(&self) -> Option<(MemberId, Term)> {
         self.moved
     }
 
-    /// What was seen of the other sites, for the own observation.
+    /// What was seen of the other sites, for the local observation.
     pub fn seen(&self) -> Vec<Seen> {
         let others = self.highest.iter().filter(|(site, _)| **site != self.me);
         others
@@ -240,7 +240,7 @@ impl Tracker {
             .collect()
     }
 
-    /// How far other agents saw an incarnation of this site (rule I5).
+    /// The highest mark at which other agents saw a local incarnation (rule I5).
     pub fn seen_mark(&self, id: IncarnationId) -> Mark {
         let marks = self.told_of_me().flat_map(|seen| seen.marks.iter());
         marks
@@ -248,7 +248,7 @@ impl Tracker {
             .fold(Mark::default(), |max, (_, mark)| max.max(*mark))
     }
 
-    /// The highest epoch and number at which other agents saw the record of this site.
+    /// The highest epoch and number at which other agents saw the local record.
     pub fn seen_record(&self) -> (Epoch, Seq) {
         self.told_of_me().map(|seen| (seen.epoch, seen.seq)).max().unwrap_or_default()
     }
@@ -271,13 +271,13 @@ impl Tracker {
         }
     }
 
-    /// A slot's learner was dropped: leave the slot alone for a while.
+    /// A learner in this slot was dropped: the slot is not used again for a while.
     pub fn back_off(&mut self, slot: Slot, until: u64) {
         self.backing_off.retain(|(s, _)| *s != slot);
         self.backing_off.push((slot, until));
     }
 
-    /// Everything heard, with ages, for the ballot and for the independent check.
+    /// All observations with their ages, for the ballot and for the independent check.
     pub fn heard(&self, now: u64) -> Vec<(SiteName, crate::federation::observed::Heard)> {
         let age = |told: &Told| now.saturating_sub(told.true_at);
         self.sites
@@ -316,7 +316,7 @@ impl Tracker {
         u32::try_from(unplanned).unwrap_or(u32::MAX)
     }
 
-    /// Forgets the changes that the loss of the old leader explains (decisions.md 4).
+    /// Drops the leader changes that the loss of the old leader explains.
     fn explain(&mut self, now: u64) {
         let changes = std::mem::take(&mut self.leader_changes);
         let explained = |change: &LeaderChange| {
@@ -325,18 +325,18 @@ impl Tracker {
         self.leader_changes = changes.into_iter().filter(|change| !explained(change)).collect();
     }
 
-    /// The process or the site of a member is known to be gone.
+    /// Whether the process or the site of a member is known to be down.
     fn gone(&self, member: MemberId, now: u64) -> bool {
         let own = |told: &&Told| told.observation.members.iter().any(|m| m.member == Some(member));
         let Some(told) = self.sites.values().find(own) else { return true };
-        // The site fell silent, or its supervisor says that etcd is not running. One that runs and does not answer stands
-        // still, for want of a disk or a processor: that is just what the rule is about (S45).
+        // The site is unreachable, or its supervisor reports that etcd is not running. A process that runs but does not
+        // respond lacks disk or CPU time, and leader changes because of that are what the rule is about.
         let silent = now.saturating_sub(told.heard_at) >= 2_500;
         let running = |m: &LocalMember| m.member == Some(member) && m.process == Process::Running;
         silent || !told.observation.members.iter().any(running)
     }
 
-    /// Merges everything into the view.
+    /// Merges all observations into the view.
     pub fn view(&mut self, frame: Frame<'_>) -> View {
         let now = frame.now;
         self.adopts = frame.wish.and_then(|wish| wish.adopts.clone());
@@ -382,7 +382,7 @@ impl Tracker {
         }
     }
 
-    /// The claim of the highest term among those that are fresh, for our cluster.
+    /// The leader claim with the highest term among recent ones for the etcd cluster of this federation.
     fn newest_claim(&self, frame: Frame<'_>) -> Option<(Arc<SiteObservation>, LeaderClaim)> {
         let fresh = |told: &&Told| frame.now.saturating_sub(told.true_at) < HEARD_MS;
         let ours = |o: &SiteObservation, claim: &LeaderClaim| {
@@ -413,8 +413,8 @@ impl Tracker {
                 }
                 self.changed_at = Some(now);
             }
-            // The first list that this agent sees: it cannot know when it changed, unless it has one member and no
-            // intent was ever acknowledged here: then there never was a change that the next one could collide with.
+            // The first list that this agent sees. It cannot know when the list changed last. With one member and no
+            // intent ever acknowledged here there was no change with which the next one could collide.
             None => {
                 let own = self.sites.get(&self.me).and_then(|told| told.observation.record.intent.as_ref());
                 self.changed_at = (list.iter().count() > 1 || own.is_some()).then_some(now);
@@ -432,7 +432,7 @@ impl Tracker {
         list.iter().map(|listed| self.member(listed, claim, frame)).collect()
     }
 
-    /// What listed members say; of a removed one its site may go on telling what it heard last.
+    /// The alarms that listed members report. A site may keep publishing the last status of a removed member.
     fn alarms(&self, list: Option<&MemberList>, now: u64) -> Vec<Alarm> {
         let fresh = self.sites.values().filter(|told| now.saturating_sub(told.true_at) < HEARD_MS);
         let listed =
@@ -483,8 +483,8 @@ impl Tracker {
         }
     }
 
-    /// What the agent of the site that hosts a member says of it. Only that agent may speak for it: the site follows
-    /// from the peer URL. A foreign member, whose URL tells no site, belongs to the site that the spec lets declare it.
+    /// The report about a member by the agent of the site that hosts it. No other agent may report it: the site follows
+    /// from the peer URL. The URL of an external member names no site; the spec names the site that may report it.
     fn owner(&self, id: MemberId, url: &PeerUrl) -> Option<(&Told, &LocalMember)> {
         let its = |told: &'_ Told| told.observation.members.iter().position(|m| m.member == Some(id));
         let told = match url.slot(&self.federation.name) {
@@ -494,7 +494,7 @@ impl Tracker {
         Some((told, told.observation.members.get(its(told)?)?))
     }
 
-    /// For how long the leader's site and the member's site have reached each other's member, both ways.
+    /// How long the leader's site and the member's site have reached each other's member, in both directions.
     fn linked_ms(
         id: MemberId,
         owner: Option<&Told>,
@@ -522,19 +522,19 @@ impl Tracker {
         lag: Option<u64>,
         frame: Frame<'_>,
     ) -> Life {
-        // An attestation is durable, so it holds however old it is. Nobody can attest for a foreign member (safety.md 4).
+        // An attestation is durable, so it holds however old it is. No agent can attest the loss of an external member.
         if local.is_some_and(|m| m.state == IncarnationState::Lost && !m.slot.is_external()) {
             return Life::DeadAttested;
         }
         match Self::seen_alive(fresh, claim, linked_ms, lag, frame.cluster) {
             Ok(()) => Life::Alive,
-            // A declaration kills no member that is seen alive: I3 (b) asks for both.
+            // A declaration has no effect on a member that is seen alive: I3 (b) asks for both.
             Err(_) if frame.wish.is_some_and(|wish| wish.lost_members.contains(&id)) => Life::DeadDeclared,
             Err(code) => Life::Unknown(code),
         }
     }
 
-    /// The definition of alive, or what is missing (safety.md 2.2).
+    /// Checks the definition of alive, or returns what is missing.
     fn seen_alive(
         fresh: Option<&LocalMember>,
         claim: Option<&(Arc<SiteObservation>, LeaderClaim)>,

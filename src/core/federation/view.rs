@@ -1,4 +1,4 @@
-//! The merge of all observations; what is unknown or contradictory stays so.
+//! The merge of all observations. What is unknown or contradictory stays unknown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,26 +14,26 @@ use crate::intent::HeldIntent;
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
-/// Whether a member is alive, by proof (safety.md 2.2).
+/// Whether a member is alive, by proof (docs/design/rules.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Life {
-    /// Everything that must be seen was seen.
+    /// All conditions for alive were observed.
     Alive,
-    /// Neither alive nor dead is proven; the code says what is missing.
+    /// Neither alive nor dead is proven; the code names what is missing.
     Unknown(Code),
     /// Its own agent attests that its data are lost.
     DeadAttested,
-    /// A person listed its id in `lostMembers`.
+    /// The operator listed its id in `lostMembers`.
     DeadDeclared,
 }
 
 impl Life {
-    /// Counts in a margin.
+    /// Whether it counts in the quorum margin.
     pub const fn alive(self) -> bool {
         matches!(self, Self::Alive)
     }
 
-    /// May be removed under I3 (b).
+    /// Whether it may be removed under I3 (b).
     pub const fn dead(self) -> bool {
         matches!(self, Self::DeadAttested | Self::DeadDeclared)
     }
@@ -47,160 +47,160 @@ pub struct MemberView {
     pub id: MemberId,
     /// Its peer URL.
     pub peer_url: PeerUrl,
-    /// Its slot; none for a foreign member that no site declares.
+    /// Its slot; none for an external member that no site declares.
     pub slot: Option<Slot>,
     /// Listed as a learner.
     pub learner: bool,
-    /// It has published a name once: it was started.
+    /// It has published a name, so it was started once.
     pub named: bool,
     /// Whether it is alive.
     pub life: Life,
     /// Leader's commit index − its applied index.
     pub lag: Option<u64>,
-    /// Digest of the list that it answers itself.
+    /// Digest of its local member list.
     pub list: Option<Digest>,
-    /// It calls itself a learner.
+    /// Whether it reports that it is a learner.
     pub says_learner: Option<bool>,
-    /// `/readyz` is good.
+    /// `/readyz` succeeds.
     pub ready: bool,
     /// A downgrade is enabled.
     pub downgrading: bool,
     /// Its version.
     pub version: Option<Version>,
-    /// Its certificates last long enough.
+    /// Its certificates are valid for long enough.
     pub certificates_good: bool,
-    /// The incarnation behind it, if its agent says so.
+    /// The incarnation behind it, if its agent reports one.
     pub incarnation: Option<IncarnationId>,
-    /// For how long leader and member have reached each other in both directions, ms.
+    /// How long leader and member have reached each other in both directions, ms.
     pub linked_ms: u64,
-    /// What its etcd was started with, if its agent says so now.
+    /// The options of its etcd, if its agent reports them now.
     pub options: Option<EtcdOptions>,
-    /// The peer URL that it is to have instead of the listed one; it is served already.
+    /// The peer URL that replaces the listed one; etcd already serves it.
     pub moves_to: Option<PeerUrl>,
-    /// It has to be restarted, to listen where its peer URLs say or to trust a site that is to have a member; or its host
-    /// wants it away for a while.
+    /// It needs a restart, to listen on the ports of its peer URLs or to trust a site that is to have a member; or its
+    /// host wants to stop it for a while.
     pub restart: bool,
-    /// Its host may take it away at any moment.
+    /// Its host may stop it at any moment.
     pub admitted: bool,
 }
 
 impl MemberView {
-    /// Quorate did not create it, and has no agent beside it.
+    /// Whether it is an external member, which quorate did not create and which has no agent.
     pub fn external(&self) -> bool {
         self.slot.as_ref().is_none_or(Slot::is_external)
     }
 
-    /// The site that hosts it, or speaks for it.
+    /// The site that hosts it, or that reports it if it is external.
     pub fn site(&self) -> Option<&SiteName> {
         self.slot.as_ref().map(|slot| &slot.site)
     }
 }
 
-/// What was seen of the one learner over time (rule I9 and the stuck learner of safety.md 5).
+/// What was seen of the one learner over time, for rule I9 and to detect a learner that is stuck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LearnerTrack {
     /// The learner.
     pub member: MemberId,
-    /// Good samples in a row: alive, linked both ways, lag small.
+    /// Consecutive good samples: alive, linked in both directions, small lag.
     pub good_samples: u32,
     /// Milliseconds from the first to the last of them.
     pub good_ms: u64,
-    /// Milliseconds without progress of its applied index while it lags or does not answer.
+    /// Milliseconds without progress of its applied index while it lags or does not respond.
     pub stalled_ms: u64,
 }
 
-/// One site as the own agent sees it.
+/// One site as the local agent sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteView {
     /// The site.
     pub name: SiteName,
-    /// Milliseconds since its last observation was true; none if it was never heard.
+    /// Milliseconds since its last observation was true; none if none was ever received.
     pub age_ms: Option<u64>,
-    /// What it said.
+    /// Its last observation.
     pub observation: Option<Arc<SiteObservation>>,
 }
 
 impl SiteView {
-    /// Heard less than 5 s ago (safety.md 2.2).
+    /// Whether it is reachable: its last observation was true less than 5 s ago.
     pub fn heard(&self) -> bool {
         self.age_ms.is_some_and(|age| age < HEARD_MS)
     }
 }
 
-/// An agent that was silent for longer is not heard (safety.md 2.2).
+/// A site whose last observation is older counts as unreachable.
 pub const HEARD_MS: u64 = 5_000;
 
-/// A member that lags more is not alive (safety.md 2.2); etcd's catch-up entries are 5 000 and more.
+/// A member with a larger lag does not count as alive. etcd keeps 5 000 catch-up entries and more.
 pub const MAX_LAG: u64 = 1_000;
 
-/// What a person wants, in planner's words: the effective spec, plus what acts from the CR without activation.
+/// The desired state for the planner: the effective spec, plus the CR's fields that take effect without activation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
     /// The effective generation.
     pub generation: Generation,
-    /// The wanted slots, sorted.
+    /// The desired slots, sorted.
     pub slots: Vec<Slot>,
-    /// A layout of one voter is accepted.
+    /// Whether a single voter is allowed.
     pub allow_single_voter: bool,
-    /// Ids that a person declared lost, from the own CR.
+    /// Ids that the operator declared lost, from the local CR.
     pub lost_members: Vec<MemberId>,
-    /// The exception, from the own CR.
+    /// The exception, from the local CR.
     pub exception: Option<Override>,
-    /// The site that speaks for members which quorate did not create.
+    /// The site that reports the external members of an adopted etcd cluster.
     pub adopts: Option<SiteName>,
     /// Largest age of the newest verified backup, seconds; none = rule I17 is off.
     pub max_backup_age_s: Option<u64>,
-    /// Seconds after which changes are saved; none = nobody saves them.
+    /// Seconds between two incremental backups; none = there are no automatic backups.
     #[serde(default)]
     pub backup_every_s: Option<u64>,
     /// A spec that waits for its activation.
     pub pending: Option<Pending>,
-    /// The effective spec once more, with timers that fit the round-trip times better for long enough.
+    /// The effective spec with other timers, once these have fitted the round-trip times better for long enough.
     pub retimed: Option<Pending>,
-    /// Peer URLs that sites want to change: (member, new URL, proven good from every voter).
+    /// Requested changes of peer URLs: (member, new URL, reachable from every voter).
     pub url_changes: Vec<(MemberId, PeerUrl, bool)>,
-    /// The voter that would have led better for long enough (networking.md 7); see [`crate::membership::placement`].
+    /// The voter that would have been the better leader for long enough; see [`crate::membership::placement`].
     #[serde(default)]
     pub leader: Option<MemberId>,
     /// Operation deadline, ms (rule I14).
     pub deadline_ms: u64,
-    /// What every etcd is to be started with.
+    /// The options with which every etcd should run.
     pub options: EtcdOptions,
-    /// A planned restart that holds up everything else.
+    /// A planned restart that blocks everything else.
     pub restarting: Option<Reason>,
 }
 
-/// A spec in the own CR that is not effective yet.
+/// A spec that is not effective yet, from the CRs of a quorum or from the local one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
     /// Its digest.
     pub digest: Digest,
     /// The sites that it names.
     pub sites: Vec<SiteName>,
-    /// The slots that it asks for, sorted; plans for people go on with them. Whatever is done follows the effective spec.
+    /// The slots that it asks for, sorted. Plans for the operator include them; execution follows the effective spec.
     pub slots: Vec<Slot>,
-    /// It accepts a layout of one voter.
+    /// Whether it allows a single voter.
     pub allow_single_voter: bool,
-    /// Whether all its members are declared lost, by site: such a site is not counted (safety.md 4).
+    /// Its sites whose members are all declared lost: they are not counted.
     pub lost_sites: Vec<SiteName>,
     /// etcd's timers that become effective with it.
     pub timing: Option<Timing>,
-    /// The site that it lets speak for members which quorate did not create.
+    /// The site that it names to report external members.
     pub adopts: Option<SiteName>,
-    /// It adopts another etcd cluster than the one that this federation is.
+    /// Whether it adopts another etcd cluster than the one of this federation.
     pub other_cluster: bool,
 }
 
-/// Everything the planner looks at. Ages instead of times, so that it needs no clock.
+/// The input of the planner. It has ages instead of times, so that the planner needs no clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The own site.
+    /// The local site.
     pub me: SiteName,
-    /// All sites of the mesh that matter, sorted by name.
+    /// All relevant sites of the mesh, sorted by name.
     pub sites: Vec<SiteView>,
-    /// The member list: the own linearizable one if the own member leads, else the newest told one.
+    /// The member list: the local linearizable one if a local member leads, else the newest one received.
     pub list: Option<MemberList>,
-    /// The own member leads and a linearizable read succeeded in its term.
+    /// A local member leads, and a linearizable read succeeded in its term.
     pub own_leads: bool,
     /// The raft leader.
     pub leader: Option<MemberId>,
@@ -214,14 +214,14 @@ pub struct View {
     pub learner: Option<LearnerTrack>,
     /// Data comparisons by the leader's agent.
     pub checks: Vec<DataCheck>,
-    /// The alarms of the cluster, also of members that are listed no more.
+    /// The alarms of the cluster, including those about members that are no longer listed.
     #[serde(default)]
     pub alarms: Vec<Alarm>,
-    /// An open intent that somebody holds.
+    /// A pending intent, with the site that holds it.
     pub open: Option<(SiteName, Arc<HeldIntent>)>,
     /// Milliseconds since the last membership change was seen.
     pub since_change_ms: u64,
-    /// Milliseconds that the last change needs before the next one (5 s + 2 RTT, rule I13).
+    /// Milliseconds that must pass between two changes (5 s + 2 RTT, rule I13).
     pub settle_ms: u64,
     /// Unplanned leader changes in five minutes (rule I13).
     pub leader_changes: u32,
@@ -229,7 +229,7 @@ pub struct View {
     pub freed: Vec<(PeerUrl, u64)>,
     /// Ids that were removed (rule I6).
     pub removed: Arc<BTreeSet<MemberId>>,
-    /// Operations that were tried and dropped lately: the slot and how long to wait still, ms.
+    /// Slots whose last operation was tried and dropped recently, with the remaining wait, ms.
     pub backing_off: Vec<(Slot, u64)>,
 }
 
@@ -259,7 +259,7 @@ impl View {
         self.member(id).and_then(MemberView::site)
     }
 
-    /// The observation of a site that is heard now.
+    /// The observation of a site, if that is reachable.
     pub fn heard(&self, name: &SiteName) -> Option<&SiteObservation> {
         self.site(name).filter(|site| site.heard()).and_then(|site| site.observation.as_deref())
     }
@@ -269,13 +269,13 @@ impl View {
         distance::least_between(a, b, |name| self.site(name).and_then(|site| site.observation.as_deref()))
     }
 
-    /// What on its host keeps the member of a slot from running, as its agent says now.
+    /// What on its host prevents the member of a slot from running, as its agent reports now.
     pub fn hindrance(&self, slot: &Slot) -> Option<&Reason> {
         let hindered = &self.heard(&slot.site)?.hindered;
         hindered.iter().find(|h| h.slot.as_ref().is_none_or(|s| s == slot)).map(|h| &h.reason)
     }
 
-    /// The voters whose data differ from the leader's. What a dead one has does not count any more (rule I9).
+    /// The voters whose data differ from the leader's. Dead voters do not count (rule I9).
     pub fn divergent(&self) -> impl Iterator<Item = &MemberView> {
         let differs = |m: &&MemberView| self.checks.iter().any(|c| c.member == m.id && !c.equal);
         self.voters().filter(|m| !m.life.dead()).filter(differs)

@@ -91,7 +91,7 @@ fn a_directory_is_started_only_if_nothing_at_all_speaks_against_it() {
         v.dir = DirFacts::Present { cluster, member, term, index };
     };
     assert_eq!(Volume::start(foreign), Err(Code::DataLost));
-    // The life before this one is not over.
+    // The previous incarnation has not ended.
     let earlier = |v: &mut Volume| {
         (v.incarnation.id, v.dir, v.grant.kind) = (IncarnationId(2), DirFacts::Empty, GrantKind::Join);
         (v.outside, v.grant.mark) = (None, Mark::default());

@@ -1,4 +1,4 @@
-//! Which test misses which precondition.
+//! Which test fails without which precondition.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,12 +16,12 @@ const FILES: [&str; 6] = [
     "membership/safety.rs",
     "recovery.rs",
 ];
-/// Whoever plans for ever is noticed, too.
+/// A planner that never ends is detected, too.
 const SECONDS: &str = "60";
-/// One precondition in so many is taken away by an ordinary run of the tests; `make mutants` takes all.
+/// An ordinary test run disables one precondition in so many; `make mutants` disables all.
 const SAMPLE: usize = 16;
 
-/// The places where something is in force, with the first code that is named after it.
+/// The lines with a precondition, with the first reason code after each.
 fn places() -> Vec<(String, Option<Code>)> {
     let mut places = Vec::new();
     for file in FILES {

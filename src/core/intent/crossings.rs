@@ -1,4 +1,4 @@
-//! Crossed, repeated and late proposals: each history was once a way around the rules of safety.md section 4.
+//! Concurrent, repeated and late proposals: each history once broke a rule of docs/design/agreement.md.
 
 use crate::executor::*;
 use crate::federation::layout::default_zone;
@@ -60,7 +60,7 @@ fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason:
     r.propose(i, Witness { site: &site(name), record_missing: false, exception: None, lost_members: &[] })
         .map_err(|e| e.code)
 }
-/// Drives one run over records; returns outcome; silent sites do not answer.
+/// Drives one run over the records and returns its outcome; the `silent` sites do not answer.
 pub(super) fn drive(
     me: &str,
     story: &Story,
@@ -133,10 +133,10 @@ pub(super) fn drive(
     panic!("no end")
 }
 
-/// "Remove learner" is repeated without a look at what the member is by now.
+/// Before "remove learner" is repeated, it is checked what the member is by now.
 #[test]
 fn a_closing_removal_of_a_learner_that_became_a_voter_is_judged() {
-    // Promote(3) arrived late; voter 2 is silent: 2 of 3 alive, margin 0.
+    // Promote(3) arrived late; voter 2 is unreachable: 2 of 3 alive, margin 0.
     let story =
         Story::read("wish east west north\nmember 1 east leader\nmember 2 west unknown\nmember 3 north");
     let (view, wish) = (story.view(), story.wish());
@@ -153,7 +153,7 @@ fn a_closing_removal_of_a_learner_that_became_a_voter_is_judged() {
     assert!(matches!(e, Ending::Wait(_) | Ending::Voidable), "removes alive voter 3 at margin 0: {e:?}");
 }
 
-/// A promotion that a rule holds up stays open, and says which rule.
+/// A promotion that a rule blocks stays pending, and the reason names the rule.
 #[test]
 fn an_open_intent_waits_for_the_rule_that_stands_against_it() {
     let story = Story::read(
@@ -169,13 +169,13 @@ fn an_open_intent_waits_for_the_rule_that_stands_against_it() {
     assert_eq!(reason.code, crate::reason::Code::LeaderUnstable, "{reason}");
 }
 
-/// two agents hold the same op under different numbers; nothing can close it without the third.
+/// Two agents hold the same op under different numbers; it can be closed without the third agent.
 #[test]
 fn an_op_open_under_two_numbers_can_be_closed() {
     let story = Story::read(
         "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north unknown\nsilent north",
     );
-    // Slot no longer wished is not needed: executor east attests "not sent", so the op is voidable.
+    // The op is voidable although its slot is still desired: executor east attests "not sent".
     let kind = IntentKind::Remove { member: MemberId(3), learner: false };
     let old = intent(5, 1, kind.clone(), "east", OperationKind::ReplaceLive);
     let new = intent(7, 1, kind, "east", OperationKind::ReplaceLive);
@@ -205,11 +205,11 @@ fn activation(by: &str) -> Arc<Intent> {
     Arc::new(Intent { spec: Some(Arc::new(spec)), ..one.as_ref().clone() })
 }
 
-/// a Void that closes another op is itself voided: the op it closed is forgotten unproven; then it takes effect.
+/// An activation that was closed by a Void does not take effect when its executor announces it later.
 #[test]
 fn an_activation_that_was_voided_does_not_take_effect() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    // north led, proposed an activation, has all acks in its inbox, and has not yet told. It now answers east.
+    // north led, proposed an activation, got all acknowledgements and has not announced it. Now it answers east.
     let x = activation("north");
     let mut records: Vec<_> =
         ["east", "west", "north"].map(|n| (site(n), act(&rec(None), n, &x).unwrap())).to_vec();
@@ -218,7 +218,7 @@ fn an_activation_that_was_voided_does_not_take_effect() {
     }
     let state = records[0].1.intent.clone().unwrap();
     let voided = matches!(state.intent.kind, IntentKind::Void { .. }) && state.state == IntentState::Applied;
-    // north's machine takes its acks: tells `applied`.
+    // north's machine processes its acknowledgements and announces `Applied`.
     let told = Resolution {
         uid: Uid(7),
         epoch: Epoch(1),
@@ -237,7 +237,7 @@ fn an_activation_that_was_voided_does_not_take_effect() {
     );
 }
 
-/// East remembers two removals, neither of which ends with the other, and north, which is to have sent them, knows of none.
+/// East remembers two removals, neither of which ends with the other. North, their supposed executor, knows of none.
 #[test]
 fn two_steps_that_cannot_both_be_repeated_are_closed_if_their_executor_attests() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
@@ -256,7 +256,7 @@ fn two_steps_that_cannot_both_be_repeated_are_closed_if_their_executor_attests()
     assert!(matches!(&end, Outcome::Applied(IntentKind::Void { .. }, _)), "{end:?}");
 }
 
-/// North lost its record and cannot say any more whether it sent an activation. The others have closed that by a Void since.
+/// North lost its record and cannot attest whether it sent an activation. The others have closed that by a Void.
 #[test]
 fn whoever_missed_a_void_need_not_prove_again_what_it_closed() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
@@ -272,7 +272,7 @@ fn whoever_missed_a_void_need_not_prove_again_what_it_closed() {
     assert!(records.iter().all(|(_, r)| !r.intent.as_ref().unwrap().open()), "{records:?}");
 }
 
-/// the chain: the executor of X never answers, and X is forgotten through Void(Void(X)).
+/// A chain: the executor of X never answers, and X must not be forgotten through Void(Void(X)).
 #[test]
 fn what_a_void_closes_is_not_forgotten_by_voiding_the_void() {
     let story = Story::read(
@@ -289,7 +289,7 @@ fn what_a_void_closes_is_not_forgotten_by_voiding_the_void() {
         v.closed = vec![x.clone()];
         Arc::new(v)
     };
-    // east proposed Void(X) after north's record said "not sent"; north then fell silent: no attestation under number 6.
+    // east proposed Void(X) after north's record said "not sent"; then north failed: no attestation under number 6.
     let mut records: Vec<_> =
         ["east", "west"].map(|n| (site(n), act(&act(&rec(None), n, &x).unwrap(), n, &v).unwrap())).to_vec();
     records.push((site("north"), act(&rec(None), "north", &x).unwrap()));
@@ -300,7 +300,7 @@ fn what_a_void_closes_is_not_forgotten_by_voiding_the_void() {
     );
 }
 
-/// I9's comparison after a promotion is skipped once another intent followed.
+/// I9's comparison after a promotion is not skipped if another intent followed.
 #[test]
 fn the_promoted_voter_is_compared_also_after_an_activation() {
     let story = Story::read(
@@ -334,7 +334,7 @@ fn changes(tracker: &mut Tracker, now: u64) -> u32 {
     tracker.view(frame).leader_changes
 }
 
-/// a planned move counts as unplanned for every other agent.
+/// A planned leader move does not count as unplanned at the other agents.
 #[test]
 fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
     let me = site("north");
@@ -395,21 +395,21 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
         });
         Arc::new(o)
     };
-    // Nobody moved leadership: a leader that stands still, without a disk or a processor say, runs and does not answer (S45).
-    // One whose process has ended explains the change that follows.
+    // Leadership was not moved on purpose: a leader that hangs, for example without disk or CPU, runs and does not
+    // answer. If its process has ended, that explains the change that follows.
     for (process, unplanned) in [(Process::Running, 1), (Process::Exited, 0)] {
         let mut starved = Tracker::new(me.clone(), key(), 0);
         starved.hear(obs("east", 1, Some(1), None), 0, 1_000);
         let mut silent = (*obs("east", 1, None, None)).clone();
         (silent.members[0].status, silent.members[0].process) = (None, process.clone());
-        // Its agent waits for an answer of etcd and speaks meanwhile: what it says gets old.
+        // Its agent waits for an answer of etcd and keeps sending meanwhile: its observation gets old.
         starved.hear(Arc::new(silent), 0, 2_000);
         starved.renew(&site("east"), 2_900, 4_900);
         starved.hear(obs("west", 2, Some(2), None), 0, 5_000);
         assert_eq!(changes(&mut starved, 5_100), unplanned, "{process:?}");
     }
-    // The site of the leader dies. The others have a new leader before they miss it; it stays away, or is back before anybody
-    // has missed it, and then starts its etcd.
+    // The site of the leader fails. The others have a new leader before they notice the failure. The site stays away,
+    // or is back before it was noticed and then starts its etcd.
     for back in [false, true] {
         let mut bereft = Tracker::new(me.clone(), key(), 0);
         bereft.hear(obs("east", 1, Some(1), None), 0, 1_000);
@@ -433,7 +433,7 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
     assert!(counted < 2, "{counted} planned moves freeze this agent for five minutes");
 }
 
-/// a mere freeze turns an open promotion into the removal of a healthy learner.
+/// A freeze alone does not turn a pending promotion into the removal of a healthy learner.
 #[test]
 fn a_freeze_does_not_turn_a_promotion_into_a_removal() {
     let story = Story::read(
@@ -447,7 +447,7 @@ fn a_freeze_does_not_turn_a_promotion_into_a_removal() {
     assert!(!matches!(e, Ending::Instead(_)), "I9 and I2 hold, only I13 does not: {e:?}");
 }
 
-/// I13: closing moves are sent under a NOSPACE/CORRUPT alarm.
+/// I13: closing steps are not sent under a NOSPACE or CORRUPT alarm either.
 #[test]
 fn no_membership_call_under_an_alarm_also_for_closing_moves() {
     let story = Story::read(
@@ -471,7 +471,7 @@ fn no_membership_call_under_an_alarm_also_for_closing_moves() {
     assert!(!matches!(e, Ending::Again(_)), "a second learner, under an alarm: {e:?}");
 }
 
-/// the attestation "not sent" is lost as soon as the executor's own record holds the Void.
+/// The attestation "not sent" is not lost when the executor's own record already holds the Void.
 #[test]
 fn a_void_whose_acknowledgement_got_lost_can_be_repeated() {
     // Voter 2 unknown: the removal of 3 is not permitted any more (I3), so only a void can end it.
@@ -543,11 +543,11 @@ fn an_executor_is_not_forgotten_at_an_equal_number() {
         Arc::new(i)
     };
     let (by_east, by_west) = (again(&["east"]), again(&["west"]));
-    // north acknowledged west, who sent; east's copy comes late.
+    // north acknowledged the copy of west, which sent; east's copy arrives late.
     let north = act(&rec(None), "north", &by_west).unwrap();
     assert_eq!(act(&north, "north", &by_east), Err(crate::reason::Code::IntentConflict));
     assert!(act(&north, "north", &by_west).is_ok());
-    // west is silent. Whoever ends the op learns of it from north's copy, whatever order the answers have.
+    // west is unreachable. North's copy names it as an executor, in whatever order the answers arrive.
     let story = Story::read(
         "wish east west north south\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nmember 4 south\n\
          member 5 north-1\nsilent west",
@@ -567,7 +567,7 @@ fn an_executor_is_not_forgotten_at_an_equal_number() {
     assert!(records.iter().all(|(_, r)| r.intent.as_ref().unwrap().open()));
 }
 
-/// A Void closes what it knows; a record that knows one more executor of it says so.
+/// A Void closes what its proposer knows; an agent whose record has one more executor refuses it.
 #[test]
 fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
     let kind = IntentKind::Remove { member: MemberId(3), learner: false };
@@ -587,7 +587,7 @@ fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
     assert!(act(&north, "north", &void(&known)).is_ok());
 }
 
-/// One CR says that the executor is lost; the others do not.
+/// One CR declares that the executor is lost; the others do not.
 #[test]
 fn a_void_rests_on_a_declared_death_only_where_the_own_cr_says_so() {
     let story = Story::read(
@@ -603,7 +603,7 @@ fn a_void_rests_on_a_declared_death_only_where_the_own_cr_says_so() {
     assert_eq!(reason.code, crate::reason::Code::SpecDrift, "{reason}");
 }
 
-/// A site whose record is of an earlier time does not know what it would contradict.
+/// A site with an outdated record does not know what it would contradict.
 #[test]
 fn the_acknowledgement_of_a_lost_record_does_not_count() {
     let story = Story::read(
@@ -633,7 +633,7 @@ fn the_acknowledgement_of_a_lost_record_does_not_count() {
     assert!(!matches!(acked(true), Effect::MarkSent(..)), "{:?}", acked(true));
 }
 
-/// A run up to its look at the world: who answers with which record, and what is seen then.
+/// A run up to its observation: the records that agents answer with, and a change to what is observed.
 fn looked(
     story: &Story,
     records: Vec<(SiteName, RecordSummary)>,
@@ -709,7 +709,7 @@ fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
     assert_eq!((refused.code, refused.site), (crate::reason::Code::IntentUnresolved, Some(site("west"))));
 }
 
-/// North has sent a new address for west and is silent since. An older activation is repeated, which cannot close that.
+/// North sent a new address for west and is unreachable since. A repeated older activation cannot close that.
 #[test]
 fn what_a_repeated_step_could_not_close_is_not_forgotten() {
     let story = Story::read(

@@ -1,4 +1,4 @@
-//! What one site tells of steps that never were, or denies: it may hold steps up, and nothing else.
+//! False reports of one site about steps, or false denials: they can block steps for a while, and nothing else.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::executor::Outcome;
 use crate::membership::scenario::Story;
 use crate::reason::{Code, Reason};
 
-/// North says that it has sent a removal which nobody ever proposed: that ends without its word, and nobody is removed.
-/// Neither if it says that the voter was a learner then.
+/// North claims to have sent a removal that was never proposed: that ends without north's attestation, and no member is
+/// removed. The same if north claims that the voter was a learner then.
 #[test]
 fn a_step_that_one_site_invents_ends_without_its_word() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
@@ -29,8 +29,8 @@ fn a_step_that_one_site_invents_ends_without_its_word() {
     }
 }
 
-/// North tells, for as long as it likes, of a Void that nobody proposed: nothing else is held up by it for good, and the
-/// records do not grow with every attempt.
+/// North repeatedly reports a Void that was never proposed: it blocks nothing permanently, and the records do not grow
+/// with every attempt.
 #[test]
 fn a_void_that_one_site_invents_holds_nothing_up() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
@@ -47,7 +47,7 @@ fn a_void_that_one_site_invents_holds_nothing_up() {
     assert!(!ends.iter().any(|end| matches!(end, Outcome::Interrupted(_))), "{ends:?}");
 }
 
-/// North sent a removal, and a Void could not close it. South tells of the same Void, which closes something else there.
+/// North sent a removal that a Void could not close. South reports the same Void, but with another closed step.
 #[test]
 fn what_a_void_closes_is_not_forgotten_because_one_site_leaves_it_out() {
     let story = Story::read(
@@ -76,7 +76,7 @@ fn what_a_void_closes_is_not_forgotten_because_one_site_leaves_it_out() {
     );
 }
 
-/// North remembers the removal of a healthy voter, and west lost its record and took that over: no second witness.
+/// North remembers the removal of a healthy voter, and west rebuilt its lost record from that: it is no second witness.
 #[test]
 fn a_rebuilt_record_is_no_witness_for_what_one_site_invents() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
@@ -94,7 +94,7 @@ fn a_rebuilt_record_is_no_witness_for_what_one_site_invents() {
     }
 }
 
-/// North invents the promotion of somebody who votes already: east does not forget over it what it has sent itself.
+/// North invents the promotion of a member that is a voter already: east does not forget what it has sent itself.
 #[test]
 fn what_was_sent_is_not_forgotten_because_something_else_has_happened() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");

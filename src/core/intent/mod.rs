@@ -1,4 +1,4 @@
-//! Intents: the numbered steps that agents acknowledge durably before they are sent (safety.md section 4).
+//! Intents: the numbered steps that agents acknowledge durably before they are sent (docs/design/agreement.md).
 
 #[cfg(test)]
 pub(crate) mod crossings;
@@ -54,7 +54,7 @@ pub enum IntentKind {
         /// The new URL.
         peer_url: PeerUrl,
     },
-    /// Closes an open intent that was never sent.
+    /// Closes a pending intent that was never sent.
     Void {
         /// The operation that it closes.
         closes: OpId,
@@ -94,7 +94,7 @@ impl IntentKind {
         }
     }
 
-    /// The member that it is about, if one is listed already.
+    /// The member that it concerns, if that is listed already.
     pub const fn target(&self) -> Option<MemberId> {
         match self {
             Self::Promote { member } | Self::Remove { member, .. } | Self::UpdateUrl { member, .. } => {
@@ -108,7 +108,7 @@ impl IntentKind {
 impl fmt::Display for IntentKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // In a plan for people the URL of a site that has made no offer yet is not known.
+            // In a plan for users the URL of a site that has not offered its slot yet is unknown.
             Self::AddLearner { slot, peer_url, .. } if peer_url.0.is_empty() => {
                 write!(f, "AddLearner {slot}")
             }
@@ -129,7 +129,7 @@ impl fmt::Display for IntentKind {
     }
 }
 
-/// A row of safety.md section 5: the operation that a step belongs to.
+/// The operation that a step belongs to (docs/design/rules.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
     /// More voters.
@@ -140,15 +140,15 @@ pub enum OperationKind {
     ReplaceDead,
     /// Fewer voters.
     ScaleDown,
-    /// A learner that makes no progress, or that nobody wants, goes.
+    /// A learner without progress, or without a desired slot, is removed.
     DropLearner,
-    /// An even state is left by removing the new voter.
+    /// The new voter is removed again to leave an even state.
     RollBack,
     /// A spec becomes effective.
     Activate,
     /// A peer URL changes.
     ChangeUrl,
-    /// Leadership goes to the voter that is nearest to a majority.
+    /// Leadership moves to the voter that is nearest to a majority.
     PlaceLeader,
     /// A backup is taken because a step needs one.
     Backup,
@@ -157,7 +157,7 @@ pub enum OperationKind {
 }
 
 impl OperationKind {
-    /// It takes out again what came: also a learner that became a voter after its removal was agreed on.
+    /// It removes what was added, including a learner that became a voter after its removal was agreed on.
     pub const fn takes_back(self) -> bool {
         matches!(self, Self::RollBack | Self::DropLearner)
     }
@@ -166,11 +166,11 @@ impl OperationKind {
 /// The operation, so that the next executor knows which voter is the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Which row.
+    /// Its kind.
     pub kind: OperationKind,
-    /// The member that goes.
+    /// The member that is removed, replaced or changed.
     pub source: Option<MemberId>,
-    /// The member that comes.
+    /// The member that is added or becomes leader.
     pub new: Option<MemberId>,
 }
 
@@ -184,7 +184,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// A membership change that happened.
+/// A completed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// What it was.
@@ -228,24 +228,24 @@ pub struct Intent {
     pub executors: Vec<SiteName>,
     /// The operation that it belongs to.
     pub operation: Operation,
-    /// Numbers of open intents that this one closes or continues.
+    /// Numbers of pending intents that this one closes or continues.
     pub closes: Vec<Seq>,
     /// Operations that this one closes or continues.
     pub closes_ops: Vec<OpId>,
-    /// The human exception that it rests on.
+    /// The operator's exception that it rests on.
     pub exception: Option<Override>,
-    /// Member ids whose death it takes from a human's word; acknowledged only where the CR says so too.
+    /// Ids of members that only an operator declared lost; acknowledged only where the local CR declares the same.
     pub lost_members: Vec<MemberId>,
     /// The spec; only with `ActivateSpec`.
     pub spec: Option<Arc<Spec>>,
-    /// With a `Void`: the intents that it closes. If an executor turns out to have sent after all, they are taken up
-    /// again from here, also where nobody holds them any more.
+    /// With a `Void`: the intents that it closes. If an executor turns out to have sent one after all, it is taken up
+    /// again from here, even if no record holds it any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closed: Vec<Arc<Self>>,
 }
 
 impl Intent {
-    /// A step that closes nothing and rests on nobody's word. It has no fence yet: that needs a `list` and a `term`.
+    /// A step that closes nothing and needs no declaration. It has no fence yet: that needs a `list` and a `term`.
     pub const fn new(
         (uid, epoch): (Uid, Epoch),
         (seq, op): (Seq, OpId),
@@ -272,7 +272,7 @@ impl Intent {
         }
     }
 
-    /// Whether another copy says the same step: an op never changes it, but for a learner that became a voter before it went.
+    /// Whether another copy has the same step. It never changes, but a learner may be a voter when it is removed.
     pub fn same_step(&self, other: &Self) -> bool {
         let same = match (&self.kind, &other.kind) {
             (IntentKind::Remove { member, .. }, IntentKind::Remove { member: other, .. }) => member == other,
@@ -286,14 +286,14 @@ impl Intent {
         matches!(self.kind, IntentKind::ActivateSpec { .. })
     }
 
-    /// The spec that becomes effective, if these are the bytes that the digest stands for: everybody else saw the digest alone.
+    /// The spec that becomes effective, if it matches the digest: other agents may have seen only the digest.
     pub fn activated(&self, federation: &FederationKey) -> Option<&Arc<Spec>> {
         let IntentKind::ActivateSpec { digest, .. } = &self.kind else { return None };
         self.spec.as_ref().filter(|spec| spec.digest(federation) == *digest)
     }
 
-    /// Of two copies of one op the newer one, with the executors of both: two sites may have repeated it at the same
-    /// time, under the same number. So with what both close: a copy that leaves a step out must not have it forgotten.
+    /// The newer of two copies of one op, with the executors of both: two sites may have repeated it at the same time,
+    /// under the same number. It also closes what either closes: a step that one copy leaves out is not forgotten.
     pub fn merged(one: &Arc<Self>, other: &Arc<Self>) -> Arc<Self> {
         let (newer, older) = if one.seq < other.seq { (other, one) } else { (one, other) };
         let mut merged = Arc::clone(newer);
@@ -307,8 +307,8 @@ impl Intent {
         merged
     }
 
-    /// A site that may have sent what `held` says, and that this proposal, which repeats or closes it, does not know of.
-    /// Nobody sends a `Void`.
+    /// A site that may have sent `held`, and that this proposal, which repeats or closes it, does not list as an
+    /// executor. A `Void` is never sent.
     pub fn forgets<'a>(&self, held: &'a Self) -> Option<&'a SiteName> {
         if matches!(held.kind, IntentKind::Void { .. }) {
             return None;
@@ -319,14 +319,14 @@ impl Intent {
     }
 }
 
-/// How an intent stands.
+/// The state of an intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntentState {
-    /// Acknowledged, outcome not known.
+    /// Acknowledged, outcome unknown.
     Open,
-    /// It happened.
+    /// It was applied.
     Applied,
-    /// It did not happen and never will.
+    /// It was not applied and never will be.
     Void,
 }
 
@@ -335,26 +335,26 @@ pub enum IntentState {
 pub struct HeldIntent {
     /// The intent.
     pub intent: Arc<Intent>,
-    /// How it stands.
+    /// Its state.
     pub state: IntentState,
     /// This agent sent, or may have sent, its RPC.
     pub sent_by_me: bool,
-    /// Open intents that this agent acknowledged before, and that this one closes.
+    /// Pending intents that this agent acknowledged before, and that this one closes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<Arc<Intent>>,
-    /// Those of all these that the agent only may have acknowledged: it lost its record, and others told of them. It is no
-    /// witness for them, nor against them.
+    /// Those of all these that the agent only may have acknowledged: it lost its record and rebuilt it from others. It
+    /// is no witness for them, nor against them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub perhaps: Vec<OpId>,
 }
 
 impl HeldIntent {
-    /// One that closes no other.
+    /// An intent that closes no other.
     pub const fn new(intent: Arc<Intent>, state: IntentState, sent_by_me: bool) -> Self {
         Self { intent, state, sent_by_me, before: Vec::new(), perhaps: Vec::new() }
     }
 
-    /// Every open intent that the agent acknowledged, or may have acknowledged, and of which it knows no end.
+    /// Every pending intent that the agent acknowledged, or may have acknowledged.
     pub fn unended(&self) -> impl Iterator<Item = &Arc<Intent>> {
         std::iter::once(&self.intent).chain(&self.before).filter(|_| self.open())
     }
@@ -364,18 +364,18 @@ impl HeldIntent {
         matches!(self.state, IntentState::Open)
     }
 
-    /// Whether the flag of what was sent covers an op: the held one, and those that it closes, see `Record::propose`.
+    /// Whether `sent_by_me` covers an op: the held one, and those that it closes, see `Record::propose`.
     pub fn covers(&self, op: OpId) -> bool {
         self.intent.op == op || self.intent.closes_ops.contains(&op)
     }
 
-    /// Whether this agent acknowledged this very step, and knows of no end.
+    /// Whether this agent acknowledged exactly this step, and it is still pending.
     pub fn acknowledged(&self, intent: &Intent) -> bool {
         self.unended().any(|own| own.same_step(intent) && !self.perhaps.contains(&own.op))
     }
 }
 
-/// How an intent ended; persisted by everybody who hears of it.
+/// How an intent ended; persisted by every agent that receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolution {
     /// The federation.
@@ -390,6 +390,6 @@ pub struct Resolution {
     pub state: IntentState,
     /// Operations of lower numbers that ended with it, void.
     pub closed: Vec<OpId>,
-    /// The intent itself, for agents that missed the proposal: what it changes in the record must not be missed.
+    /// The intent itself, for agents that missed the proposal: its effect on the record must not be missed.
     pub intent: Arc<Intent>,
 }

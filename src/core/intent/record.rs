@@ -1,6 +1,6 @@
-//! The durable record of one agent for one federation, and how it answers proposals (safety.md section 4).
+//! The durable record of one agent for one federation, and how it answers proposals (docs/design/agreement.md).
 //!
-//! Every function here returns the record as it must be persisted *before* the answer is given.
+//! Every function here returns the record that must be persisted *before* the answer is sent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use crate::intent::{Change, HeldIntent, Intent, IntentKind, IntentState, Resolut
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
-/// A lost record was never so many numbers ahead of the others. Who says more may lie, and numbers must not run out.
+/// No lost record was ever this far ahead of others. A higher report may be false, and numbers must not run out.
 const FAR: u64 = u16::MAX as u64;
 
-/// A spec that became effective, with its bytes: every step works on it, whatever the CR says now.
+/// A spec that became effective, with its content: every step is based on it, whatever the CR contains now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Activated {
-    /// Counter: previous + 1 (decisions.md 1).
+    /// Counter: previous + 1.
     pub generation: Generation,
     /// Digest of the spec.
     pub digest: Digest,
     /// The spec.
     pub spec: Arc<Spec>,
-    /// etcd's timers from measured round-trip times, the same in every site; none = from a record that has none.
+    /// etcd's timers from measured round-trip times, the same at every site; none = from a record without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timing: Option<Timing>,
 }
 
-/// What an agent must never forget.
+/// The durable state of one agent for one federation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Record {
@@ -47,52 +47,52 @@ pub struct Record {
     pub epoch: Epoch,
     /// The ballot that this site voted for in that epoch.
     pub vote: Option<Arc<Ballot>>,
-    /// The cluster born in that epoch, once known.
+    /// The cluster that was bootstrapped in that epoch, once known.
     pub seeded: Option<Seeded>,
     /// The last intent acknowledged.
     pub intent: Option<Arc<HeldIntent>>,
-    /// The highest number that others had seen from here when this record was rebuilt: what only the lost one held.
+    /// The highest number that others had seen in this record before it was lost and rebuilt.
     #[serde(default)]
     pub forgotten: Seq,
     /// The effective spec.
     pub effective: Option<Arc<Activated>>,
-    /// Member ids that were removed; they never come back (rule I6).
+    /// Member ids that were removed; they are never used again (rule I6).
     pub removed: BTreeSet<MemberId>,
-    /// The lives of this site's data directories, newest last.
+    /// The incarnations of this site's data directories, newest last.
     pub incarnations: Vec<Incarnation>,
-    /// The last membership change that happened: which voter is the new one (rules I9 and I12), whatever intents
-    /// without a change followed.
+    /// The last membership change: which voter is the new one (rules I9 and I12), whatever intents without a change
+    /// followed.
     #[serde(default)]
     pub changed: Option<Arc<Change>>,
-    /// Seed sites of every ballot that this site ever voted for: they must vote in every later one (safety.md 7.4).
+    /// Seed sites of every ballot that this site ever voted for: they must vote in every later one.
     #[serde(default)]
     pub seeds: BTreeSet<SiteName>,
-    /// This site was removed from the federation by the activation of this generation (decisions.md 4).
+    /// This site was removed from the federation by the activation of this generation.
     #[serde(default)]
     pub retired: Option<Generation>,
-    /// Sites of earlier effective specs that the present one does not name: they are told so when they come back.
+    /// Sites of earlier effective specs that the current one does not name: they are informed when they are back.
     #[serde(default)]
     pub former: BTreeSet<SiteName>,
-    /// The `FederatedEtcd` was deleted in every site: the members are stopped until it is there again.
+    /// The `FederatedEtcd` was deleted at every site: the members are stopped until it exists again.
     #[serde(default)]
     pub deleted: bool,
 }
 
-/// What an agent knows beside its record when it answers a proposal.
+/// What an agent considers besides its record when it answers a proposal.
 #[derive(Debug, Clone, Copy)]
 pub struct Witness<'a> {
-    /// The own site.
+    /// The local site.
     pub site: &'a SiteName,
     /// No readable record, although members or votes exist here.
     pub record_missing: bool,
-    /// The exception that the own CR holds.
+    /// The exception in the local CR.
     pub exception: Option<&'a Override>,
-    /// The member ids that the own CR declares lost.
+    /// The member ids that the local CR declares lost.
     pub lost_members: &'a [MemberId],
 }
 
 impl Record {
-    /// The record of an agent that has seen nothing.
+    /// The record of a new agent.
     pub fn new(federation: FederationKey) -> Self {
         Self {
             federation,
@@ -118,7 +118,7 @@ impl Record {
         self.intent.as_ref().map_or(self.forgotten, |held| held.intent.seq.max(self.forgotten))
     }
 
-    /// The measured timers that every site renders: those of the effective spec, before birth those of the ballot.
+    /// The measured timers that every site uses: those of the effective spec, before the bootstrap those of the ballot.
     pub fn timing(&self) -> Option<Timing> {
         match &self.effective {
             Some(effective) => effective.timing,
@@ -126,7 +126,7 @@ impl Record {
         }
     }
 
-    /// What others must know.
+    /// The part of the record that others must know.
     pub fn summary(&self) -> RecordSummary {
         RecordSummary {
             uid: self.uid,
@@ -148,7 +148,7 @@ impl Record {
         }
     }
 
-    /// Answers a proposal: the record to persist before acknowledging, or why not (safety.md 4, rule I18).
+    /// Answers a proposal: the record to persist before acknowledging, or the reason for the refusal (rule I18).
     pub fn propose(&self, intent: &Arc<Intent>, witness: Witness<'_>) -> Result<Self, Reason> {
         let reason = |code: Code| Reason::new(code).site(witness.site);
         if witness.record_missing && in_force() {
@@ -179,7 +179,7 @@ impl Record {
             if held.open() && !(closes && held.unended().all(|open| knows(open.op))) && in_force() {
                 return Err(reason(Code::IntentUnresolved).numbers(mine.0, intent.seq.0));
             }
-            // Two who repeat one op at the same time do not know of each other: the one that is forgotten may send.
+            // Two sites that repeat one op at once do not know of each other: the one that is not listed may send.
             if let Some(site) = held.unended().find_map(|open| intent.forgets(open))
                 && in_force()
             {
@@ -199,7 +199,7 @@ impl Record {
         Ok(next)
     }
 
-    /// A site that never voted and has no data may be bound by the activation that brings it in.
+    /// A site that never voted and has no data may be bound by the activation that adds it.
     fn bound_to(&self, intent: &Intent) -> bool {
         match self.uid {
             Some(uid) => uid == intent.uid && self.epoch == intent.epoch,
@@ -215,7 +215,7 @@ impl Record {
         Some(next)
     }
 
-    /// Takes note of how an intent ended. Idempotent; an old message changes nothing that a newer one said.
+    /// Records how an intent ended. Idempotent; an old message does not override a newer one.
     #[must_use]
     pub fn resolve(&self, resolution: &Resolution) -> Self {
         let mut next = self.clone();
@@ -248,13 +248,13 @@ impl Record {
         next
     }
 
-    /// Whether a peer's record, which is not lost, is of the same life of the same federation.
+    /// Whether a peer's record is readable and of the same federation and epoch.
     pub(super) fn kin(&self, told: &RecordSummary) -> bool {
         self.uid.is_some() && told.uid == self.uid && told.epoch == self.epoch && !told.missing
     }
 
-    /// The newest effective spec of this federation, by what this record holds and what peers tell. A wish that is
-    /// compared with an older one would miss that it waits for its activation.
+    /// The newest effective spec of this federation, from this record and the reports of peers. A pending spec that is
+    /// compared with an older one might not be recognised as pending.
     pub fn newest_effective<'a>(
         &self,
         told: impl Iterator<Item = &'a RecordSummary>,
@@ -264,9 +264,9 @@ impl Record {
         told.chain(own).max_by_key(|(generation, _)| *generation)
     }
 
-    /// Takes over an activation that was missed, from what a peer of the same federation tells: its effective spec is
-    /// newer, and it is the very spec that lies here. Without this a site that was cut off during an activation would
-    /// work on the old spec until the next one.
+    /// Applies an activation that was missed, as a peer of the same federation reports it: its effective spec is newer,
+    /// and equal to the local one. Without this a site that was unreachable during an activation would use the old spec
+    /// until the next one.
     pub fn catch_up(&self, told: &RecordSummary, digest: Digest, spec: &Arc<Spec>) -> Option<Self> {
         let mine = self.effective.as_ref().map_or(Generation(0), |e| e.generation);
         if !self.kin(told)
@@ -282,8 +282,8 @@ impl Record {
         Some(next)
     }
 
-    /// Takes over removals that were missed, as a peer of the same federation recorded them, if the newest linearizable
-    /// list does not name the ids either.
+    /// Applies removals that were missed, as a peer of the same federation recorded them, if the newest linearizable
+    /// list does not contain the ids either.
     pub fn catch_up_removed(&self, told: &RecordSummary, list: &MemberList) -> Option<Self> {
         let missed =
             |id: &&MemberId| self.kin(told) && list.get(**id).is_none() && !self.removed.contains(*id);
@@ -295,8 +295,8 @@ impl Record {
         })
     }
 
-    /// `latest`: no newer intent is held. A removed id stays removed, whenever one hears of it; an activation that
-    /// comes late may have been voided since, and `catch_up` repairs what was merely missed.
+    /// `latest`: no newer intent is held. A removed id stays removed, however late the message is; an activation that
+    /// arrives late may have been voided since, and `catch_up` repairs one that was only missed.
     fn take_effect(&mut self, intent: &Intent, latest: bool) {
         if latest && intent.kind.changes_membership() {
             self.changed = Some(Arc::new(Change { kind: intent.kind.clone(), operation: intent.operation }));
@@ -320,12 +320,12 @@ impl Record {
         }
     }
 
-    /// Rebuilds what a lost record must hold from the records of others (safety.md 4, "Record lost"): the caller has
-    /// checked that records of more than n − q(n) voters' agents came and that one request timeout is over.
-    /// Incarnations are not recovered here: they come from the files beside running members, or the slot is lost.
-    /// Nobody knows any more what this agent has sent: as an executor of the open intent it never attests "not sent".
-    /// `seen` is the highest number that others saw from here: a step under it that none of them holds never had its
-    /// acknowledgements, and without it the rebuilt record would look like an old copy for ever.
+    /// Rebuilds a lost record from the records of others: the caller has checked that records of more than n − q(n)
+    /// voters' agents arrived and that one request timeout has passed. Incarnations are not recovered here: they come
+    /// from the files beside running members, or the slot is lost. What this agent has sent is unknown: as an executor
+    /// of the pending intent it never attests "not sent". `seen` is the highest number that others saw in the lost
+    /// record: a step under it that none of them holds never had its acknowledgements, and without it the rebuilt
+    /// record would look outdated permanently.
     pub fn recover(
         federation: FederationKey,
         site: &SiteName,
@@ -348,11 +348,11 @@ impl Record {
             same_epoch().filter_map(|r| r.intent.as_ref()).max_by_key(|held| (held.intent.seq, held.open()));
         next.intent = highest.map(|held| {
             let sent_by_me = held.open() && held.intent.executors.contains(site);
-            // What it acknowledged before nobody knows any more: it may have been anything that was open.
+            // What it acknowledged before is unknown: it may have been any pending intent.
             let open =
                 same_epoch().filter_map(|r| r.intent.as_ref()).filter(|other| held.open() && other.open());
             let steps = open.flat_map(|h| h.before.iter().chain(&h.intent.closed).chain([&h.intent]));
-            // But not an activation without its spec, which no agent acknowledges.
+            // Except for an activation without its spec, which no agent acknowledges.
             let steps = steps.filter(|step| !step.activates() || step.activated(&next.federation).is_some());
             let before = remembered(steps, held.intent.op);
             let perhaps = before.iter().map(|step| step.op).chain([held.intent.op]).collect();
@@ -365,7 +365,7 @@ impl Record {
     }
 }
 
-/// The steps that are remembered beside the op that is held now, each once. A Void is none: it does nothing.
+/// The steps that are remembered besides the current op, each once. A Void is left out: it does nothing.
 fn remembered<'a>(steps: impl Iterator<Item = &'a Arc<Intent>>, held: OpId) -> Vec<Arc<Intent>> {
     let mut all: Vec<Arc<Intent>> = Vec::new();
     for step in steps.filter(|step| step.op != held && !matches!(step.kind, IntentKind::Void { .. })) {
@@ -376,8 +376,8 @@ fn remembered<'a>(steps: impl Iterator<Item = &'a Arc<Intent>>, held: OpId) -> V
     all
 }
 
-/// Whether more than one site's word stands behind an effective spec that a peer tells of: the own CR's, or another peer's. With a
-/// single peer there is nobody else to ask.
+/// Whether an effective spec that a peer reports is confirmed by another site: by the local CR, or by another peer. If
+/// there is only one peer, its report is enough.
 pub fn vouched<'a>(
     told: &RecordSummary,
     own: Option<Digest>,
@@ -397,7 +397,7 @@ mod tests {
     use crate::intent::OperationKind;
     use crate::reason::Rule;
 
-    /// Nobody has seen anything from here.
+    /// No other agent has seen this record.
     const SEEN: (Epoch, Seq) = (Epoch(0), Seq(0));
 
     fn key() -> FederationKey {
@@ -665,7 +665,7 @@ mod tests {
         let repeated = ask(&again, &closing(4, 3, one.kind.clone())).unwrap();
         assert_eq!(before(&repeated), std::slice::from_ref(&one), "not itself");
 
-        // Of three records the highest counts, and what any of them remembers may have been acknowledged here.
+        // Of three records the highest number counts, and what any of them remembers may have been acknowledged here.
         let bodies = Arc::new(Intent {
             closed: vec![one.clone()],
             ..closing(5, 5, IntentKind::Void { closes: OpId(1) }).as_ref().clone()

@@ -1,5 +1,5 @@
-//! How an open intent ends (the table in safety.md section 4). Pure; the executor has waited one request timeout and
-//! read the linearizable list before it asks.
+//! How a pending intent is resolved (docs/design/agreement.md). Pure; before it asks, the executor has waited one
+//! request timeout and read the linearizable list.
 
 use std::sync::Arc;
 
@@ -13,39 +13,39 @@ use crate::membership::safety;
 use crate::membership::step::StepKind;
 use crate::reason::{Code, Reason};
 
-/// What may happen to one open intent.
+/// What may happen to one pending intent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
     /// Its effect is in the list.
     Applied,
-    /// It never had its acknowledgements: others hold other steps under its number. No further proof is needed.
+    /// It never had its acknowledgements: other agents hold other steps under its number. No further proof is needed.
     Overtaken,
     /// It may be closed by a `Void`, if every executor then attests that it did not send.
     Voidable,
     /// The same operation again, under a new number.
     Again(IntentKind),
-    /// A Void that cannot be proven: an executor may have sent what it closes. It yields to that.
+    /// A Void that cannot be proven: an executor may have sent what it closes. The closed step is resolved instead.
     Yields,
-    /// Another closing move: a removed learner can never be promoted.
+    /// Another closing step: a removed learner can never be promoted.
     Instead(IntentKind),
-    /// The same operation again, once leadership has moved here: its target leads (rule I10).
+    /// The same operation again, after leadership has moved to this member: its target leads (rule I10).
     MoveFirst(MemberId),
-    /// The same operation again, once there is a fresh backup (rule I17).
+    /// The same operation again, once there is a recent backup (rule I17).
     BackupFirst,
-    /// Nothing may be done yet: the rule that stands against its end.
+    /// Nothing may be done yet: the reason names the rule that blocks it.
     Wait(Reason),
 }
 
-/// The evidence for the table.
+/// The evidence for the decision.
 #[derive(Debug, Clone, Copy)]
 pub struct Evidence<'a> {
     /// The linearizable list, read after the wait.
     pub list: &'a MemberList,
     /// What each asked agent answered.
     pub records: &'a [(SiteName, Option<RecordSummary>)],
-    /// A fresh view, without its open intent.
+    /// A fresh view, without its pending intent.
     pub view: &'a View,
-    /// The wish.
+    /// The desired state.
     pub wish: &'a Wish,
 }
 
@@ -62,7 +62,7 @@ pub fn effect_present(intent: &Intent, list: &MemberList) -> bool {
     }
 }
 
-/// Agents hold the spec of an activation as effective: it had its acknowledgements, also if nobody remembers the intent itself.
+/// Agents hold the activated spec as effective: it had its acknowledgements, even if no record has the intent.
 fn is_effective(intent: &Intent, e: Evidence<'_>) -> bool {
     let IntentKind::ActivateSpec { generation, digest, .. } = &intent.kind else { return false };
     backed(e, |r| {
@@ -71,7 +71,7 @@ fn is_effective(intent: &Intent, e: Evidence<'_>) -> bool {
     })
 }
 
-/// Looks up the table for one open intent.
+/// Decides how one pending intent is resolved.
 pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
     if effect_present(intent, e.list) || is_effective(intent, e) {
         return Ending::Applied;
@@ -89,8 +89,8 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
     }
     match &intent.kind {
         IntentKind::AddLearner { slot, .. } => {
-            // A late duplicate can only create a learner without a process: it is dropped as an orphan. What is not
-            // permitted now, or what etcd must refuse, is closed: it would stand in the way of its own cure.
+            // A late duplicate can only create a learner without a process: it is removed as an orphan. An add that is
+            // not permitted now, or that etcd must refuse, is closed: it would block the step that removes the cause.
             let (alive, voters) = (arithmetic(e.view).alive, e.view.voters().count());
             let connected = voters == 1 || alive >= quorum(voters + 1);
             let again = e.wish.slots.contains(slot) && connected && judge(intent, e).is_ok();
@@ -100,7 +100,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
             None => Ending::Voidable, // a removed id can never be promoted
             Some(_) => promotion(intent, *member, e),
         },
-        // It may have been promoted since: then it is a voter's removal.
+        // It may have been promoted since: then this removes a voter.
         IntentKind::Remove { member, learner: true } => {
             let voter = e.list.get(*member).is_some_and(|m| !m.learner);
             let kind = IntentKind::Remove { member: *member, learner: !voter };
@@ -126,11 +126,11 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
     }
 }
 
-/// What one site alone tells of may be a lie: whatever was sent had the acknowledgements of more agents, and they remember it. Such
-/// a step is not repeated, unless it is what is wished for anyway.
+/// A step that only one site reports may be invented: a sent step had the acknowledgements of more agents, and they
+/// remember it. Such a step is not repeated, unless it matches the desired state anyway.
 fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
     let wished = match &intent.kind {
-        // A learner may go at any time; what was one when the intent was made may vote by now.
+        // A learner may be removed at any time; a member that was one when the intent was made may be a voter by now.
         IntentKind::Remove { member, .. } => e.view.member(*member).is_none_or(|m| {
             let surplus = m.slot.as_ref().is_some_and(|slot| !e.wish.slots.contains(slot));
             m.learner || m.life.dead() || surplus
@@ -141,25 +141,25 @@ fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
             offered.chain(own).any(|known| known == *digest)
         }
         IntentKind::AddLearner { .. } => false,
-        // A learner may be promoted at any time, and only an offered URL is taken (rule I16).
+        // A learner may be promoted at any time, and only an offered URL is accepted (rule I16).
         IntentKind::Promote { .. } | IntentKind::UpdateUrl { .. } | IntentKind::Void { .. } => true,
     };
     !wished && !witnessed(intent, e)
 }
 
-/// Whether enough agents remember that they acknowledged this very step.
+/// Whether enough agents remember that they acknowledged exactly this step.
 fn witnessed(intent: &Intent, e: Evidence<'_>) -> bool {
     backed(e, |r| r.intent.as_ref().is_some_and(|held| held.acknowledged(intent)))
 }
 
-/// An op never changes its step. Of several that are told under one op those count that are backed, if any is.
+/// An op never changes its step. Of several steps that are reported under one op the backed ones count, if any is.
 pub fn credible(opens: &[Arc<Intent>], e: Evidence<'_>) -> Vec<Arc<Intent>> {
     let other =
         |open: &Intent| opens.iter().any(|o| o.op == open.op && !o.same_step(open) && witnessed(o, e));
     opens.iter().filter(|open| witnessed(open, e) || !other(open)).cloned().collect()
 }
 
-/// The sites with a readable record of which this holds.
+/// The sites whose readable record satisfies a condition.
 pub fn who_says(
     records: &[(SiteName, Option<RecordSummary>)],
     says: impl Fn(&RecordSummary) -> bool,
@@ -168,12 +168,12 @@ pub fn who_says(
     told.map(|(site, _)| site).collect()
 }
 
-/// Whether more than one site says so, or the own one: any other site alone may lie.
+/// Whether more than one site reports it, or the local one: any other single report may be false.
 pub fn confirmed(sites: &[&SiteName], me: &SiteName) -> bool {
     sites.len() > 1 || sites.contains(&me)
 }
 
-/// The same, or one that speaks for a quorum of voters.
+/// The same, or one site that hosts a quorum of the voters.
 fn backed(e: Evidence<'_>, says: impl Fn(&RecordSummary) -> bool) -> bool {
     let sites = who_says(e.records, says);
     confirmed(&sites, &e.view.me) || voters_at(e, &sites) >= quorum(e.view.voters().count())
@@ -183,16 +183,16 @@ fn voters_at(e: Evidence<'_>, sites: &[&SiteName]) -> usize {
     sites.iter().map(|site| e.view.voters_at(site)).sum()
 }
 
-/// A Void goes to everybody who does not know of one yet. Its executors may attest; if not, the step is overtaken as soon as enough agents
-/// hold the Void that never acknowledged what it closes.
+/// A Void is sent to every agent that does not know of one yet. Its executors may attest. If they do not, the step is
+/// overtaken as soon as enough agents hold the Void that never acknowledged what it closes.
 fn closed_by_others(intent: &Intent, e: Evidence<'_>) -> Ending {
     let proven = matches!(intent.kind, IntentKind::AddLearner { .. });
     let open = proven || in_force_nowhere(intent, e) || !known_to_all(intent, e);
     if open { Ending::Voidable } else { Ending::Wait(unresolved(intent)) }
 }
 
-/// An activation that no site took up, as all of them say that could: it is only ever told to agents, and whoever holds a higher
-/// number by then does not listen. So it can be closed although its executor has lost the record that would say more.
+/// An activation that no site has applied, as all report that could have. It is only announced to agents, and those
+/// with a higher number ignore it. So it can be closed although its executor lost the record that would tell more.
 fn in_force_nowhere(intent: &Intent, e: Evidence<'_>) -> bool {
     let IntentKind::ActivateSpec { generation, .. } = &intent.kind else { return false };
     let before = |r: &RecordSummary| r.uid == Some(intent.uid) && r.generation < *generation;
@@ -200,19 +200,19 @@ fn in_force_nowhere(intent: &Intent, e: Evidence<'_>) -> bool {
     reached(intent, e).all(|site| say.contains(&site))
 }
 
-/// Every site that an activation is told to.
+/// Every site that an activation is announced to.
 fn reached<'a>(intent: &'a Intent, e: Evidence<'a>) -> impl Iterator<Item = &'a SiteName> {
     let joining = intent.spec.iter().flat_map(|spec| spec.clusters.iter().map(|cluster| &cluster.name));
     e.view.sites.iter().map(|site| &site.name).chain(joining)
 }
 
-/// Whether every agent that answered holds this step, or one that closes it: then another Void would find out nothing.
+/// Whether every agent that answered holds this step, or one that closes it: then another Void would reveal nothing.
 pub fn known_to_all(intent: &Intent, e: Evidence<'_>) -> bool {
     let knows = |r: &RecordSummary| r.missing || r.intent.as_ref().is_some_and(|held| held.covers(intent.op));
     e.records.iter().filter_map(|(_, record)| record.as_ref()).all(knows)
 }
 
-/// Some refusals name their own cure, as in a plan; the others are waited for.
+/// Some refusals have a known remedy, as in a plan; for the others the intent waits.
 fn cured(reason: Reason, e: Evidence<'_>) -> Ending {
     match safety::transferee(e.view, e.wish, reason.site.as_ref()) {
         Some(to) if reason.code == Code::LeaderInTheWay => Ending::MoveFirst(to.id),
@@ -221,8 +221,8 @@ fn cured(reason: Reason, e: Evidence<'_>) -> Ending {
     }
 }
 
-/// The same promotion again if I9 and I2 hold; the learner's removal only if it is no longer alive; and neither while
-/// another rule, or a proof that only takes time, stands against it.
+/// Repeats the promotion if I9 and I2 hold; removes the learner only if it is no longer alive; does neither while
+/// another rule, or a proof that only needs time, blocks it.
 fn promotion(intent: &Intent, member: MemberId, e: Evidence<'_>) -> Ending {
     match judge(intent, e) {
         Ok(()) => Ending::Again(intent.kind.clone()),
@@ -237,15 +237,15 @@ fn promotion(intent: &Intent, member: MemberId, e: Evidence<'_>) -> Ending {
     }
 }
 
-/// A late copy changes nothing any more once this has happened: the same step, or the removal of a learner, which can never
-/// be promoted then.
+/// Whether a late copy of `open` changes nothing after `done`: it is the same step, or the promotion of a learner that
+/// was removed.
 pub fn pointless_after(open: &IntentKind, done: &IntentKind) -> bool {
     let removed = matches!((open, done),
         (IntentKind::Promote { member }, IntentKind::Remove { member: removed, .. }) if member == removed);
     open == done || removed
 }
 
-/// Nor if its effect is there, or what it was about is not.
+/// The same if its effect is already there, or the member that it concerns is not listed.
 pub fn pointless(intent: &Intent, e: Evidence<'_>) -> bool {
     let gone = intent.kind.target().is_some_and(|member| e.list.get(member).is_none());
     gone || effect_present(intent, e.list) || is_effective(intent, e)
@@ -257,7 +257,7 @@ pub fn ends_with(open: &IntentKind, repeated: &IntentKind) -> bool {
     matches!(open, IntentKind::Void { .. }) || pointless_after(open, repeated)
 }
 
-/// The reason that names the site whose executor is missed.
+/// The reason that names the site of the missing executor.
 pub fn unresolved(intent: &Intent) -> Reason {
     let reason =
         Reason::new(Code::IntentUnresolved).maybe_site(intent.executors.first()).numbers(intent.seq.0, 0);
@@ -278,10 +278,10 @@ fn judge_kind(kind: &IntentKind, intent: &Intent, e: Evidence<'_>) -> Result<(),
     }
 }
 
-/// Another op is applied under an equal or higher number, or so many voters' agents hold other ops under such numbers, and never
-/// acknowledged this one, that too few are left: they never will.
+/// Another op is applied under an equal or higher number; or so many voters' agents hold other ops under such numbers,
+/// without ever having acknowledged this one, that too few are left to acknowledge it.
 fn overtaken(intent: &Intent, e: Evidence<'_>) -> bool {
-    // What a Void closes ends with it: whoever missed that need not prove it again.
+    // What a Void closes ends with it: an agent that missed the Void need not prove that again.
     let voided = |held: &HeldIntent| {
         held.state == IntentState::Applied && matches!(held.intent.kind, IntentKind::Void { .. })
     };
@@ -298,14 +298,14 @@ fn overtaken(intent: &Intent, e: Evidence<'_>) -> bool {
     let held = |record: &RecordSummary| record.intent.as_ref().is_some_and(|held| other(held));
     let applied =
         |r: &RecordSummary| r.intent.as_ref().is_some_and(|held| held.state == IntentState::Applied);
-    // It needs a quorum under the list that it names. Under another one the two quorums have to meet.
+    // The op needs a quorum of the list that it names. Under another list the two quorums have to overlap.
     let voters = e.view.voters().count();
     let same = intent.list == e.list.digest();
     let enough = if same { voters + 1 - quorum(voters) } else { quorum(voters) };
     voters_at(e, &who_says(e.records, held)) >= enough || backed(e, |r| applied(r) && held(r))
 }
 
-/// Its agent answered and says that it did not send.
+/// Its agent answered and reports that it did not send.
 fn not_sent(site: &SiteName, op: OpId, e: Evidence<'_>) -> bool {
     let record = e.records.iter().find(|(name, _)| name == site).and_then(|(_, record)| record.as_ref());
     record.is_some_and(|r| {
@@ -313,13 +313,13 @@ fn not_sent(site: &SiteName, op: OpId, e: Evidence<'_>) -> bool {
     })
 }
 
-/// All members of an executor's site are dead or removed: it sent to its own member only, and what that one proposed
-/// is in the list by now, or nowhere.
+/// All members of an executor's site are dead or removed: it sent to its local member only, and what that one proposed
+/// is in the list by now, or never will be.
 fn gone(site: &SiteName, e: Evidence<'_>) -> bool {
     gone_if(site, e, |_| true)
 }
 
-/// The same, if for each of them this holds too.
+/// The same, if a condition holds for each of them.
 fn gone_if(site: &SiteName, e: Evidence<'_>, holds: impl Fn(&MemberView) -> bool) -> bool {
     e.view.members.iter().filter(|m| m.site() == Some(site)).all(|m| m.life.dead() && holds(m))
 }
@@ -339,8 +339,8 @@ pub fn closed_for_good(
 }
 
 /// Whether every executor of an intent attested "not sent" with its acknowledgement, or is gone. The executors of a
-/// Void are those of the intents that it closes. Whom only a person declared lost is gone for `closing` if that names it:
-/// then those who acknowledged it have the same in their CRs.
+/// Void are those of the intents that it closes. An executor that only the operator declared lost is gone if `closing`
+/// names it: then the agents that acknowledged `closing` have the same declaration in their CRs.
 ///
 /// # Errors
 /// `IntentUnresolved` with the executor's site.
@@ -359,7 +359,7 @@ pub fn attested(
             || pointless(step, e)
             || (in_force_nowhere(step, e) && reached(step, e).all(acked))
     };
-    // Its word is missed only for what may still come.
+    // An attestation is needed only for what may still take effect.
     let void = matches!(intent.kind, IntentKind::Void { .. });
     let steps: Vec<&Intent> =
         if void { intent.closed.iter().map(AsRef::as_ref).collect() } else { vec![intent] };

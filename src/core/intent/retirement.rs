@@ -1,5 +1,5 @@
-//! A site that is taken out of the spec (decisions.md 4): who has a part in a federation, who had one, and what such a
-//! site is told. It serves until its member is removed; afterwards nothing of it runs, and its volume stays.
+//! Removal of a site from the spec (docs/design/agreement.md): which sites participate, which once did, and how those
+//! are informed. A removed site serves until its member is removed; then nothing of it runs, and its volume stays.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::federation::spec::Spec;
 use crate::id::{Epoch, Generation, MemberId, SiteName, Uid};
 use crate::intent::record::{Activated, Record};
 
-/// What a site that had a part once is told by those that have one now.
+/// The notice that participating sites send to a removed one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Retired {
@@ -19,12 +19,12 @@ pub struct Retired {
     pub epoch: Epoch,
     /// The effective generation: it does not name the site.
     pub generation: Generation,
-    /// Ids that were removed (rule I6): what lies in the site's directories under one of them is over.
+    /// Ids that were removed (rule I6): data of these members in the site's directories are obsolete.
     pub removed: Vec<MemberId>,
 }
 
 impl Record {
-    /// Makes a spec effective. The sites that it does not name any more are remembered: they have to be told.
+    /// Makes a spec effective. The sites that it does not name any more are remembered: they have to be informed.
     pub(super) fn activate(&mut self, activated: Activated) {
         let before = self.effective.iter().flat_map(|old| old.spec.sites().cloned());
         self.former.extend(before);
@@ -32,7 +32,7 @@ impl Record {
         self.effective = Some(std::sync::Arc::new(activated));
     }
 
-    /// The record with what the effective spec says of the own site, if it says something new. A retirement by a
+    /// The record with the status of the local site according to the effective spec, if that changed. A removal by a
     /// generation that is not known here holds until a later one is.
     pub fn standing(&self, me: &SiteName) -> Option<Self> {
         let effective = self.effective.as_ref()?;
@@ -44,20 +44,20 @@ impl Record {
         (retired != self.retired).then(|| Self { retired, ..self.clone() })
     }
 
-    /// A site that is about to come learns the effective spec before there is one that names it: nobody can be taken out
-    /// before he was in.
+    /// A site that is about to be added receives the effective spec before one that names it: a site that never
+    /// participated cannot be removed.
     fn had_a_part(&self, me: &SiteName) -> bool {
         self.retired.is_some() || self.former.contains(me) || !self.incarnations.is_empty()
     }
 
-    /// What a site is told, if it had a part once and the effective spec does not name it.
+    /// The notice for a site that participated once and that the effective spec does not name.
     pub fn retirement_of(&self, site: &SiteName) -> Option<Retired> {
         let effective = self.effective.as_ref().filter(|_| self.former.contains(site))?;
         let removed = self.removed.iter().copied().collect();
         Some(Retired { uid: self.uid?, epoch: self.epoch, generation: effective.generation, removed })
     }
 
-    /// Takes note of being told so. A generation below the own effective one is an old message: it no longer holds.
+    /// Applies such a notice. One with a generation below the local effective one is old and no longer holds.
     pub fn retire(&self, told: &Retired) -> Option<Self> {
         let same = self.uid == Some(told.uid) && self.epoch == told.epoch;
         let mine = self.effective.as_ref().map_or(Generation(0), |e| e.generation);
@@ -71,7 +71,7 @@ impl Record {
         (next != *self).then_some(next)
     }
 
-    /// Takes over which sites had a part before this one did: a site that came later must be able to tell them.
+    /// Adds sites that participated before this one did: a site that was added later must be able to inform them.
     pub fn catch_up_former(&self, told: &RecordSummary) -> Option<Self> {
         let effective = self.effective.as_ref()?;
         // Only of the same spec: another one may name a site that this one does not.
@@ -86,7 +86,7 @@ impl Record {
         })
     }
 
-    /// The site was taken out, and nothing of it is left but what was archived.
+    /// The site was removed, and nothing of it is left but archived data.
     pub fn departed(&self) -> bool {
         let over = |state| matches!(state, IncarnationState::Removed | IncarnationState::Lost);
         self.retired.is_some()
@@ -97,30 +97,30 @@ impl Record {
     }
 }
 
-/// What tells who has a part in a federation (networking.md 5): the record, the spec of the own CR, and the sites of
-/// the listed members, if a list is known.
+/// What determines the participants of a federation: the record, the spec of the local CR, and the sites of the listed
+/// members, if a list is known.
 #[derive(Debug, Clone)]
 pub struct Parts<'a> {
-    /// The own site.
+    /// The local site.
     pub me: &'a SiteName,
-    /// The own record.
+    /// The local record.
     pub record: &'a Record,
-    /// The spec of the own CR: the pending one, if it is not the effective one.
+    /// The spec of the local CR: the pending one, if it is not the effective one.
     pub own: Option<&'a Spec>,
     /// The sites that host a listed member; none if no list is known yet.
     pub hosts: Option<Vec<SiteName>>,
-    /// Somebody is heard that leads: the list is of today.
+    /// A leader is reachable: the list is current.
     pub led: bool,
 }
 
 impl Parts<'_> {
-    /// The sites that are asked and told, sorted: those of the effective and the pending spec, and any that
-    /// hosts a listed member or an open intent. Before a spec is effective: those that vote.
+    /// The sites to query and inform, sorted: those of the effective and the pending spec, and those that host a listed
+    /// member or an executor of a pending intent. Before a spec is effective: those that vote.
     pub fn sites(&self) -> Vec<SiteName> {
         let Self { me, record, own, hosts, .. } = self;
         let mut sites: Vec<SiteName> = Vec::new();
-        // Whoever left speaks again when its own CR says that it is to come back; to those too whom it does not name, since
-        // everything may be about to move.
+        // A removed site sends again once its own CR adds it back. It then also sends to sites that the CR does not
+        // name, since the whole federation may be about to move.
         if record.departed() && !own.is_some_and(|spec| spec.has_site(me)) {
             return sites;
         }
@@ -140,7 +140,7 @@ impl Parts<'_> {
         if let Some(hosts) = hosts {
             sites.extend(hosts.iter().cloned());
         } else {
-            // Whoever had a part may host the very member that leads and tells the list.
+            // A former participant may host the very member that leads and publishes the list.
             sites.extend(record.former.iter().cloned());
             sites.extend(held.iter().flat_map(|held| held.intent.executors.iter().cloned()));
         }
@@ -149,11 +149,11 @@ impl Parts<'_> {
         sites
     }
 
-    /// The sites that are heard and answered: those, and while nobody is heard that leads, whoever had a part. The list may
-    /// be old then, and the member that leads today at a site that is about to go.
+    /// The sites whose messages are accepted and answered: the participants and, while no leader is reachable, the
+    /// former ones. The list may be old then, and today's leader at a site that is about to be removed.
     pub fn speakers(&self) -> Vec<SiteName> {
         let mut sites = self.sites();
-        // Whoever left hears nobody.
+        // A removed site accepts no messages.
         if !self.led && !sites.is_empty() {
             sites.extend(self.record.former.iter().cloned());
             sites.sort();
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(back.retire(&told), None, "a lower generation no longer holds");
         let same = Retired { generation: Generation(3), ..more.clone() };
         assert_eq!(back.retire(&same), None, "that very generation names it");
-        // Taken out by what is effective here, too: then only an older word says nothing new.
+        // The local effective spec removed it, too: then only an older notice contains nothing new.
         let mut out = record(3, &["east", "north"]);
         out.retired = Some(Generation(3));
         assert_eq!(out.retire(&more), None);

@@ -1,4 +1,4 @@
-//! What intents say of themselves, and each row of the table by which an open one ends.
+//! The properties of intents, and each way in which a pending one is resolved.
 
 use super::resolve::{
     Ending, Evidence, attested, closed_for_good, ending, ends_with, pointless, pointless_after,
@@ -201,7 +201,7 @@ fn whoever_holds_a_void_and_never_acknowledged_what_it_closes_never_will() {
     assert_eq!(end(&["east", "north"]), Ending::Again(REMOVE));
 }
 
-/// Whoever has the certificate of one site could otherwise have anything done (docs/concepts/rules.md).
+/// Otherwise an attacker with the certificate of one site could trigger any step.
 #[test]
 fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let end = |intent: &Arc<Intent>, held: &[Holds<'_>]| with(FIVE, held, |e| ending(intent, e));
@@ -217,10 +217,10 @@ fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let other = intent(4, 2, PROMOTE, &["north"]);
     let unaware = [told, ("north", &other, Applied, false), ("south", &other, Applied, false)];
     assert_eq!(end(&remove, &unaware), Ending::Voidable);
-    // Once everybody who answers holds the Void, there is nothing to do but wait.
+    // Once every agent that answers holds the Void, there is nothing to do but wait.
     let waits = |ending| matches!(ending, Ending::Wait(reason) if reason.code == Code::IntentUnresolved);
     assert!(waits(end(&remove, &[told])));
-    // Another step under an op that others do know.
+    // Another step under an op that other agents know.
     let kind = IntentKind::Remove { member: MemberId(4), learner: false };
     let changed = Arc::new(Intent { kind, ..remove.as_ref().clone() });
     assert!(waits(end(&changed, &[north, south, ("west", &changed, Open, true)])));
@@ -231,7 +231,7 @@ fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let spec = intent(5, 1, IntentKind::ActivateSpec { generation, digest, timing: None }, &["west"]);
     let told = [("west", &spec, Open, true)];
     assert!(waits(end(&spec, &told)));
-    // Whatever one site says: it is what the own file asks for.
+    // Whatever that one site reports: it is what the local file requests.
     let wished = |digest: u8| {
         with(&format!("{FIVE}\nretimed 200"), &told, |e| {
             let mut wish = e.wish.clone();
@@ -291,7 +291,7 @@ fn a_persons_word_for_a_death_counts_if_the_closing_intent_names_it() {
     assert!(!closed("unknown", &[3]));
 }
 
-/// Whoever took part is remembered by what came of it: the intent itself may have been followed by others everywhere.
+/// An activation is recognised by its effect: the intent itself may have been followed by others at every site.
 #[test]
 fn an_activation_is_over_where_somebody_holds_its_spec() {
     let (generation, digest) = (Generation(2), Digest([7; 32]));
@@ -344,7 +344,7 @@ fn a_late_copy_changes_nothing_where_its_effect_is_or_its_member_is_not() {
     assert_eq!(told(true), [true, true, false, true, true]);
 }
 
-/// East led, and has lost the record that would say whether it told anybody that a spec is in force.
+/// East led, and has lost the record that would tell whether it announced that the spec is effective.
 #[test]
 fn an_activation_that_is_in_force_nowhere_ends_without_its_executor() {
     let (generation, digest) = (Generation(2), Digest([7; 32]));
@@ -385,7 +385,7 @@ fn an_executor_is_asked_only_for_what_may_still_come() {
     assert_eq!([closes(&[&REMOVE]), closes(&[&add, &REMOVE]), closes(&[])], [false; 3]);
 }
 
-/// Of four voters three have to acknowledge a step. Before the fourth came two were enough.
+/// Of four voters three have to acknowledge a step. While there were three voters, two were enough.
 #[test]
 fn a_step_is_overtaken_once_too_few_are_left_to_acknowledge_it() {
     let four =

@@ -1,14 +1,14 @@
-//! Which voters are to have another peer URL, and what is proven of it (rule I16).
+//! Which voters get another peer URL, and whether it is verified (rule I16).
 
 use crate::federation::view::View;
 use crate::id::{MemberId, PeerUrl};
 use crate::membership::safety::PROVEN_MS;
 
-/// The wished changes: voter, new URL, and whether the agent of every other voter has reached the voter there for as long
-/// as a step asks for.
+/// The desired changes: voter, new URL, and whether the agents of all other voters have reached the voter there for as
+/// long as a step requires.
 ///
-/// etcd's peer port tells the cluster's id, but not its own member's. What proves the member is the certificate: its host
-/// is that of the slot, and the agent that probes believes only the root of the slot's own site.
+/// etcd's peer port reveals the cluster id, but not the member id. The member is proven by its certificate: the host in
+/// it is that of the slot, and the probing agent trusts only the root of the slot's own site.
 pub fn url_changes(view: &View) -> Vec<(MemberId, PeerUrl, bool)> {
     let wished = view.voters().filter_map(|m| {
         let url = m.moves_to.as_ref().filter(|url| **url != m.peer_url)?;
@@ -73,7 +73,7 @@ mod tests {
         }
         let silent = THREE.replace("member 3 north", "member 3 north unknown");
         assert_eq!(decide(&silent, &good).reason().unwrap().code, Code::UpdateUnproven);
-        // It alone: nobody else has to reach it.
+        // A learner's URL is not changed.
         assert!(
             url_changes(&view("wish east west\nmember 2 west leader\nmember 3 east learner\n", &[]))
                 .is_empty()

@@ -1,12 +1,12 @@
-//! Which spec the sites agree on, counted over the CRs that are heard now (decisions.md 1, safety.md 4).
+//! Which spec the sites agree on, counted over the CRs of the reachable sites (docs/design/agreement.md).
 
 use crate::federation::view::{SiteView, View, Wish};
 use crate::id::Digest;
 use crate::membership::quorum::quorum;
 use crate::reason::Code;
 
-/// The digest that the CRs of sites with a quorum of the voters hold, if there is one: it may become effective, whatever
-/// the CR beside the leader says.
+/// The digest that the CRs of sites with a quorum of the voters contain, if there is one: that spec may become
+/// effective, whatever the CR beside the leader contains.
 pub fn held_by_quorum(view: &View) -> Option<Digest> {
     let need = quorum(view.voters().count());
     let held = |digest: Digest| -> usize {
@@ -17,9 +17,9 @@ pub fn held_by_quorum(view: &View) -> Option<Digest> {
     digests.into_iter().find(|digest| held(*digest) >= need)
 }
 
-/// The first site of the effective spec that is heard and does not hold the spec that most of them hold, and what is wrong
-/// with it. Of two halves the one with the effective spec is right, else the one with the first site by name; a site with a
-/// spec is right before any number without one.
+/// The first reachable site of the effective spec whose CR differs from that of most others, and how it differs. Of two
+/// halves the one with the effective spec is right, else the one with the first site by name; a site with a spec
+/// outweighs any number of sites without one.
 pub fn differing<'a>(view: &'a View, wish: &Wish) -> Option<(&'a SiteView, Code)> {
     let in_wish = |site: &&SiteView| wish.slots.iter().any(|slot| slot.site == site.name);
     let heard = || view.sites.iter().filter(|site| site.heard()).filter(in_wish);

@@ -1,4 +1,4 @@
-//! Alarms of etcd: which step ends one, and when it may be taken back. etcd itself ends none, not even that of a removed member.
+//! etcd's alarms: which step resolves one, and when to disarm it. etcd disarms none, not even one of a removed member.
 
 use crate::federation::observed::{Alarm, AlarmKind, DataCheck};
 use crate::federation::view::{MemberView, View, Wish};
@@ -7,8 +7,8 @@ use crate::intent::{Operation, OperationKind};
 use crate::membership::safety;
 use crate::membership::step::StepKind;
 
-/// Whether a step may be taken while the alarm stands. With CORRUPT etcd refuses every write until the member with other data is gone;
-/// its removal is no risk for the others.
+/// Whether a step may be taken while the alarm is active. With CORRUPT etcd refuses every write until the member with
+/// different data is removed; its removal is no risk for the others.
 pub fn permits(view: &View, alarm: Alarm, kind: &StepKind) -> bool {
     let wrong = |id: MemberId| match alarm.member {
         MemberId(0) => contradicted(view).is_some_and(|m| m.id == id),
@@ -17,17 +17,17 @@ pub fn permits(view: &View, alarm: Alarm, kind: &StepKind) -> bool {
     alarm.kind == AlarmKind::Corrupt && matches!(kind, StepKind::Remove { member, .. } if wrong(*member))
 }
 
-/// The one voter whose data etcd found to differ from those of most others.
+/// The one voter whose data differ from those of most others, according to etcd.
 pub fn corrupt(view: &View) -> Option<&MemberView> {
     match view.alarms.as_slice() {
-        // etcd 3.5 finds a difference, and does not say who is wrong.
+        // etcd 3.5 detects a difference, but does not name the member.
         [Alarm { member: MemberId(0), kind: AlarmKind::Corrupt }] => contradicted(view),
         [Alarm { member, kind: AlarmKind::Corrupt }] => view.member(*member).filter(|m| !m.learner),
         _ => None,
     }
 }
 
-/// The one voter that all others contradict, who agree with each other.
+/// The one voter whose data differ from those of all others, which agree with each other.
 fn contradicted(view: &View) -> Option<&MemberView> {
     let said = |m: &MemberView| view.checks.iter().find(|c| c.member == m.id && c.as_voter);
     let others: Vec<_> = view.voters().filter(|m| view.leader != Some(m.id)).map(|m| (m, said(m))).collect();
@@ -47,12 +47,12 @@ fn contradicted(view: &View) -> Option<&MemberView> {
     }
 }
 
-/// Writes stand still until that voter is replaced. Not by a person, who would have to find it first: it goes as soon as all others are
-/// alive, which the rules ask for, and were compared.
+/// Writes are blocked until that voter is replaced. No operator is needed, who would have to find it first: it is
+/// removed as soon as all others are alive, which the rules require, and were compared.
 pub fn replacement(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
     let corrupt = corrupt(view).filter(|m| m.life.alive() && view.voters().count() > 2)?;
     let operation = |new| Operation { kind: OperationKind::ReplaceLive, source: Some(corrupt.id), new };
-    // All others differ from a leader that is wrong: they are compared under the next one.
+    // All others differ from a corrupt leader: they are compared under the next one.
     if view.leader == Some(corrupt.id) {
         let to = safety::transferee(view, wish, corrupt.site())
             .or_else(|| safety::transferee(view, wish, None))?
@@ -62,8 +62,8 @@ pub fn replacement(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
     Some((StepKind::Remove { member: corrupt.id, learner: false }, operation(None)))
 }
 
-/// The alarm that has nothing to warn of any more: its member is gone. After a CORRUPT one writes may go on only if all voters have the
-/// same data; that is also what ends one that names nobody.
+/// The alarm that can be disarmed because its member is removed. After CORRUPT writes may continue only if all voters
+/// have the same data; that also ends an alarm that names no member.
 pub fn outlived(view: &View) -> Option<Alarm> {
     let gone = |alarm: &&Alarm| match alarm.member {
         MemberId(0) => alarm.kind == AlarmKind::Corrupt,
@@ -81,7 +81,7 @@ mod tests {
     use crate::membership::scenario::Story;
     use crate::membership::step::Decision;
 
-    /// What is done in a story, and which alarm is taken back.
+    /// The step or reason in a story, and the member whose alarm is disarmed.
     fn done(facts: &str, gone: Option<Alarm>) -> (String, Option<u64>) {
         let story = Story::read(&format!("wish east west north\n{facts}"));
         let mut view = story.view();
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(step, "MoveLeader 2 ReplaceLive/1");
         let (unclear, _) = said(&format!("{two}member 3 north uncompared"));
         assert!(!unclear.starts_with("Remove") && !unclear.starts_with("MoveLeader"), "{unclear}");
-        // Each of them has data of its own: only a person can choose.
+        // Each of them has different data: only the operator can choose.
         let story = Story::read(
             "wish east west north\nmember 1 east leader\nmember 2 west different\nmember 3 north different",
         );

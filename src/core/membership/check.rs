@@ -1,5 +1,5 @@
 //! The independent check of a planned step. It shares no code with the planner: it reads the raw observations again,
-//! with arithmetic of its own, and imports only ids, raw observations and words. A plan that fails here is a bug.
+//! with arithmetic of its own, and imports only ids, raw observations and plain types. A plan that fails here is a bug.
 
 use crate::federation::member::IncarnationState;
 use crate::federation::observed::{
@@ -12,8 +12,8 @@ use crate::membership::step::StepKind;
 /// Why a step must not be taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// The own member does not lead, or its claim is old.
-    #[error("the own member does not lead")]
+    /// The local member does not lead, or its claim is old.
+    #[error("the local member does not lead")]
     NotLeader,
     /// A second learner would be added.
     #[error("a learner is listed already")]
@@ -38,13 +38,13 @@ pub enum Violation {
     /// The learner was not seen alive and equal.
     #[error("learner {0} was not seen alive and equal")]
     NotPromotable(MemberId),
-    /// The target is not what the step says.
-    #[error("member {0} is not listed as the step says")]
+    /// The target does not match the step.
+    #[error("member {0} does not match the step")]
     WrongTarget(MemberId),
     /// An alarm is active.
     #[error("an alarm is active")]
     Alarm,
-    /// Agents that are heard hold different specs.
+    /// Reachable agents hold different specs.
     #[error("agents hold different specs")]
     Drift,
     /// The URL or slot is in use.
@@ -52,11 +52,11 @@ pub enum Violation {
     UrlInUse,
 }
 
-/// What an agent said more than this long ago proves nothing (safety.md 2.2). Own constant on purpose.
+/// An observation that is older proves nothing. The constant is separate from the planner's on purpose.
 const OLD_MS: u64 = 5_000;
 const LAG: u64 = 1_000;
 
-/// Judges a step on raw observations. `overridden`: a person has set I3 or I13 aside for it.
+/// Judges a step on raw observations. `overridden`: the operator has overridden I3 or I13 for it.
 pub fn verify(
     raw: &[(SiteName, Heard)],
     me: &SiteName,
@@ -117,8 +117,8 @@ pub fn verify(
     }
 }
 
-/// What a site says of a member that it may speak for: its slot is there and its URL is the listed one. For a member that
-/// quorate did not create only the site that the spec names may speak.
+/// The report of a site on a member that it is responsible for: the slot is at that site, and the URL is the listed
+/// one. For a member that quorate did not create only the site that the spec names is responsible.
 fn spoken_for<'a>(
     site: &'a SiteObservation,
     member: &ListedMember,
@@ -186,7 +186,7 @@ impl Facts<'_> {
 
     fn removal(&self, target: &ListedMember, overridden: bool) -> Result<(), Violation> {
         let rest: Vec<&ListedMember> = self.claim.list.voters().filter(|m| m.id != target.id).collect();
-        // Whoever came last may go again: one voter was enough before.
+        // The voter that was added last may be removed again: one voter was enough before.
         let newest = self.own.record.changed.as_ref().is_some_and(|last| last.brought(target));
         let permitted = self.dead(target) || newest || self.wish.slots.len() < 2;
         if rest.is_empty() || (rest.len() == 1 && !permitted) {
@@ -205,13 +205,13 @@ impl Facts<'_> {
         if overridden {
             return Ok(());
         }
-        // Of a removed member its site may go on telling what it heard last.
+        // The site of a removed member may keep reporting its last status.
         let listed = |m: &&LocalMember| m.member.is_some_and(|id| self.claim.list.get(id).is_some());
         let mut heard =
             self.fresh().flat_map(|o| &o.members).filter(listed).filter_map(|m| m.status.as_ref());
-        // CORRUPT stops all writes until the member that it names is gone.
+        // CORRUPT blocks all writes until the member that it names is removed.
         let ends = |alarm: &Alarm| {
-            // etcd 3.5 names nobody: then it is one whose data differ.
+            // etcd 3.5 names no member: then it is one whose data differ.
             let differs = |id| self.claim.checks.iter().any(|c| c.member == id && !c.equal);
             let named = |id| if alarm.member.0 == 0 { differs(id) } else { id == alarm.member };
             alarm.kind == AlarmKind::Corrupt
@@ -248,7 +248,7 @@ mod tests {
         }
     }
 
-    /// What a planner with one rule missing would ask for; the check alone must refuse each.
+    /// Steps of a planner without one of the rules; the check alone must refuse each.
     #[test]
     fn planted_planner_bugs_are_caught_by_the_check_alone() {
         let three = "wish east west north\nmember 1 east leader\nmember 2 west\n";
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(Story::read(story).check(&remove(3)), Err(Violation::NotLeader));
     }
 
-    /// What is said of handing leadership to member 2, after a change of what each site told.
+    /// The verdict on moving leadership to member 2, after a change to the reports of the sites.
     fn told(change: impl Fn(&str, &mut Heard)) -> Result<(), Violation> {
         judged(&StepKind::MoveLeader { to: MemberId(2) }, change)
     }
@@ -449,7 +449,7 @@ mod tests {
         assert_eq!(Story::read(&format!("{five} unknown")).check(&remove(5)), Ok(()));
     }
 
-    /// The check must not lean on what it checks.
+    /// The check must not depend on what it checks.
     #[test]
     fn it_imports_nothing_of_the_planner() {
         let source = include_str!("check.rs");

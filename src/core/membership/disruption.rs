@@ -1,8 +1,8 @@
-//! Which running voter may be interrupted next: one at a time in the whole federation, under the margin rule
-//! (networking.md 9, safety.md 6), the leader last and after it has handed leadership over (rule I10).
+//! Which running voter may be restarted next: one at a time in the whole federation, under the margin rule
+//! (docs/design/rules.md), the leader last and after it has handed leadership over (rule I10).
 //!
-//! The executor grants a token; its holder restarts its member. Nothing of it is durable: a token that is forgotten is
-//! waited for as long as it could have lived.
+//! The executor grants a token; its holder restarts its member. Tokens are not persisted: a new executor waits for as
+//! long as a forgotten token could be valid.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,24 +11,28 @@ use crate::federation::view::{MemberView, View};
 use crate::id::{MemberId, SiteName, Term};
 use crate::membership::quorum::arithmetic;
 use crate::membership::safety::{i8_only_the_executor, i11_quorum_lost_hands_off};
+use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
 
-/// How long a token lives.
+/// How long a token is valid.
 pub const TOKEN_MS: u64 = 30_000;
 
-/// How long after its request the holder may still begin: the rest of the token's life is for what was begun, and for
-/// clocks that do not run alike.
+/// How long after its request the holder may still begin: the rest of the token's validity is for the restart itself,
+/// and for clocks that run at different speeds.
 pub const BEGIN_MS: u64 = 20_000;
 
-/// What an agent asks of the executor.
+/// An agent's request to the executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
     /// The voter that it wants to restart.
     pub member: MemberId,
+    /// The restart is not needed yet: the host may evict the member in its turn ([`super::spare`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spare: bool,
 }
 
-/// The executor's yes.
+/// The executor's permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrainGrant {
@@ -38,14 +42,15 @@ pub struct DrainGrant {
     pub begin_ms: u64,
 }
 
-/// A token that is out.
+/// A granted token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Token {
     member: MemberId,
     site: Option<SiteName>,
-    /// Own clock.
+    /// Local clock. With `spare` it moves on as long as the host may evict the member.
     granted_at: u64,
-    /// What the member ran with then.
+    spare: bool,
+    /// The options that the member ran with then.
     before: Option<EtcdOptions>,
 }
 
@@ -53,25 +58,31 @@ struct Token {
 #[derive(Debug, Default)]
 pub struct Tokens {
     out: Option<Token>,
-    /// When the last token came back, own clock.
+    /// When the last token was returned, local clock.
     freed_at: Option<u64>,
-    /// The term in which the own member leads, and since when, own clock.
+    /// The term in which the local member leads, and since when, local clock.
     leads: Option<(Term, u64)>,
+    /// Since when a step waits until no host may evict a member, local clock.
+    held_at: Option<u64>,
 }
 
 impl Tokens {
-    /// Looks who is back. To be called with each fresh view.
+    /// Checks whether the token's member is back. To be called with each fresh view.
     pub fn note(&mut self, view: &View, now: u64) {
         if !view.own_leads {
             self.leads = None;
         } else if self.leads.is_none_or(|(term, _)| term != view.term) {
             self.leads = Some((view.term, now));
         }
-        let Some(token) = &self.out else { return };
+        let Some(token) = &mut self.out else { return };
+        if token.spare && view.member(token.member).is_some_and(|m| m.admitted) {
+            // When the host may no longer evict it, a pod may just be terminating.
+            token.granted_at = now.saturating_sub(BEGIN_MS);
+        }
         let over = now.saturating_sub(token.granted_at) >= TOKEN_MS;
         let back = match view.member(token.member) {
-            // It was restarted, or the holder let the token lapse.
-            // One that its host may still take away is not back, however long ago that was permitted.
+            // Back means restarted, or that the holder let the token expire. A member that its host may still evict is
+            // not back, however long ago that was permitted.
             Some(m) if m.admitted => false,
             Some(m) if m.life.alive() => over || (m.options.is_some() && m.options != token.before),
             Some(m) => m.life.dead(),
@@ -83,13 +94,33 @@ impl Tokens {
         }
     }
 
-    /// The restart that holds up everything else while its token lives.
+    /// The restart that blocks everything else while its token is valid.
     pub fn running(&self, now: u64) -> Option<Reason> {
-        let token = self.out.as_ref().filter(|token| now.saturating_sub(token.granted_at) < TOKEN_MS)?;
+        let lives = |token: &&Token| !token.spare && now.saturating_sub(token.granted_at) < TOKEN_MS;
+        let token = self.out.as_ref().filter(lives)?;
         Some(Reason::new(Code::RestartRunning).member(token.member).maybe_site(token.site.as_ref()))
     }
 
-    /// Grants the token for a voter, or says what stands against it. `busy`: a membership step runs or is planned.
+    /// For how long the local member has been leader, ms.
+    pub fn led_ms(&self, now: u64) -> u64 {
+        self.leads.map_or(0, |(_, since)| now.saturating_sub(since))
+    }
+
+    /// Delays a step while a host may evict a member. The site that has permitted the eviction sees that a step is due
+    /// and forbids it again; a site that does not is waited for as long as a token is valid.
+    pub fn held(&mut self, decision: Decision, view: &View, now: u64) -> Decision {
+        let admitted = view.members.iter().find(|m| m.admitted);
+        let Some(m) = admitted.filter(|_| matches!(decision, Decision::Step(_))) else {
+            self.held_at = None;
+            return decision;
+        };
+        if now.saturating_sub(*self.held_at.get_or_insert(now)) >= TOKEN_MS {
+            return decision;
+        }
+        Decision::Wait(Reason::new(Code::RestartRunning).member(m.id).maybe_site(m.site()))
+    }
+
+    /// Grants the token for a voter, or returns what blocks it. `busy`: a membership step runs or is planned.
     pub fn grant(
         &mut self,
         view: &View,
@@ -106,28 +137,29 @@ impl Tokens {
             let reason = Reason::new(Code::RestartRunning).member(token.member);
             return Err(reason.maybe_site(token.site.as_ref()));
         }
-        // An executor that knows of no token sees the one that another has given.
+        // An executor without a token sees the one that another executor has granted.
         if let Some(other) = view.members.iter().find(|other| other.admitted && other.id != m.id) {
             return Err(Reason::new(Code::RestartRunning).member(other.id).maybe_site(other.site()));
         }
         nothing_in_flight(view, busy)?;
-        // What is down already is not interrupted by a restart; and of one voter everybody knows that it pauses.
+        // A restart interrupts no member that is down already; and with a single voter a pause is expected.
         if m.life.alive() && voters > 1 {
             self.margin(view, m, now)?;
         }
         let before = m.options.clone();
-        self.out = Some(Token { member: m.id, site: m.site().cloned(), granted_at: now, before });
+        let spare = request.spare;
+        self.out = Some(Token { member: m.id, site: m.site().cloned(), granted_at: now, spare, before });
         Ok(DrainGrant { term: view.term, begin_ms: BEGIN_MS })
     }
 
     fn margin(&self, view: &View, m: &MemberView, now: u64) -> Result<(), Reason> {
-        // The executor before may have granted a token just before it lost the lead.
-        let led = self.leads.map_or(0, |(_, since)| now.saturating_sub(since));
+        // The previous executor may have granted a token just before it lost leadership.
+        let led = self.led_ms(now);
         if led < TOKEN_MS {
             return Err(Reason::new(Code::TokenUnsure).numbers(led, TOKEN_MS));
         }
         let about = |code: Code| Reason::new(code).member(m.id).maybe_site(m.site());
-        // What is back has to reach everybody again before the next one goes, as after a change (rule I13).
+        // A restarted voter has to reach all others again before the next restart, as after a change (rule I13).
         let rested = self.freed_at.map_or(view.settle_ms, |at| now.saturating_sub(at));
         if rested < view.settle_ms {
             return Err(Reason::new(Code::TooSoon).numbers(rested, view.settle_ms));
@@ -156,11 +188,11 @@ fn nothing_in_flight(view: &View, busy: bool) -> Result<(), Reason> {
     if busy { Err(Code::StepsFirst.into()) } else { Ok(()) }
 }
 
-/// What a voter is restarted with next on the way from its own options to the effective ones; its own ones if there is
-/// nothing to do now. The version stays: another one is an upgrade, and no matter of a restart alone.
+/// The options for the next restart of a voter on the way to the effective ones; its own ones if there is nothing to do
+/// now. The version stays: another one is an upgrade, which takes more than a restart.
 ///
-/// Timers change in an order in which no leader's heartbeat ever comes too seldom for a follower: a larger election
-/// timeout on all voters first, then the heartbeat; a smaller one only after the heartbeat (networking.md 7).
+/// Timers change in an order in which the heartbeats of any leader always suffice for its followers: a larger election
+/// timeout on all voters first, then the heartbeat; a smaller one only after the heartbeat (docs/concepts/distance.md).
 #[expect(clippy::needless_pass_by_value, reason = "whoever asks makes the iterator for this one question")]
 pub fn next_options<'a>(
     own: &EtcdOptions,
@@ -187,7 +219,7 @@ pub fn next_options<'a>(
     }
 }
 
-/// What a listed voter is to be restarted with now; none if there is nothing to do for it, or its own options are not
+/// The options with which a listed voter is to be restarted now; none if no restart is due, or its own options are not
 /// known.
 pub fn due(view: &View, effective: &EtcdOptions, member: MemberId) -> Option<EtcdOptions> {
     let own = view.member(member).filter(|m| !m.learner)?.options.as_ref()?;
@@ -196,7 +228,7 @@ pub fn due(view: &View, effective: &EtcdOptions, member: MemberId) -> Option<Etc
     (next != *own).then_some(next)
 }
 
-/// Whether the leader is the only voter with something to do now: then it hands leadership over first.
+/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first.
 pub fn leader_is_next(view: &View, effective: &EtcdOptions) -> bool {
     let Some(leader) = view.leader else { return false };
     let now = arithmetic(view);
@@ -204,7 +236,7 @@ pub fn leader_is_next(view: &View, effective: &EtcdOptions) -> bool {
     now.alive > now.quorum && view.voters().all(|m| due(m) == (m.id == leader))
 }
 
-/// A voter that does not run with the effective options yet, whatever stands against its restart.
+/// A voter that does not run with the effective options yet, even if its restart is blocked.
 pub fn outdated<'a>(view: &'a View, effective: &EtcdOptions) -> Option<&'a MemberView> {
     let current = |own: &EtcdOptions| effective.beside(own) == *own;
     view.voters().find(|m| m.restart || m.options.as_ref().is_some_and(|own| !current(own)))
@@ -278,7 +310,7 @@ mod tests {
     fn ask(story: &str, tokens: &mut Tokens, member: u64, now: u64) -> Result<(), Code> {
         let view = Story::read(story).view();
         tokens.note(&view, now);
-        let request = DrainRequest { member: MemberId(member) };
+        let request = DrainRequest { member: MemberId(member), spare: false };
         tokens.grant(&view, request, false, now).map(drop).map_err(|reason| reason.code)
     }
 
@@ -309,7 +341,7 @@ mod tests {
         assert_eq!(ask(THREE, &mut settled(), 1, now), Err(Code::LeaderInTheWay));
         assert_eq!(ask(THREE, &mut settled(), 9, now), Err(Code::IdRemoved));
         let view = Story::read(THREE).view();
-        let busy = settled().grant(&view, DrainRequest { member: MemberId(2) }, true, now);
+        let busy = settled().grant(&view, DrainRequest { member: MemberId(2), spare: false }, true, now);
         assert_eq!(busy.unwrap_err().code, Code::StepsFirst);
         let two = "wish east west north\nmember 1 east leader\nmember 2 west\n";
         assert_eq!(ask(two, &mut settled(), 2, now), Err(Code::NoSlack), "of two voters none may stop");
@@ -332,12 +364,12 @@ mod tests {
         let now = TOKEN_MS;
         let mut tokens = settled();
         assert_eq!(ask(THREE, &mut tokens, 2, now), Ok(()));
-        // Down and not back: nobody else, however long.
+        // Down and not back: no other voter, however long it takes.
         let down = THREE.replace("member 2 west", "member 2 west unknown");
         tokens.note(&Story::read(&down).view(), now + 2 * TOKEN_MS);
         assert_eq!(ask(&down, &mut tokens, 3, now + 2 * TOKEN_MS), Err(Code::RestartRunning));
         assert!(tokens.running(now + 2 * TOKEN_MS).is_none(), "but nothing else is held up that long");
-        // Back with other options; the next one waits until everybody has reached it again.
+        // Back with other options; the next one waits until all members have reached it again.
         let mut view = Story::read(THREE).view();
         let back = now + 2 * TOKEN_MS + 1;
         view.members[1].options.as_mut().unwrap().quota_bytes += 1;
@@ -361,19 +393,45 @@ mod tests {
         let now = TOKEN_MS;
         let mut away = Story::read(THREE).view();
         away.members[1].admitted = true;
-        let grant = |member| settled().grant(&away, DrainRequest { member: MemberId(member) }, false, now);
+        let grant = |member| {
+            settled().grant(&away, DrainRequest { member: MemberId(member), spare: false }, false, now)
+        };
         let reason = grant(3).unwrap_err();
         assert_eq!((reason.code, reason.member), (Code::RestartRunning, Some(MemberId(2))));
         assert!(grant(2).is_ok(), "it asks once more");
-        // However long ago that was: it is back when its host lets go of it, and only then the others wait for it.
+        // However long ago that was: it is back once its host may no longer evict it, and only then the others wait.
         let mut tokens = settled();
         assert_eq!(ask(THREE, &mut tokens, 2, now), Ok(()));
         assert!(tokens.running(now + TOKEN_MS).is_none() && tokens.running(now + TOKEN_MS - 1).is_some());
         tokens.note(&away, now + 2 * TOKEN_MS);
         assert_eq!(ask(THREE, &mut tokens, 3, now + 3 * TOKEN_MS), Err(Code::TooSoon));
         let view = Story::read(&THREE.replace("member 2 west", "member 2 west unknown")).view();
-        let reason = settled().grant(&view, DrainRequest { member: MemberId(3) }, false, now).unwrap_err();
+        let reason = settled()
+            .grant(&view, DrainRequest { member: MemberId(3), spare: false }, false, now)
+            .unwrap_err();
         assert_eq!((reason.have, reason.need), (2, 3), "{reason}");
+    }
+
+    #[test]
+    fn whoever_may_go_unasked_holds_up_steps_only_until_its_host_is_bound() {
+        let now = TOKEN_MS;
+        let (mut tokens, view) = (settled(), Story::read(THREE).view());
+        let request = DrainRequest { member: MemberId(2), spare: true };
+        assert!(tokens.grant(&view, request, false, now).is_ok());
+        assert!(tokens.running(now).is_none(), "nothing else has to wait for it");
+        let mut away = view.clone();
+        away.members[1].admitted = true;
+        let step = || Decision::Step(Box::new(crate::membership::plan::snapshot(&view)));
+        let waits = |decision: &Decision| decision.reason().map(|reason| reason.member);
+        let later = now + 10 * TOKEN_MS;
+        tokens.note(&away, later);
+        assert_eq!(waits(&tokens.held(step(), &away, later)), Some(Some(MemberId(2))));
+        assert!(tokens.held(step(), &away, later + TOKEN_MS).step().is_some(), "its agent does not answer");
+        assert!(tokens.held(step(), &view, later).step().is_some());
+        // No longer evictable: its pod may just be terminating.
+        assert_eq!(ask(THREE, &mut tokens, 3, later + 1), Err(Code::RestartRunning));
+        assert_eq!(ask(THREE, &mut tokens, 3, later + TOKEN_MS - BEGIN_MS), Err(Code::TooSoon));
+        assert_eq!(ask(THREE, &mut tokens, 3, later + TOKEN_MS), Ok(()));
     }
 
     #[test]

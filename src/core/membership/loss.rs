@@ -1,4 +1,4 @@
-//! What if: the arithmetic and the planner on a view in which sites, zones or members are lost. Pure; `quorate simulate`.
+//! What-if analysis for `quorate simulate`: arithmetic and planner on a view with sites, zones or members lost. Pure.
 
 use serde::Serialize;
 
@@ -31,27 +31,27 @@ impl std::fmt::Display for Loss {
     }
 }
 
-/// Nothing of that kind takes part.
+/// No member belongs to the loss.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no member is in {0}")]
 pub struct Unknown(pub Loss);
 
-/// What would be.
+/// The state after a loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outlook {
     /// Now.
     pub before: Arithmetic,
     /// After the loss.
     pub after: Arithmetic,
-    /// Writes would go on.
+    /// Writes would continue.
     pub writable: bool,
     /// The members that would be lost, learners included.
     pub lost: Vec<MemberId>,
     /// The raft leader is among them: there is an election first.
     pub election: bool,
-    /// What quorate would do while nobody says that they are gone for good.
+    /// What quorate would do until the operator declares the members lost.
     pub silent: (Vec<Planned>, Decision),
-    /// What it would do if a person listed the lost members in `lostMembers`; none while writes have stopped.
+    /// What it would do if the operator listed the lost members in `lostMembers`; none while writes have stopped.
     pub declared: Option<(Vec<Planned>, Decision)>,
     /// What a second loss would do.
     pub second: Vec<Second>,
@@ -65,11 +65,11 @@ pub struct Second {
     pub what: String,
     /// The arithmetic after both.
     pub arithmetic: Arithmetic,
-    /// Writes would go on.
+    /// Writes would continue.
     pub writable: bool,
 }
 
-/// Loses all of it at once.
+/// Simulates all losses at the same time.
 ///
 /// # Errors
 /// The first loss that no member belongs to.
@@ -134,7 +134,7 @@ fn lose(model: &mut View, loss: &Loss) -> Option<()> {
     hit.then_some(())
 }
 
-/// A lost leader is followed by the alive voter that is closest, if a majority is left to elect it.
+/// A lost leader is replaced by the alive voter with the smallest lag, if a majority is left to elect it.
 fn elect(model: &mut View) {
     if arithmetic(model).margin() < 0 {
         (model.leader, model.own_leads) = (None, false);

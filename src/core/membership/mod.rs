@@ -13,6 +13,7 @@ pub mod quorum;
 pub mod safety;
 #[cfg(test)]
 pub(crate) mod scenario;
+pub mod spare;
 pub mod step;
 #[cfg(test)]
 mod worlds;

@@ -1,16 +1,16 @@
-//! Where leadership belongs: at the voter that is nearest to a majority (networking.md 7). A write waits for the round
-//! trip to the voter whose acknowledgement completes the majority; which one that is follows from who leads.
+//! Which voter should lead: the one that is nearest to a majority (docs/concepts/distance.md). A write waits for the
+//! round trip to the voter whose acknowledgement completes the majority; which one that is depends on the leader.
 
 use crate::federation::view::{MemberView, View};
 use crate::id::MemberId;
 
-/// Another leader must be better by so much, percent: a hand-over costs every client a moment.
+/// Another leader must be better by this percentage: moving leadership interrupts every client for a moment.
 pub const WORTH_PERCENT: u64 = 30;
 
-/// And by so much, microseconds. Within a site or a zone the disk decides how long a write takes, not the way.
+/// And by so many microseconds. Within a site or a zone the duration of a write depends on the disk, not on distance.
 pub const WORTH_US: u32 = 1_000;
 
-/// How long a commit waits for others if this voter leads, microseconds; none while a distance is not known.
+/// How long a commit waits for other voters if this one leads, microseconds; none while a distance is unknown.
 pub fn commit_us(view: &View, leader: &MemberView) -> Option<u32> {
     let here = leader.site()?;
     let others = view.voters().filter(|m| m.id != leader.id);
@@ -23,8 +23,8 @@ pub fn commit_us(view: &View, leader: &MemberView) -> Option<u32> {
     }
 }
 
-/// The voter that had better lead, if that is worth a hand-over. Only where it can be acted on, and only while nothing
-/// is missing: whoever leads well with everybody there may not with somebody away.
+/// The voter that should lead instead, if that is worth a hand-over. Only where it can be acted on, and only while no
+/// voter is missing: the best leader of all voters may not be the best one of fewer.
 pub fn better(view: &View) -> Option<MemberId> {
     let leader = view.leader.and_then(|id| view.member(id)).filter(|_| view.own_leads)?;
     if view.learners().next().is_some() || !view.voters().all(|m| m.life.alive()) {
@@ -38,15 +38,14 @@ pub fn better(view: &View) -> Option<MemberId> {
     clear.then_some(best)
 }
 
-/// Watches whether the same voter would have led better for long enough.
+/// Tracks whether the same voter has been the better leader for long enough.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Patience {
     since: Option<(u64, MemberId)>,
 }
 
 impl Patience {
-    /// Takes note of a judgement; the voter that leadership should go to once every judgement of the last `after_ms` named
-    /// it.
+    /// Records a judgement. Returns the voter that should lead once all judgements of the last `after_ms` named it.
     pub fn note(&mut self, now_ms: u64, after_ms: u64, better: Option<MemberId>) -> Option<MemberId> {
         self.since = better.map(|to| match self.since {
             Some((at, same)) if same == to => (at, same),

@@ -1,5 +1,5 @@
-//! The planner: from the view to the next step towards the wish. Total: a step, a wait or a refusal, each with a
-//! typed reason.
+//! The planner: from the view to the next step towards the desired state. Total: it returns a step, a wait or a
+//! refusal, each with a typed reason.
 
 use crate::federation::observed::{DataCheck, ListedMember, MemberList, SiteObservation, SlotOffer};
 use crate::federation::view::{LearnerTrack, Life, MemberView, Pending, SiteView, View, Wish};
@@ -12,7 +12,7 @@ use crate::membership::{alarm, disruption};
 use crate::reason::{Code, Reason};
 use crate::recovery;
 
-/// A learner without progress for five minutes blocks everybody else's join and is dropped (safety.md 5).
+/// A learner without progress for five minutes blocks all other joins and is removed.
 pub const STUCK_LEARNER_MS: u64 = 300_000;
 
 /// The next step, or why there is none.
@@ -39,7 +39,8 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
     if let Some((kind, operation)) = divergent(view).or_else(|| alarm::replacement(view, wish)) {
         return judge(view, wish, kind, operation);
     }
-    // Data are compared for a step that needs it, with which I15 is judged again: a large member that reads all of them stops its writes.
+    // Data are compared only for a step that needs it, with which I15 is judged again: a large member blocks its writes
+    // while it reads all data.
     if let Err(reason) = safety::i15_settled(view)
         && reason.code != Code::DataUnproven
     {
@@ -73,7 +74,7 @@ fn missing(view: &View, m: &MemberView) -> Reason {
     Reason::new(code).member(m.id).maybe_site(m.site())
 }
 
-/// Judges a step: every rule, then the arithmetic. A wait for something that passes is told apart from a refusal.
+/// Judges a step: every rule, then the arithmetic. A wait that ends by itself is distinguished from a refusal.
 fn judge(view: &View, wish: &Wish, kind: StepKind, operation: Operation) -> Decision {
     let proposed = Proposed { view, wish, kind: &kind, operation };
     match proposed.permitted() {
@@ -86,7 +87,7 @@ fn judge(view: &View, wish: &Wish, kind: StepKind, operation: Operation) -> Deci
     }
 }
 
-/// Some refusals name their own cure: move the leader, take a backup.
+/// Some refusals have a known remedy: move the leader, take a backup.
 fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
     let cure = match reason.code {
         Code::LeaderInTheWay => {
@@ -117,7 +118,7 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
     }
 }
 
-/// The step that takes a backup, because another one needs it fresh (rule I17).
+/// The step that takes a backup, because another one needs a recent one (rule I17).
 pub fn snapshot(view: &View) -> Step {
     let operation = Operation { kind: OperationKind::Backup, source: None, new: None };
     let now = arithmetic(view);
@@ -159,13 +160,13 @@ fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::
     }
 }
 
-/// A changed spec becomes effective when the sites of a quorum of the voters and more than half of the new spec's
-/// sites hold it (safety.md 4). It comes before anything else: what follows must follow the effective spec.
+/// A changed spec becomes effective when the sites of a quorum of the voters and more than half of the new spec's sites
+/// hold it (docs/design/agreement.md). It comes first, since all other steps must follow the effective spec.
 fn activation(view: &View, wish: &Wish) -> Option<Decision> {
     if let Some(pending) = &wish.pending {
         return Some(activate(view, wish, pending));
     }
-    // Other timers are no reason to hold anything up: without agreement they wait.
+    // Other timers alone must not block anything: without agreement they wait.
     let retimed = activate(view, wish, wish.retimed.as_ref()?);
     matches!(retimed, Decision::Step(_)).then_some(retimed)
 }
@@ -174,7 +175,7 @@ fn activate(view: &View, wish: &Wish, pending: &Pending) -> Decision {
     if pending.other_cluster {
         return Decision::Refuse(Reason::new(Code::AdoptOtherCluster).maybe_site(pending.adopts.as_ref()));
     }
-    // Without its site nobody could speak for a foreign member: it would stay listed, unknown for ever.
+    // Without its site no agent could report on an external member: it would stay listed as unknown permanently.
     if let (None, Some(m)) = (&pending.adopts, view.members.iter().find(|m| m.external())) {
         return Decision::Refuse(Reason::new(Code::AdoptUnfinished).member(m.id).maybe_site(m.site()));
     }
@@ -196,8 +197,9 @@ fn activate(view: &View, wish: &Wish, pending: &Pending) -> Decision {
     judge(view, wish, kind, operation)
 }
 
-/// A promoted voter whose data differ goes at once: it was empty or foreign (rule I9, backup.md 1.7). Of one that was equal before nobody
-/// knows whether it or the leader is right; and if others differ too, it is the leader that is alone.
+/// A promoted voter whose data differ is removed immediately: it was empty or had data of another etcd (rule I9). If it
+/// was equal before, it is unknown whether it or the leader is right; and if others differ too, it is the leader that
+/// differs.
 fn divergent(view: &View) -> Option<(StepKind, Operation)> {
     let promoted = safety::last_promoted(view)?;
     let differs = view.checks.iter().any(|c| c.member == promoted && c.as_voter && !c.equal && !c.was_equal);
@@ -214,7 +216,7 @@ fn remove(member: &MemberView, kind: OperationKind) -> (StepKind, Operation) {
 fn goal(view: &View, wish: &Wish) -> Goal {
     if let Some(learner) = view.learners().next() {
         let goal = with_learner(view, wish, learner);
-        // A promotion that has to wait must not hold up the removal of a dead voter: it may be waiting for just that.
+        // A promotion that has to wait must not block the removal of a dead voter: it may be waiting for just that.
         return match (&goal, dead_voter(view, wish)) {
             (Goal::Step(kind @ StepKind::Promote { .. }, operation), Some((remove, why)))
                 if (Proposed { view, wish, kind, operation: *operation }).permitted().is_err() =>
@@ -233,7 +235,7 @@ fn goal(view: &View, wish: &Wish) -> Goal {
     let n = view.voters().count();
     let open = || wish.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
     let extra = extras(view, wish).max_by_key(|m| departure_order(view, m));
-    // Add before remove, but never more than one voter above the wish; or all of them, if everything moves.
+    // Add before remove, but never more than one voter above the desired number; or all of them, if everything moves.
     if open().next().is_some() && (n <= wish.slots.len() || safety::everything_moves(view, wish)) {
         return fill(view, wish, n, extra);
     }
@@ -263,7 +265,7 @@ fn goal(view: &View, wish: &Wish) -> Goal {
     }
 }
 
-/// Rule I10: the leader is restarted last, and not as leader.
+/// Rule I10: the leader is restarted last, after it has handed leadership over.
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
     let due = disruption::leader_is_next(view, &wish.options);
     let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
@@ -293,8 +295,8 @@ fn extras<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = &'a Member
     safety::leaving(view, wish)
 }
 
-/// A move is past its first removal and the new voters are all there: it only goes on forward (safety.md 5), so a spec
-/// that waits for its activation waits a little longer. With a voter missing people may want anything.
+/// A move has passed its first removal and the new voters are all there: it only continues forward, so a spec that
+/// waits for its activation waits a little longer. With a voter missing, the operator may need another spec.
 fn only_forward(view: &View, wish: &Wish) -> bool {
     let removed = safety::last_change(view).is_some_and(|change| {
         matches!(change.kind, IntentKind::Remove { .. })
@@ -304,7 +306,7 @@ fn only_forward(view: &View, wish: &Wish) -> bool {
     removed && complete && extras(view, wish).next().is_some() && view.voters().all(|m| m.life.alive())
 }
 
-/// Who goes first: dead before unknown before alive, from the most loaded site, the leader last (safety.md 5).
+/// The order of removal: dead before unknown before alive, from the site with most voters, the leader last.
 fn departure_order(view: &View, m: &MemberView) -> (u8, usize, bool, std::cmp::Reverse<MemberId>) {
     let rank = match m.life {
         Life::DeadAttested | Life::DeadDeclared => 2,
@@ -315,13 +317,13 @@ fn departure_order(view: &View, m: &MemberView) -> (u8, usize, bool, std::cmp::R
     (rank, load, view.leader != Some(m.id), std::cmp::Reverse(m.id))
 }
 
-/// One learner at a time: promote it, wait for it, or drop it.
+/// One learner at a time: promote it, wait for it, or remove it.
 fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
     let duplicate = view.voters().any(|m| m.slot == learner.slot);
     let different = view.checks.iter().any(|c| c.member == learner.id && !c.equal);
     let stuck =
         view.learner.is_some_and(|track| track.member == learner.id && track.stalled_ms >= STUCK_LEARNER_MS);
-    // Its agent is heard and runs another incarnation in that slot: nobody will ever start this id.
+    // Its agent is reachable and runs another incarnation in that slot: this id will never be started.
     let orphan = learner.site().and_then(|site| view.heard(site)).is_some_and(|o| {
         o.offers
             .iter()
@@ -329,7 +331,7 @@ fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
             && !o.members.iter().any(|m| m.member == Some(learner.id))
             && view.since_change_ms > ORPHAN_MS
     });
-    // It can never vote there, and while it is listed nobody else can join.
+    // It can never vote there, and while it is listed no other member can join.
     let far = |site: &SiteName| safety::too_far(view, site).is_some();
     let better = |slot: &Slot| open_slot(view, slot) && !far(&slot.site) && offer(view, slot).is_some();
     let displaced = learner.site().is_some_and(far) && wish.slots.iter().any(better);
@@ -349,11 +351,11 @@ fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
     Goal::Step(StepKind::Promote { member: learner.id }, operation)
 }
 
-/// An agent binds a new id to its incarnation within a second or two of hearing of it; this is much more.
+/// An agent binds a new id to its incarnation within a second or two after it is listed; this is much more.
 const ORPHAN_MS: u64 = 60_000;
 
-/// A dead voter goes if there are more voters than wanted, if its replacement is ready or coming, or if two are dead:
-/// with no place for a new one it stays listed, the margin is the same (safety.md 5).
+/// A dead voter is removed if there are more voters than desired, if its replacement is ready or joining, or if two are
+/// dead. Without a place for a new one it stays listed: the margin is the same.
 fn dead_voter(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
     let dead = || view.voters().filter(|m| m.life.dead());
     let first = dead().max_by_key(|m| (!wanted(wish, m), replacement_ready(view, wish, m), m.id))?;
@@ -368,7 +370,7 @@ fn replacement_ready(view: &View, wish: &Wish, dead: &MemberView) -> bool {
     wish.slots.iter().filter(|slot| free(slot)).any(|slot| offer(view, slot).is_some())
 }
 
-/// The even state is left backwards when the new voter fell silent (rule I12), unless the next one can come.
+/// An even state is left backwards if the new voter became unreachable (rule I12), unless the next one can join.
 fn roll_back(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
     let forward = || {
         view.voters().count() >= wish.slots.len()
@@ -390,13 +392,13 @@ fn offer<'a>(view: &'a View, slot: &Slot) -> Option<&'a SlotOffer> {
     view.heard(&slot.site)?.offers.iter().find(|offer| offer.slot == *slot)
 }
 
-/// A voter that was started before it could know the peer roots of a site.
+/// A voter that was started before it could know the peer CA roots of a site.
 fn stranger<'a>(view: &'a View, site: &SiteName) -> Option<&'a MemberView> {
     let distrusts = |m: &&MemberView| m.options.as_ref().is_some_and(|options| options.distrusts(site));
     view.voters().filter(|m| !m.life.dead()).find(distrusts)
 }
 
-/// Adds a learner for an open slot; in the same site as the voter that will go, if there is one.
+/// Adds a learner for an open slot; at the site of the voter that will be removed, if there is one.
 fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal {
     let open = wish.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
     let resting = |slot: &Slot| view.backing_off.iter().find(|(s, _)| s == slot);
@@ -416,12 +418,12 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
     if let Some((_, ms)) = resting(slot) {
         return Goal::Wait(Reason::new(Code::TooSoon).site(&slot.site).numbers(0, *ms));
     }
-    // Its learner would be refused by everybody's peer port, and dropped after five minutes.
+    // Peer ports would refuse its learner, which would be removed after five minutes.
     if let Some(m) = stranger(view, &slot.site) {
         let waits = || Goal::Wait(Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()));
         return hand_over_to_restart(view, wish).unwrap_or_else(waits);
     }
-    // etcd refuses every add unless q(n + 1) voters are connected (etcd-facts.md 5): asking would only use up numbers.
+    // Unless q(n + 1) voters are connected etcd refuses every add (docs/design/etcd.md): trying would use up numbers.
     if n > 1 && arithmetic(view).alive < quorum(n + 1) {
         return view
             .voters()
@@ -443,17 +445,17 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
 pub struct Planned {
     /// The step.
     pub step: Step,
-    /// What the step waits for now; empty = it could be taken as soon as the one before is settled.
+    /// What the step waits for now; empty = it can be taken as soon as the previous one is settled.
     pub waits: Vec<Reason>,
-    /// The slot of the member that it is about.
+    /// The slot of the member that it concerns.
     pub place: Option<Slot>,
-    /// That member is not listed yet: its id in the step is made up.
+    /// That member is not listed yet: its id in the step is a placeholder.
     pub invented: bool,
-    /// What a person should know of the state that it leaves.
+    /// What users should know of the state after it.
     pub remarks: Vec<Remark>,
 }
 
-/// What a person should know of the state between two steps.
+/// What users should know of the state between two steps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remark {
     /// The number of voters is even (rule I12).
@@ -493,11 +495,11 @@ fn remarks(model: &View, step: &Step) -> Vec<Remark> {
     even.into_iter().chain((!risky.is_empty()).then_some(Remark::AtRisk(risky))).collect()
 }
 
-/// A bound for plans: the longest sensible way (5 voters from two sites to two others) has about 40 steps.
+/// An upper bound for plans: the longest sensible one (5 voters from two sites to two others) has about 40 steps.
 const MAX_STEPS: usize = 64;
 
-/// `next`, iterated on a model in which every step succeeds, every wait passes, and every site that is heard, or was
-/// never asked before, does its part: for people.
+/// `next`, iterated on a model in which every step succeeds, every wait ends, and every site that is reachable, or was
+/// never asked before, does its part: for display.
 pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
     let mut model = view.clone();
     let mut wish = wish.clone();
@@ -533,8 +535,8 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
     }
 }
 
-/// Lets another site do what is waited for: hold the new spec, offer its slot. A site that was heard before and is silent
-/// now does nothing. True if the model moved on.
+/// Lets another site do what the plan waits for: hold the new spec, offer its slot. A site that has become unreachable
+/// does nothing. True if the model changed.
 fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
     match reason.code {
         Code::ActivationPending | Code::SpecDrift => {
@@ -580,7 +582,7 @@ fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
     }
 }
 
-/// What a site that will do its part says; none for one that has fallen silent.
+/// The observation of a site that will do its part; none for one that has become unreachable.
 fn willing<'a>(model: &'a mut View, name: &SiteName) -> Option<&'a mut SiteObservation> {
     use std::sync::Arc;
     let known = model.sites.iter().position(|site| site.name == *name);
@@ -597,7 +599,7 @@ fn willing<'a>(model: &'a mut View, name: &SiteName) -> Option<&'a mut SiteObser
     Some(Arc::make_mut(observation))
 }
 
-/// Lets everything that only needs time pass. Who is alive stays as it is.
+/// Lets everything happen that only needs time. Which members are alive stays as it is.
 fn settle(model: &mut View, wish: &mut Wish) {
     model.since_change_ms = model.settle_ms; // enough for I13, too little for a roll-back
     wish.restarting = None;
@@ -701,7 +703,7 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
         }
         StepKind::MoveLeader { to } => {
             model.leader = Some(*to);
-            // Where it belongs is measured anew by whoever leads then.
+            // The agent of the next leader measures again which voter should lead.
             wish.leader = None;
         }
         StepKind::ActivateSpec { generation, .. } => {
@@ -723,7 +725,7 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
     remember(model, step);
 }
 
-/// The own record would hold the step as its last change: replacements are told apart by it.
+/// The local record would hold the step as its last change: replacements are recognised by it.
 fn remember(model: &mut View, step: &Step) {
     use crate::intent::Change;
     use std::sync::Arc;
@@ -738,7 +740,7 @@ fn remember(model: &mut View, step: &Step) {
     }
 }
 
-/// What the rules say of a step that was not planned just now: an open intent that is to be repeated.
+/// The verdict of the rules on a step that was not planned just now: a pending intent that is to be repeated.
 pub fn judge_step(view: &View, wish: &Wish, kind: &StepKind, operation: Operation) -> Result<(), Reason> {
     Proposed { view, wish, kind, operation }.permitted()
 }

@@ -1,5 +1,5 @@
-//! What a changed file would bring about: the planner on the present view with another wish. Nothing is done, and nobody
-//! is asked.
+//! What a changed file would bring about: the planner on the current view with another desired state. Nothing is
+//! changed, and no other agent is asked.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::membership::safety::PROVEN_MS;
 use crate::node;
 use crate::reason::Code;
 
-/// A spec that is not in force, with what follows from it.
+/// A spec that is not applied yet, with what follows from it.
 #[derive(Debug, Clone, Copy)]
 pub struct Draft<'a> {
     /// The spec.
@@ -23,7 +23,7 @@ pub struct Draft<'a> {
     pub layout: &'a Layout,
 }
 
-/// View and wish as they would be as soon as this site held the draft.
+/// View and desired state as they would be as soon as this site held the draft.
 pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
     let Draft { spec, digest, layout } = draft;
     let (mut view, mut wish) = (view.clone(), wish.clone());
@@ -61,8 +61,8 @@ pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
     (view, wish)
 }
 
-/// While all is calm members are probed seldom, and the rows of the matrix are old. A wish makes everybody probe each second:
-/// they are young again before the first step.
+/// Members of an idle cluster are probed rarely, so the rows of the connectivity matrix are old. A pending change makes
+/// all agents probe every second: the rows are fresh before the first step.
 fn probed(view: &mut View) {
     for observation in view.sites.iter_mut().filter_map(|site| site.observation.as_mut()) {
         for link in &mut Arc::make_mut(observation).links {
@@ -71,14 +71,14 @@ fn probed(view: &mut View) {
     }
 }
 
-/// The newest effective spec that anybody tells of.
+/// The newest effective spec that any site reports.
 fn effective(view: &View) -> Option<Digest> {
     let records = view.sites.iter().filter_map(|site| site.observation.as_ref()).map(|o| &o.record);
     records.max_by_key(|record| record.generation)?.effective
 }
 
-/// A federation that does not exist yet, as it will be when its seed has started: the rest is the planner's. A foreign etcd
-/// stands for the seed; how many members it has can only be seen there, so it has one here.
+/// A federation that does not exist yet, as it will be when its seed has started: the planner does the rest. An
+/// external etcd takes the place of the seed; its number of members is only known at its site, so it has one here.
 pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
     const SEED: MemberId = MemberId(1);
     const TERM: Term = Term(2);
@@ -121,7 +121,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         age_ms: Some(0),
         observation: Some(Arc::new(SiteObservation {
             spec: Some(digest),
-            // Nothing is born before every site is there.
+            // The bootstrap waits until every site is there.
             offers: layout
                 .slots
                 .iter()

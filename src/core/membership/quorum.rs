@@ -1,4 +1,4 @@
-//! Quorum arithmetic by member, zone and site (safety.md 2.1 and 2.3).
+//! Quorum arithmetic by member, zone and site (docs/design/rules.md).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// How much room there is.
+/// The fault tolerance of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Arithmetic {
@@ -43,7 +43,7 @@ impl std::fmt::Display for Arithmetic {
     }
 }
 
-/// The arithmetic of the present voters.
+/// The arithmetic of the current voters.
 pub fn arithmetic(view: &View) -> Arithmetic {
     let (mut voters, mut alive) = (0, 0);
     for member in view.voters() {
@@ -53,7 +53,7 @@ pub fn arithmetic(view: &View) -> Arithmetic {
     Arithmetic::new(voters, alive)
 }
 
-/// The arithmetic after a member became a voter, or after a voter went.
+/// The arithmetic after a member became a voter, or after a voter was removed.
 pub fn after(view: &View, joins: Option<MemberId>, leaves: Option<MemberId>) -> Arithmetic {
     let (mut voters, mut alive) = (0, 0);
     for member in &view.members {
@@ -82,7 +82,7 @@ impl std::fmt::Display for Domain {
     }
 }
 
-/// Domains without tol(d): their loss now would stop writes. `zones` selects zones instead of sites.
+/// Domains whose loss would stop writes now. `zones` selects zones instead of sites.
 pub fn at_risk(view: &View, zones: bool) -> Vec<(Domain, usize)> {
     let now = arithmetic(view);
     let mut domains: Vec<(Domain, usize)> = Vec::new();
@@ -99,7 +99,7 @@ pub fn at_risk(view: &View, zones: bool) -> Vec<(Domain, usize)> {
     domains
 }
 
-/// A node whose loss would stop writes because several voters run on it: its site, its name, and how many are alive there.
+/// A node whose loss would stop writes because several voters run on it: site, name, and the number of alive voters.
 pub fn crowded(view: &View) -> Option<(&SiteName, &str, usize)> {
     let now = arithmetic(view);
     let placed = view.sites.iter().flat_map(|site| {
@@ -111,7 +111,7 @@ pub fn crowded(view: &View) -> Option<(&SiteName, &str, usize)> {
         let alive = |m: &MemberView| m.slot.as_ref() == Some(&placed.slot) && m.life.alive();
         *nodes.entry((site, &placed.node)).or_default() += view.voters().filter(|m| alive(m)).count();
     }
-    // One voter on a node is as much at risk as the voter itself.
+    // A node with one voter is no greater risk than the voter itself.
     let mut crowded = nodes.into_iter().filter(|(_, alive)| *alive > 1 && now.alive - alive < now.quorum);
     crowded.next().map(|((site, node), alive)| (site, node, alive))
 }

@@ -1,5 +1,5 @@
-//! One function per rule of safety.md section 3 that concerns a planned step. Each returns `Ok` or says which rule,
-//! which member and which site stand against it.
+//! One function per rule of docs/design/rules.md that concerns a planned step. Each returns `Ok`, or a reason with the
+//! rule, the member and the site that block it.
 //!
 //! Rules that guard something else live where that is decided: I5 in [`crate::identity`], I7 in [`crate::ballot`],
 //! I8's acknowledgements and fence and I14's repetition in [`crate::executor`] and [`crate::intent::resolve`],
@@ -17,20 +17,20 @@ use crate::membership::{agreement, alarm};
 use crate::reason::{Code, Reason, Rule};
 use crate::timing::MAX_VOTER_RTT_MS;
 
-/// Rule I6: etcd salts member ids with whole seconds, so one URL must rest for more than one second between removal
-/// and addition, or the new member gets the removed id (etcd-facts.md section 2).
+/// Rule I6: etcd salts member ids with whole seconds, so a URL must stay unused for more than one second between
+/// removal and addition, or the new member gets the removed id (docs/design/etcd.md).
 pub const URL_REST_MS: u64 = 1_100;
 
 /// Rule I9: this many good samples in a row, over at least [`PROVEN_MS`].
 pub const GOOD_SAMPLES: u32 = 3;
 
-/// Rule I9 and decisions.md 3: a single good look may be luck; three over three seconds are not.
+/// Rule I9: a single good probe may be chance; three over three seconds are not.
 pub const PROVEN_MS: u64 = 3_000;
 
-/// Rule I10: leadership moves only to a voter this close, so that the transfer needs one heartbeat.
+/// Rule I10: leadership moves only to a voter with at most this lag, so that the transfer needs one heartbeat.
 pub const TRANSFEREE_LAG: u64 = 100;
 
-/// Rule I12: how long a new voter may be missing before the even state is left backwards.
+/// Rule I12: how long a new voter may be missing before it is removed again to leave the even state.
 pub const EVEN_STATE_MS: u64 = 60_000;
 
 type Verdict = Result<(), Reason>;
@@ -38,9 +38,9 @@ type Verdict = Result<(), Reason>;
 /// A step that is judged.
 #[derive(Debug, Clone, Copy)]
 pub struct Proposed<'a> {
-    /// What was seen.
+    /// The observed state.
     pub view: &'a View,
-    /// What is wanted.
+    /// The desired state.
     pub wish: &'a Wish,
     /// The step.
     pub kind: &'a StepKind,
@@ -53,7 +53,7 @@ fn about(code: Code, member: &MemberView) -> Reason {
 }
 
 impl Proposed<'_> {
-    /// All rules, in the order in which a person wants to hear of them.
+    /// All rules, in the order that is most useful to users.
     pub fn permitted(self) -> Verdict {
         i11_quorum_lost_hands_off(self.view)?;
         i8_only_the_executor(self.view)?;
@@ -75,7 +75,7 @@ impl Proposed<'_> {
         self.overridable(Rule::I17, i17_backup_first(self))
     }
 
-    /// A person may set aside I3, I13 and I17 for one operation.
+    /// The operator may override I3, I13 and I17 for one operation.
     fn overridable(self, rule: Rule, verdict: Verdict) -> Verdict {
         if verdict.is_err() && self.exempt(rule) { Ok(()) } else { verdict }
     }
@@ -98,7 +98,7 @@ impl Proposed<'_> {
     }
 }
 
-/// I1: at most one open intent, at most one learner.
+/// I1: at most one pending intent, at most one learner.
 pub fn i1_single_flight(p: Proposed<'_>) -> Verdict {
     if let Some((site, held)) = &p.view.open
         && in_force()
@@ -118,7 +118,7 @@ pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
     let then = match p.kind {
         StepKind::Promote { member } => after(p.view, Some(*member), None),
         StepKind::Remove { member, learner: false } => after(p.view, None, Some(*member)),
-        StepKind::Remove { learner: true, .. } => return Ok(()), // margin-neutral and always allowed (safety.md 6)
+        StepKind::Remove { learner: true, .. } => return Ok(()), // margin-neutral and always allowed
         StepKind::AddLearner { .. }
         | StepKind::UpdateUrl { .. }
         | StepKind::MoveLeader { .. }
@@ -136,8 +136,8 @@ pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
     Ok(())
 }
 
-/// I3: a voter is removed only (a) with all others alive and room left, (b) when it is proven dead, or (c) as I12's
-/// roll-back.
+/// I3: a voter is removed only (a) with all others alive and fault tolerance left, (b) when it is proven dead, or (c)
+/// as I12's roll-back.
 pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     let StepKind::Remove { member, learner: false } = p.kind else {
         return Ok(());
@@ -158,12 +158,12 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     if p.operation.kind.takes_back() {
         return Ok(());
     }
-    // The way from three to one begins with the first removal, so the flag is asked for there (safety.md 5).
+    // Scaling down from three to one begins with the first removal, so the flag is required there.
     let to_one = then.voters == 1 || p.wish.slots.len() == 1;
     if (then.voters == 0 || (to_one && !single_voter_wanted(p.wish))) && in_force() {
         return Err(about(Code::SingleVoterNotAllowed, m).numbers(then.voters as u64 + 1, 1));
     }
-    // With all others alive there is room left: of three or more voters one may always be missing.
+    // With all others alive there is fault tolerance left: of three or more voters one may always be missing.
     if !m.life.alive() && then.voters < 3 && in_force() {
         return Err(about(Code::LostMemberUnconfirmed, m));
     }
@@ -174,14 +174,14 @@ fn single_voter_wanted(wish: &Wish) -> bool {
     wish.allow_single_voter && wish.slots.len() == 1
 }
 
-/// I4: the loss of one site or zone must not stop writes, if the declared layout can promise that.
+/// I4: the loss of one site or zone must not stop writes, if the declared layout can guarantee that.
 pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
-    // A new voter never breaks it: it makes the heaviest domain heavier by one at most, and either the even state may do that, or
-    // there is one more to spare.
+    // A new voter never breaks it: it adds at most one to the heaviest domain, and either the even state may do that,
+    // or there is one more to spare.
     let StepKind::Remove { member, learner: false } = p.kind else {
         return Ok(());
     };
-    // A dead voter weighs in no quorum: taking it out changes numbers, not what a loss can do.
+    // A dead voter counts in no quorum: removing it changes numbers, not the effect of a loss.
     if p.view.member(*member).is_some_and(|m| m.life.dead()) {
         return Ok(());
     }
@@ -193,7 +193,7 @@ pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
         let even = i64::from(then.clone().count() % 2 == 0);
         let (now, _) = concentration(&p.view.voters(), zones);
         let (next, worst) = concentration(&then, zones);
-        // What the even state may add is lent, not given: leaving it gives it back, if another voter's leaving would.
+        // What the even state adds is temporary: the next removal takes it back, if any voter's removal would.
         let lent = (now - 1).max(0).max(goal);
         let better = |m: &&MemberView| {
             let without = p.view.voters().filter(|other| other.id != m.id).collect::<Vec<_>>();
@@ -221,7 +221,7 @@ fn wished_concentration(wish: &Wish, zones: bool) -> Option<i64> {
     i64::try_from(heaviest).ok().zip(i64::try_from(spare).ok()).map(|(heaviest, spare)| heaviest - spare)
 }
 
-/// I6: a freed URL rests, and a removed id never comes back.
+/// I6: a freed URL stays unused for a while, and a removed id is never used again.
 pub fn i6_no_id_reuse(p: Proposed<'_>) -> Verdict {
     let rest = |url: &PeerUrl| p.view.freed.iter().find(|(freed, age)| freed == url && *age < URL_REST_MS);
     match p.kind {
@@ -245,7 +245,7 @@ pub fn i6_no_id_reuse(p: Proposed<'_>) -> Verdict {
     }
 }
 
-/// I8, first half: only the agent whose own member leads sends anything. Acknowledgements and fence come later.
+/// I8, first half: only the agent whose own member leads sends anything. Acknowledgements and fence follow later.
 pub fn i8_only_the_executor(view: &View) -> Verdict {
     if view.own_leads || !in_force() {
         return Ok(());
@@ -259,7 +259,7 @@ pub fn i8_only_the_executor(view: &View) -> Verdict {
     Err(Reason::new(code).member(leader).maybe_site(site))
 }
 
-/// I9: promotable(l). etcd itself promotes the dead and the empty (etcd-facts.md 5, backup.md 1.7).
+/// I9: whether a learner may be promoted. etcd itself promotes learners that are down or have no data.
 pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     let StepKind::Promote { member } = p.kind else {
         return Ok(());
@@ -301,8 +301,8 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     Ok(())
 }
 
-/// networking.md 7: no voter where a round trip to another one takes so long that elections do not end. Not an
-/// invariant: what was never measured is permitted.
+/// No voter where a round trip to another one takes so long that elections do not end. Not an invariant: unmeasured
+/// distances are permitted.
 pub fn within_reach(p: Proposed<'_>) -> Verdict {
     let StepKind::Promote { member } = p.kind else {
         return Ok(());
@@ -313,15 +313,15 @@ pub fn within_reach(p: Proposed<'_>) -> Verdict {
     }
 }
 
-/// Why a site may not have voters, if it is too far from one. The shortest round trip of a minute decides: the longer ones
-/// tell of busy machines as well, and whoever is busy is not far.
+/// Why a site may not have voters, if it is too far from one. The shortest round trip of a minute decides: longer ones
+/// may be caused by busy machines.
 pub fn too_far(view: &View, site: &SiteName) -> Option<Reason> {
     let far = view.voters().filter_map(|m| view.distance(site, m.site()?)).max()? / 1_000;
     let reason = Reason::new(Code::TooFar).site(site).numbers(far.into(), MAX_VOTER_RTT_MS.into());
     (far > MAX_VOTER_RTT_MS).then_some(reason)
 }
 
-/// I10: leadership leaves a member before it is removed, and a domain before it becomes the doubled one.
+/// I10: leadership moves away from a member before its removal, and from a site that is about to have two voters.
 pub fn i10_leader_out_of_the_way(p: Proposed<'_>) -> Verdict {
     let Some(leader) = p.view.leader.and_then(|id| p.view.member(id)) else {
         return Ok(());
@@ -362,20 +362,21 @@ fn wanted(wish: &Wish, m: &MemberView) -> bool {
     m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot))
 }
 
-/// The voters that the wish has no place for.
+/// The voters without a desired slot.
 pub fn leaving<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = &'a MemberView> {
     view.voters().filter(|m| !wanted(wish, m))
 }
 
-/// As many voters go as are wished: everything moves, and the majority must cross a balanced state (safety.md 5). Then all
-/// new voters come before the first old one goes. That balanced state has more to spare than one that is reached by turns,
-/// and until the first removal the move can be called off. An old voter that is missing goes first, though.
+/// As many voters are removed as are desired: everything moves, and the majority must cross a balanced state. Then all
+/// new voters are added before the first old one is removed. That balanced state has more fault tolerance than one that
+/// is reached by turns, and until the first removal the move can be cancelled. A missing old voter is removed first,
+/// though.
 pub fn everything_moves(view: &View, wish: &Wish) -> bool {
     let alive = leaving(view, wish).all(|m| m.life.alive());
     alive && leaving(view, wish).count() == wish.slots.len()
 }
 
-/// The promotion that balances old and new voters: what follows are the removals, so leadership goes to a new voter first.
+/// The promotion that balances old and new voters: only removals follow, so leadership moves to a new voter first.
 fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> bool {
     let filled = |slot: &crate::id::Slot| {
         let there = |m: &MemberView| m.slot.as_ref() == Some(slot) && (!m.learner || m.id == joins);
@@ -387,8 +388,8 @@ fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> boo
         && p.view.voters().any(|m| wanted(p.wish, m))
 }
 
-/// The best next leader: alive, close, in a wanted slot if possible (and if everything moves in no other), alone at its
-/// site if possible, not at `avoid`.
+/// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
+/// alone at its site if possible, not at `avoid`.
 pub fn transferee<'a>(view: &'a View, wish: &Wish, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
     let target = everything_moves(view, wish) && view.voters().any(|m| wanted(wish, m));
     let doubled = |m: &MemberView| wish.slots.iter().filter(|slot| m.site() == Some(&slot.site)).count() > 1;
@@ -400,7 +401,7 @@ pub fn transferee<'a>(view: &'a View, wish: &Wish, avoid: Option<&SiteName>) -> 
         .min_by_key(|m| (!wanted(wish, m), doubled(m), m.lag, m.id))
 }
 
-/// I10 for the move itself: only to an alive voter that is close.
+/// I10 for the move itself: only to an alive voter with little lag.
 pub fn i10_transferee(p: Proposed<'_>) -> Verdict {
     let StepKind::MoveLeader { to } = p.kind else {
         return Ok(());
@@ -419,7 +420,7 @@ pub fn i10_transferee(p: Proposed<'_>) -> Verdict {
     }
 }
 
-/// I11: without a linearizable read nothing is changed. A leader is only known by one that was made just now.
+/// I11: without a linearizable read nothing is changed. A leader is known only through a read that was made just now.
 pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
     let now = arithmetic(view);
     if (view.leader.is_some() && now.margin() >= 0) || !in_force() {
@@ -433,13 +434,13 @@ pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
     })
 }
 
-/// I12: an even number of voters is entered only when the way out is open.
+/// I12: the number of voters becomes even only if the next step, which makes it odd again, is possible.
 pub fn i12_bounded_even_state(p: Proposed<'_>) -> Verdict {
     let n = p.view.voters().count();
     match p.kind {
         StepKind::Promote { member } if n % 2 == 1 => way_out_after_promotion(p, *member),
-        // A removal from an odd number needs no more than I3 asked for: a dead voter is followed by its replacement,
-        // a scale-down by the next removal, for which all other voters are alive.
+        // A removal from an odd number needs no more than I3 requires: a dead voter is followed by its replacement, a
+        // scale-down by the next removal, for which all other voters are alive.
         StepKind::Promote { .. }
         | StepKind::Remove { .. }
         | StepKind::AddLearner { .. }
@@ -453,7 +454,7 @@ pub fn i12_bounded_even_state(p: Proposed<'_>) -> Verdict {
 fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     let n = p.view.voters().count();
     if n >= p.wish.slots.len() {
-        // The way out is the removal of the source: all others alive.
+        // The next step is the removal of the source: all others must be alive.
         let source = p.operation.source;
         let missing = p.view.voters().find(|m| Some(m.id) != source && !m.life.alive());
         if let Some(m) = missing
@@ -464,9 +465,9 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
         if !everything_moves(p.view, p.wish) {
             return Ok(());
         }
-        // If everything moves it is only the second way out.
+        // If everything moves, the remaining slots are filled before that removal.
     }
-    // The way out is the next slot: its agent is heard and offers it.
+    // The next step fills another slot: its agent is reachable and offers it.
     let taken = |slot: &crate::id::Slot| {
         p.view.members.iter().any(|m| m.slot.as_ref() == Some(slot) && (!m.learner || m.id == joins))
     };
@@ -490,7 +491,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     Err(Reason::new(Code::EvenStateUnprepared).site(&first.site))
 }
 
-/// I13: membership changes only on a calm cluster.
+/// I13: membership changes only on a stable cluster.
 pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     let Proposed { view, wish, .. } = p;
     if let Some(raised) = view.alarms.iter().find(|raised| !alarm::permits(view, **raised, p.kind))
@@ -528,7 +529,7 @@ fn mixed_versions(view: &View) -> Option<&MemberView> {
     alive.find(|m| minor(m) != first || m.downgrading)
 }
 
-/// The agents that are heard, of sites of the effective spec, must hold one spec.
+/// The reachable agents of the effective spec's sites must hold the same spec.
 pub fn i13_spec_drift(view: &View, wish: &Wish) -> Verdict {
     match agreement::differing(view, wish) {
         Some((site, difference)) if in_force() => Err(Reason::new(difference).site(&site.name)),
@@ -536,7 +537,7 @@ pub fn i13_spec_drift(view: &View, wish: &Wish) -> Verdict {
     }
 }
 
-/// Every row of an alive voter must be young and complete: it has an entry for every listed voter.
+/// The connectivity report from every alive voter must be recent and complete: it has an entry for every listed voter.
 fn fresh_matrix(view: &View) -> Verdict {
     for voter in view.voters().filter(|m| m.life.alive()) {
         let Some(site) = voter.site() else { continue };
@@ -552,13 +553,13 @@ fn fresh_matrix(view: &View) -> Verdict {
     Ok(())
 }
 
-/// I15: the last step is complete: every alive voter answers the leader's list itself, a promoted one calls itself
-/// voter and is ready, and its data were compared once more (I9).
+/// I15: the last step is complete: every alive voter returns the leader's list itself, a promoted one reports that it
+/// is a voter and ready, and its data were compared once more (I9).
 pub fn i15_settled(view: &View) -> Verdict {
     settled_without(view, None)
 }
 
-/// The same, whatever the data of a voter are that goes with this step.
+/// The same, whatever data a voter has that this step removes.
 fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     let Some(list) = &view.list else {
         return Err(Code::QuorumLost.into());
@@ -567,7 +568,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
         if voter.list != Some(list.digest()) && in_force() {
             return Err(about(Code::NotSettled, voter));
         }
-        // While there is a CORRUPT alarm etcd calls nobody ready.
+        // While there is a CORRUPT alarm etcd reports no member as ready.
         let ready = voter.ready || view.alarms.iter().any(|raised| raised.kind == AlarmKind::Corrupt);
         if (voter.says_learner == Some(true) || !ready) && in_force() {
             return Err(about(Code::PromotionNotSettled, voter));
@@ -578,8 +579,8 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     {
         return Err(about(Code::DivergentData, m));
     }
-    // Once per voter and leadership, also for those that were not promoted just now: the rule says all alive voters, and
-    // an intent without a change may have followed the promotion.
+    // Once per voter and leadership, also for those that were not promoted just now: the rule requires all alive
+    // voters, and an intent without a change may have followed the promotion.
     let compared = |m: &MemberView| view.checks.iter().any(|c: &DataCheck| c.member == m.id && c.as_voter);
     let mut others =
         view.voters().filter(|m| m.life.alive() && view.leader != Some(m.id) && Some(m.id) != goes);
@@ -589,8 +590,8 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     }
 }
 
-/// I15. A new voter with other data than the rest breaks it, or an old one that etcd names for it, and its own removal is the way back
-/// (rules I9 and I12).
+/// I15 for a step. A new voter with different data violates it, or an old one that etcd names as corrupt, and the
+/// removal of that voter is the remedy (rules I9 and I12).
 fn settled(p: Proposed<'_>) -> Verdict {
     let goes = match p.kind {
         StepKind::Remove { member, learner: false } => Some(*member),
@@ -600,7 +601,7 @@ fn settled(p: Proposed<'_>) -> Verdict {
     settled_without(p.view, goes.filter(|_| p.operation.kind.takes_back() || named == goes))
 }
 
-/// The last membership change; from the own record.
+/// The last membership change, from the local record.
 pub fn last_change(view: &View) -> Option<&Change> {
     view.site(&view.me)?.observation.as_ref()?.record.changed.as_deref()
 }
@@ -617,8 +618,8 @@ pub fn last_promoted(view: &View) -> Option<MemberId> {
     }
 }
 
-/// I16: a peer URL changes only for a voter, with all other voters alive and the new URL proven from each of them. The margin that
-/// the rule asks for besides follows from that.
+/// I16: a peer URL changes only for a voter, with all other voters alive and the new URL verified from each of them.
+/// The margin that the rule also requires follows from that.
 pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     let StepKind::UpdateUrl { member, peer_url } = p.kind else {
         return Ok(());
@@ -634,7 +635,7 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     if (others_alive && proven) || !in_force() { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
 }
 
-/// I17: a verified backup young enough before a voter goes; off when no backup target is declared.
+/// I17: a recent verified backup before a voter is removed; off where no backups are made.
 pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
     let (Some(limit), StepKind::Remove { learner: false, .. }) = (p.wish.max_backup_age_s, p.kind) else {
         return Ok(());

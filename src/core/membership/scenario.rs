@@ -57,9 +57,9 @@ pub(crate) struct Story {
     exception: Option<Override>,
     backup: Option<(u64, Option<u64>)>,
     pending: Option<Vec<SiteName>>,
-    /// The last change was a removal of a replacement.
+    /// The last change was a removal that belonged to a replacement.
     removed: bool,
-    /// The last change was the promotion of this member, to have more voters.
+    /// The last change was the promotion of this member, to scale up.
     promoted: Option<MemberId>,
     /// Timers that would fit better, by their round-trip time in ms.
     retimed: Option<u32>,
@@ -67,15 +67,15 @@ pub(crate) struct Story {
     wished: Option<EtcdOptions>,
     /// Members that run with the effective options already.
     restarted: Vec<MemberId>,
-    /// What is measured has been so for long enough.
+    /// The measurements have been the same for long enough.
     steady: bool,
     /// Round-trip times between sites, ms.
     distances: Vec<(SiteName, SiteName, u32)>,
-    /// The site that speaks for foreign members, by the effective spec.
+    /// The site that reports on external members, by the effective spec.
     adopts: Option<SiteName>,
     /// The same by the pending one.
     pending_adopts: Option<SiteName>,
-    /// Sites of another etcd of the same federation: its epoch, its id, and whether it serves.
+    /// Sites of another etcd cluster of the same federation: its epoch, its id, and whether it serves.
     others: Vec<(SiteName, Epoch, ClusterId, bool)>,
 }
 
@@ -94,7 +94,7 @@ fn url(slot: &Slot) -> PeerUrl {
     PeerUrl(format!("https://main-{0}-{1}.{0}.quorate.test:2380", slot.site, slot.ordinal).into())
 }
 
-/// What all etcds of a story run with.
+/// The options that all etcds of a story run with.
 fn options() -> EtcdOptions {
     EtcdOptions {
         version: "3.6".into(),
@@ -445,7 +445,7 @@ impl Story {
         }
     }
 
-    /// The wish.
+    /// The desired state.
     pub(crate) fn wish(&self) -> Wish {
         Wish {
             generation: Generation(1),
@@ -493,7 +493,7 @@ impl Story {
         self.sites().into_iter().map(heard).collect()
     }
 
-    /// What the independent check says of a step.
+    /// The verdict of the independent check on a step.
     pub(crate) fn check(&self, kind: &StepKind) -> Result<(), check::Violation> {
         check::verify(&self.raw(), &self.me(), &self.wish(), kind, false)
     }

@@ -1,4 +1,4 @@
-//! Complete steps: the executor has no choices left.
+//! Complete steps: they leave the executor no choices.
 
 use std::fmt;
 
@@ -75,7 +75,7 @@ impl StepKind {
         }
     }
 
-    /// The first word of the step as people read it.
+    /// The first word of the step in its text form.
     pub const fn verb(&self) -> &'static str {
         match self {
             Self::Remove { .. } => "Remove",
@@ -98,7 +98,7 @@ impl StepKind {
         }
     }
 
-    /// The listed member that it is about.
+    /// The listed member that it concerns.
     pub const fn target(&self) -> Option<MemberId> {
         match self {
             Self::Promote { member } | Self::Remove { member, .. } | Self::UpdateUrl { member, .. } => {
@@ -125,7 +125,7 @@ impl StepKind {
         })
     }
 
-    /// The step that would carry an open intent out again; none for those without an RPC.
+    /// The step that repeats a pending intent; none for intents without an RPC.
     pub fn again(intent: &IntentKind) -> Option<Self> {
         Some(match intent.clone() {
             IntentKind::AddLearner { slot, peer_url, incarnation } => {
@@ -161,7 +161,7 @@ impl fmt::Display for StepKind {
 pub struct Step {
     /// What it does.
     pub kind: StepKind,
-    /// The operation of safety.md section 5.
+    /// The operation that it belongs to (docs/design/rules.md).
     pub operation: Operation,
     /// Now.
     pub before: Arithmetic,
@@ -178,16 +178,16 @@ impl fmt::Display for Step {
     }
 }
 
-/// What the planner says.
+/// The decision of the planner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// Take this step.
     Step(Box<Step>),
-    /// Something is wished, but not yet possible.
+    /// A change is desired, but not possible yet.
     Wait(Reason),
-    /// What is wished would break a rule, and waiting alone will not help.
+    /// The desired change would break a rule, and waiting alone will not help.
     Refuse(Reason),
-    /// The members are as wished.
+    /// Up to date: the members match the spec.
     Done,
 }
 

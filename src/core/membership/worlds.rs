@@ -1,8 +1,9 @@
-//! Every small world: up to five voters over three sites, each alive, unknown or dead, each of them leading, with and without a learner,
-//! and every wish of one, three or five voters. What is planned first must pass the independent check, and every plan must end as wished
-//! or in a reason that names what is missing.
+//! Every small world: up to five voters at three sites, each alive, unknown or dead, each of them leading, with and
+//! without a learner, and every desired layout of one, three or five voters. The first planned step must pass the
+//! independent check, and every plan must end in the desired state or with a reason that names what is missing.
 //!
-//! A test looks at a sample; `make exhaustive` (`QUORATE_SUITE=full`) at all of them, and prints what it saw.
+//! An ordinary test run checks a sample; `make exhaustive` (`QUORATE_SUITE=full`) checks all of them, and prints
+//! statistics.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,9 +17,10 @@ use crate::membership::step::{Decision, StepKind};
 
 const SITES: [&str; 3] = ["east", "north", "west"];
 const LIVES: [&str; 3] = ["alive", "unknown", "dead"];
-/// The longest way: a learner goes, five voters move, each with an addition, a promotion and a removal, and leadership moves twice.
+/// The longest way: a learner is removed, five voters move, each with an addition, a promotion and a removal, and
+/// leadership moves twice.
 const LONGEST: usize = 18;
-/// One world in so many is looked at by a test.
+/// A test checks one world in so many.
 const SAMPLE: u64 = 1_009;
 
 /// Voters at each site.
@@ -38,7 +40,7 @@ fn slots(spread: Spread) -> impl Iterator<Item = String> {
         .flat_map(|(site, voters)| (0..voters).map(move |ordinal| format!("{site}-{ordinal}")))
 }
 
-/// All layouts, and for each voter the one in which another member takes its place at the same site.
+/// All layouts, and for each voter the one in which another member replaces it at the same site.
 fn wishes(spread: Spread) -> Vec<String> {
     let layouts = [1, 3, 5].into_iter().flat_map(spreads).map(|layout| slots(layout).collect::<Vec<_>>());
     let now: Vec<String> = slots(spread).collect();
@@ -54,7 +56,7 @@ fn wishes(spread: Spread) -> Vec<String> {
     layouts.chain(replaced).map(line).collect()
 }
 
-/// Every world as a story, with the number of its voters; those whose number `mine` does not take are only counted.
+/// Every world as a story, with the number of its voters; worlds whose number `mine` rejects are only counted.
 fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) -> u64 {
     let offers: Vec<String> =
         SITES.iter().flat_map(|site| (0..15).map(move |i| format!("{site}-{i}"))).collect();
@@ -75,7 +77,7 @@ fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) ->
                         let mut text = format!("{wish}\n{offers}\n");
                         let mut rest = code;
                         for (i, place) in places.iter().enumerate() {
-                            // The leader leads, so it is alive; everybody else is anything.
+                            // The leader is alive; every other voter may be in any state.
                             let life = if i == leader { "leader" } else { LIVES[rest % 3] };
                             rest /= if i == leader { 1 } else { 3 };
                             writeln!(text, "member {} {place} {life}", i + 1).unwrap();
@@ -93,7 +95,7 @@ fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) ->
     number
 }
 
-/// What was seen.
+/// The results.
 #[derive(Debug, Default)]
 struct Seen {
     by_size: BTreeMap<usize, u64>,
@@ -101,7 +103,7 @@ struct Seen {
     longest: usize,
     /// Steps that break a rule, or reasons that name nothing.
     violations: Vec<String>,
-    /// Plans that end elsewhere although nothing is in their way.
+    /// Plans that do not reach the desired state although nothing blocks them.
     unreached: Vec<String>,
     /// Plans that do not end.
     loops: Vec<String>,

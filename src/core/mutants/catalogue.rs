@@ -1,4 +1,4 @@
-//! What cargo-mutants would change, by function.
+//! The mutants that cargo-mutants lists, by function.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,25 +9,25 @@ use serde::Deserialize;
 
 use crate::Failure;
 
-/// One small mistake: a piece of a function is replaced.
+/// One mutant: a piece of a function is replaced.
 #[derive(Debug, Clone)]
 pub(crate) struct Mutant {
-    /// Where, in bytes of the file.
+    /// The replaced range, in bytes of the file.
     pub(crate) place: Range<usize>,
     pub(crate) replacement: String,
-    /// For people, and for finding it again when lines have moved.
+    /// A description, for output and to find the mutant again when lines have moved.
     pub(crate) what: String,
 }
 
-/// A function, with everything that can be wrong in it.
+/// A function with all its mutants.
 #[derive(Debug)]
 pub(crate) struct Function {
-    /// From the folder of the crate: `membership/plan.rs`.
+    /// Relative to the folder of the crate: `membership/plan.rs`.
     pub(crate) file: String,
     pub(crate) name: String,
-    /// From the word `fn` or what stands before it to the last brace, in bytes of the file.
+    /// From its first comment, attribute or keyword to the last brace, in bytes of the file.
     pub(crate) span: Range<usize>,
-    /// Of its text.
+    /// Digest of its text without comments.
     pub(crate) digest: String,
     pub(crate) mutants: Vec<Mutant>,
 }
@@ -53,7 +53,7 @@ struct Span {
     end: Position,
 }
 
-/// Both from one, the column in characters.
+/// Both count from one, the column in characters.
 #[derive(Deserialize)]
 struct Position {
     line: usize,
@@ -73,7 +73,7 @@ impl Position {
     }
 }
 
-/// The functions of a list that `cargo mutants --list --json` wrote. A function in another one counts as part of that one.
+/// Reads the functions from the output of `cargo mutants --list --json`. A nested function is part of the outer one.
 pub(crate) fn read(list: &str, core: &Path) -> Result<Vec<Function>, Failure> {
     let listed: Vec<Listed> = serde_json::from_str(list)?;
     let mut files: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
@@ -103,7 +103,7 @@ fn of_file(file: &str, text: &str, mut listed: Vec<Listed>) -> Result<Vec<Functi
             functions.push(Function {
                 file: file.to_owned(),
                 name: function.function_name.clone(),
-                digest: Digest::of(&text.as_bytes()[span.clone()]).short(),
+                digest: Digest::of(code(&text[span.clone()]).as_bytes()).short(),
                 span,
                 mutants: Vec::new(),
             });
@@ -118,12 +118,17 @@ fn of_file(file: &str, text: &str, mut listed: Vec<Listed>) -> Result<Vec<Functi
     Ok(functions)
 }
 
-/// What `make mutants` takes away by itself is always in force here.
+/// The lines that are not comments.
+fn code(text: &str) -> String {
+    text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+}
+
+/// Whether a mutant changes nothing: `in_force()` is always true here, only its own tests take rules out of force.
 fn the_same(old: &str, new: &str) -> bool {
     [("in_force()", "true"), ("!in_force()", "false")].contains(&(old, new))
 }
 
-/// `<= for < in: if alive < quorum {`, with what was there if it is short.
+/// `<= for < at 10 in: if alive < quorum {`; longer replaced texts are left out.
 fn described(text: &str, place: &Range<usize>, replacement: &str) -> String {
     let start = text[..place.start].rfind('\n').map_or(0, |at| at + 1);
     let end = text[place.start..].find('\n').map_or(text.len(), |at| place.start + at);

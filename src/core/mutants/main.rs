@@ -1,7 +1,7 @@
-//! `quorate-mutants MUTANTS.json FOLDER [--all]`: which small mistakes in the decisions no test would notice.
+//! `quorate-mutants MUTANTS.json FOLDER [--all]`: finds mutants of the decision code that no test notices.
 //!
-//! cargo-mutants names the mistakes. All of them are built into one program, and an environment variable says which one is made:
-//! a build takes minutes and a trial a second, so that all can be tried. What came out stays in `mutants.txt`.
+//! cargo-mutants lists the mutants. All of them are built into one program, and an environment variable selects one: a
+//! build takes minutes and a trial a second, so all can be tried. The results are stored in `mutants.txt`.
 
 mod catalogue;
 mod record;
@@ -20,9 +20,9 @@ use record::Record;
 use trial::Trials;
 use workshop::Workshop;
 
-/// Of what has not changed, so much is tried again each time: a test that is gone is noticed sooner or later.
+/// Percentage of unchanged mutants that is tried again each time, so that a deleted test is noticed eventually.
 const AGAIN_PERCENT: usize = 5;
-/// Of a hundred mutants, so many may survive, each with a reason.
+/// Percentage of mutants that may survive, each with an explanation.
 const SURVIVORS_PERCENT: usize = 3;
 const CORE: &str = env!("CARGO_MANIFEST_DIR");
 const RECORD: &str = "mutants.txt";
@@ -54,7 +54,7 @@ fn main() -> Result<ExitCode, Failure> {
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What has to be tried: what changed since, and a part of the rest.
+/// Selects the functions to try: those that have changed, and a part of the rest.
 fn due<'a>(functions: &'a [Function], record: &Record, all: bool) -> Vec<&'a Function> {
     let total: usize = functions.iter().map(|function| function.mutants.len()).sum();
     let (mut due, known): (Vec<&Function>, Vec<&Function>) =
@@ -70,14 +70,14 @@ fn due<'a>(functions: &'a [Function], record: &Record, all: bool) -> Vec<&'a Fun
     due
 }
 
-/// In another order each time.
+/// In random order.
 fn shuffled(mut functions: Vec<&Function>) -> Vec<&Function> {
     let random = RandomState::new();
     functions.sort_by_cached_key(|function| random.hash_one((&function.file, &function.name)));
     functions
 }
 
-/// Tries them, and writes what came out after each function: whoever stops it goes on where it was.
+/// Tries the mutants and stores the results after each function, so that an interrupted run can be continued.
 fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), Failure> {
     let shop = Workshop::open(Path::new(CORE), folder)?;
     let mut left_out = BTreeSet::new();
@@ -90,7 +90,7 @@ fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), 
         eprintln!("{} do not compile", broken.len());
         left_out.extend(broken);
     };
-    // Functions of which no mutant compiles are known, too.
+    // Functions without a mutant that compiles are recorded, too.
     for (_, function) in due.iter().enumerate().filter(|(i, _)| woven.number_of(*i) == 0) {
         record.learn(function, 0, &[]);
     }
@@ -102,7 +102,7 @@ fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), 
         *all += 1;
         if !caught {
             let what = &due[i].mutants[index].what;
-            eprintln!("nobody notices in {} {}: {what}", due[i].file, due[i].name);
+            eprintln!("no test notices in {} {}: {what}", due[i].file, due[i].name);
             survivors.push(what.clone());
         }
         if *all == woven.number_of(i) {

@@ -1,4 +1,4 @@
-//! `mutants.txt`: what came out, function by function, and why a mutant that no test notices does no harm.
+//! `mutants.txt`: the results by function, and why surviving mutants are harmless.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,26 +9,26 @@ use crate::Failure;
 use crate::catalogue::Function;
 
 const HEAD: &str = "\
-# Written by `make mutants`: each function of the decisions with a hash of its text, how many small mistakes in it a test notices,
-# and those that none does. What stands below such a one is ours: why it changes nothing.
+# Written by `make mutants`: each function of the decision code with a hash of its text, the number of mutants that a
+# test notices, and the surviving mutants. The text below a survivor explains why it changes nothing; it is kept.
 ";
 const SURVIVOR: &str = "    ";
 const REASON: &str = "        ";
 
-/// What is known of a function.
+/// The results of one function.
 #[derive(Debug, Default, Clone)]
 struct Known {
     digest: String,
     caught: usize,
-    /// With the reason; empty if there is none yet.
+    /// With their explanations; empty if there is none yet.
     survivors: BTreeMap<String, String>,
 }
 
-/// By file and name.
+/// The results by file and function name.
 #[derive(Debug, Default)]
 pub(crate) struct Record(BTreeMap<(String, String), Known>);
 
-/// What everything comes to.
+/// Totals over all functions.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     pub(crate) mutants: usize,
@@ -67,18 +67,18 @@ impl Record {
         Ok(record)
     }
 
-    /// Functions that are gone.
+    /// Removes functions that no longer exist.
     pub(crate) fn forget(&mut self, functions: &[Function]) {
         self.0.retain(|(file, name), _| functions.iter().any(|f| f.file == *file && f.name == *name));
     }
 
-    /// Whether this very text was tried, and nothing about it is open.
+    /// Whether this version of the function was tried and all its survivors are explained.
     pub(crate) fn knows(&self, function: &Function) -> bool {
         let settled = |known: &Known| known.survivors.values().all(|reason| !reason.is_empty());
         self.0.get(&key(function)).is_some_and(|known| known.digest == function.digest && settled(known))
     }
 
-    /// All that came out of one function. The reasons stay with the mutants that were there before.
+    /// Stores the results of one function. Mutants that survived before keep their explanations.
     pub(crate) fn learn(&mut self, function: &Function, caught: usize, survivors: &[String]) {
         let known = self.0.entry(key(function)).or_default();
         let reason = |what: &String| known.survivors.get(what).cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Which tests reach a function, and whether one of them fails when it is wrong.
+//! Finds the tests that reach a function, and whether one of them fails with a mutant.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,11 +10,11 @@ use std::time::Duration;
 use crate::Failure;
 use crate::weave::Woven;
 
-/// A mutant that plans for ever is noticed as well: after this, and ten times what the tests need.
+/// A mutant that never ends is noticed as well: after this, plus ten times what the tests need.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// One that remembers for ever, too.
+/// The limit for memory: a mutant that allocates without end is noticed as well.
 const MEMORY: &str = "--as=4294967296";
-/// They try the same in another way, and would fail here.
+/// These tests take rules out of force themselves, and would fail here.
 const NOT_THESE: [&str; 2] = ["--skip", "in_force::tests"];
 
 struct Test {
@@ -26,12 +26,12 @@ struct Test {
 /// See the module.
 pub(crate) struct Trials {
     program: PathBuf,
-    /// The quick ones first.
+    /// Sorted by duration, the fastest first.
     tests: Vec<Test>,
 }
 
 impl Trials {
-    /// Runs each test alone, to see what it reaches.
+    /// Runs each test alone, to record which functions it reaches.
     pub(crate) fn prepare(program: PathBuf) -> Result<Self, Failure> {
         let list = Command::new(&program).args(["--list", "--format", "terse"]).args(NOT_THESE).output()?;
         let names = String::from_utf8(list.stdout)?;
@@ -62,7 +62,7 @@ impl Trials {
         Ok(Self { program, tests })
     }
 
-    /// Tries each mutant, and tells whether a test failed.
+    /// Tries each mutant, and reports whether a test failed.
     pub(crate) fn run(
         &self,
         woven: &Woven,
@@ -80,7 +80,7 @@ impl Trials {
         })
     }
 
-    /// The quick tests go first, in groups that each take some times as long as the one before.
+    /// Runs the fastest tests first, in groups whose time limit grows fourfold.
     fn caught(&self, mutant: usize, function: usize) -> Result<bool, Failure> {
         let mut tests = self.tests.iter().filter(|test| test.reached.contains(&function)).peekable();
         let mut limit = Duration::from_millis(100);
@@ -120,7 +120,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Works on all numbers below one, on every processor; ends at the first failure.
+/// Runs `work` for all numbers below `number`, on every processor; stops at the first error.
 fn side_by_side(number: usize, work: impl Fn(usize) -> Result<(), Failure> + Sync) -> Result<(), Failure> {
     let (next, threads) = (AtomicUsize::new(0), std::thread::available_parallelism()?.get());
     std::thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! All mistakes in one text: a function becomes a choice between itself and each of its mutants.
+//! Combines all mutants in one source text: each function selects its original body or one of its mutants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,13 +8,13 @@ use std::path::Path;
 use crate::Failure;
 use crate::catalogue::{Function, Mutant};
 
-/// Files in which each mutant has a number, from one.
+/// The woven files. Each mutant has a number, from one.
 #[derive(Debug, Default)]
 pub(crate) struct Woven {
     pub(crate) files: BTreeMap<String, String>,
-    /// The lines of each mutant, from one.
+    /// File and lines of each mutant; lines count from one.
     arms: BTreeMap<usize, (String, Range<usize>)>,
-    /// Function and mutant of each number.
+    /// Index of function and mutant for each number.
     origins: BTreeMap<usize, (usize, usize)>,
 }
 
@@ -24,7 +24,7 @@ impl Woven {
         self.origins.keys().copied().collect()
     }
 
-    /// Function and mutant, as they were given.
+    /// Index of the function and of its mutant.
     pub(crate) fn origin(&self, number: usize) -> (usize, usize) {
         self.origins[&number]
     }
@@ -34,14 +34,14 @@ impl Woven {
         self.origins.values().filter(|(of, _)| *of == function).count()
     }
 
-    /// The mutant that stands in a line.
+    /// The mutant at a line.
     pub(crate) fn at(&self, file: &str, line: usize) -> Option<usize> {
         let here = |(_, (of, lines)): &(&usize, &(String, Range<usize>))| of == file && lines.contains(&line);
         self.arms.iter().find(here).map(|(number, _)| *number)
     }
 }
 
-/// Weaves the mutants of some functions, but for those that are left out because they do not compile. The numbers stay the same.
+/// Weaves the mutants of some functions, except those in `left_out`, which do not compile. Numbers do not depend on it.
 pub(crate) fn weave(
     functions: &[&Function],
     core: &Path,
@@ -80,13 +80,13 @@ pub(crate) fn weave(
     }
     for (file, (text, done, mut out)) in texts {
         out.push_str(&text[done..]);
-        // A choice is made at run time, and what calls it, too.
+        // The selection happens at run time, so neither the function nor its callers can be `const`.
         woven.files.insert(file.clone(), out.replace("const fn", "fn"));
     }
     Ok(woven)
 }
 
-/// One choice. A type that has no name has another one in each mutant: then they go into a box.
+/// One arm of the selection. With `-> impl Trait` each arm has another type, so the values are boxed.
 fn arm(out: &mut String, number: &str, signature: &str, body: &str) {
     let _ = match signature.split_once("-> impl ") {
         None => writeln!(out, "{number} => {body}"),

@@ -1,4 +1,4 @@
-//! Where the mutants are built: a copy of this crate, with a target of its own.
+//! Builds the mutants in a copy of this crate with a target folder of its own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::Failure;
 use crate::weave::Woven;
 
-/// What the woven functions call. Which functions a test reaches is written down once for each.
+/// The function that woven functions call. It records each function that a test reaches once.
 const CHOICE: &str = r#"
 mod woven {
 pub(crate) fn chosen(function: usize) -> u32 {
@@ -38,7 +38,7 @@ pub(crate) struct Workshop {
 }
 
 impl Workshop {
-    /// A workspace with this crate alone.
+    /// Creates a workspace with this crate alone.
     pub(crate) fn open(core: &Path, folder: &Path) -> Result<Self, Failure> {
         let root = core.ancestors().nth(2).ok_or("no workspace around the crate")?;
         std::fs::create_dir_all(folder)?;
@@ -46,7 +46,7 @@ impl Workshop {
         let manifest = std::fs::read_to_string(root.join("Cargo.toml"))?;
         let members = manifest.lines().find(|line| line.starts_with("members = ")).ok_or("no members")?;
         std::fs::write(folder.join("Cargo.toml"), manifest.replace(members, "members = [\"src/core\"]"))?;
-        // Some tests read the pages that reasons point to.
+        // Some tests read the pages to which reasons refer.
         let docs = folder.join("docs");
         if !docs.exists() {
             std::os::unix::fs::symlink(root.join("docs"), docs)?;
@@ -58,7 +58,7 @@ impl Workshop {
         let output = Command::new("cargo")
             .args([command, "--quiet", "--lib", "--all-features", "--message-format", "json"])
             .args(more)
-            // Mutants leave much unused, and are tried for a second each.
+            // Mutants leave much code unused, and each runs for about a second only.
             .args(["--config", "profile.dev.package.quorate-core.opt-level=1"])
             .env("RUSTFLAGS", "--cap-lints allow")
             .env("CARGO_TARGET_DIR", self.folder.join("target"))
@@ -70,7 +70,7 @@ impl Workshop {
         Ok((output.status.success(), messages))
     }
 
-    /// Writes what was woven, and says which mutants do not compile.
+    /// Writes the woven files, and returns the mutants that do not compile.
     pub(crate) fn check(&self, woven: &Woven) -> Result<BTreeSet<usize>, Failure> {
         self.fill(Path::new(""), woven)?;
         let (good, messages) = self.cargo("check", &["--profile", "test"])?;
@@ -96,7 +96,7 @@ impl Workshop {
         Ok(broken)
     }
 
-    /// The program with the tests.
+    /// Builds the program with the tests.
     pub(crate) fn build(&self) -> Result<PathBuf, Failure> {
         let (good, messages) = self.cargo("test", &["--no-run"])?;
         let program = messages.iter().find_map(|line| line["executable"].as_str());
@@ -106,7 +106,7 @@ impl Workshop {
         }
     }
 
-    /// Copies a folder of the crate with what was woven. A file that is as it should be is left alone: it needs no other build.
+    /// Copies a folder of the crate, with the woven files. Unchanged files are not written, which avoids another build.
     fn fill(&self, below: &Path, woven: &Woven) -> Result<(), Failure> {
         let to = self.folder.join("src/core");
         std::fs::create_dir_all(to.join(below))?;

@@ -1,7 +1,7 @@
-//! What a person who meets a reason wants to know next: what quorate does by itself, what to look at, which runbook.
+//! Help for each reason: what quorate does automatically, which commands show more, which runbook applies.
 //!
-//! `quorate explain` and the pages in `docs/reference/reasons` are made from this and from the list in
-//! [`super::Code`]; nothing is written twice. The matches name every code, so that a new one cannot be without help.
+//! `quorate explain` and `docs/reference/reasons.md` are generated from this and from the list in [`super::Code`]. The
+//! matches name every code, so that a new one cannot be without help.
 
 use super::Code;
 
@@ -14,208 +14,205 @@ enum Topic {
     Mesh,
     /// The file and who holds it.
     Spec,
-    /// What is planned and what it waits for.
+    /// The plan and what it waits for.
     Plan,
-    /// How much may be lost.
+    /// Quorum and fault tolerance.
     Quorum,
 }
 
 impl Code {
-    /// What quorate does by itself while this holds.
+    /// What quorate does automatically while this holds.
     #[expect(clippy::too_many_lines, reason = "one arm for each reason")]
     pub const fn meanwhile(self) -> &'static str {
         match self {
             Self::IntentUnresolved => {
-                "the executor asks every agent for its record, reads the member list again, and resolves the open intent; \
-                 nothing else is planned before that"
+                "the executor asks every agent for its record, reads the member list again, and resolves the pending \
+                 intent; nothing else is planned before that"
             }
             Self::LearnerPresent => {
-                "it looks at the learner all the time: promotes it when it has proven itself, removes it after five \
-                 minutes without progress"
+                "it monitors the learner: promotes it when it is ready, and removes it after five minutes without progress"
             }
             Self::NewQuorumNotAlive | Self::RemovalWhileDegraded => {
-                "the members stay as they are, and writes go on while a majority is alive; the step is taken when enough \
-                 members are back"
+                "the members stay unchanged, and etcd accepts writes while a majority is alive; the step follows when \
+                 enough members are back"
             }
             Self::LostMemberUnconfirmed => {
-                "the member stays listed, and is started again wherever its agent runs; no silence, however long, removes it"
+                "the member stays listed, and its agent keeps restarting it; however long it is unreachable, it is not removed"
             }
-            Self::SingleVoterNotAllowed => "the voters stay as they are",
+            Self::SingleVoterNotAllowed => "the voters stay unchanged",
             Self::DomainBound => "the members stay where they are",
             Self::DataLost => {
                 "etcd is not started on that directory; it is moved to the archive folder, the loss is attested, the \
                  member is removed, and a new one with a new id joins the same slot"
             }
             Self::HighWaterMissing => {
-                "the supervisor asks its agent for the mark, and starts etcd when it has it and the directory is as far"
+                "the supervisor asks its agent for the mark, and starts etcd if the directory is at least as recent"
             }
             Self::AwaitingGrant => {
-                "the agent grants it: to one seed after the ballot, to all others when they are listed as learners"
+                "the agent sends the grant: to the seed after the ballot, to all others once they are listed as learners"
             }
-            Self::UrlTooFresh | Self::TooSoon => "it waits for the rest of the time, then takes the step",
+            Self::UrlTooFresh | Self::TooSoon => "it waits for the remaining time, then takes the step",
             Self::IdRemoved => {
                 "that id is neither started nor promoted; its directory is archived, and the slot gets a new incarnation"
             }
             Self::WaitingForClusters => {
-                "it asks again and again; no etcd is started before every declared site has voted, because a cut-off site \
-                 may hold an older one"
+                "it keeps asking; no etcd is started before every declared site has voted, because an unreachable site may \
+                 have an older one"
             }
             Self::SpecMismatch => "nothing is started; the files are read again every second",
             Self::BallotConflict => "nothing is started and nothing is changed",
-            Self::VoteRefused => "the vote is refused, nothing is started, and what is there stays untouched",
-            Self::NotExecutor => {
-                "the other site's agent takes the step; the status here shows what it decides"
-            }
+            Self::VoteRefused => "the vote is refused, nothing is started, and existing data stay untouched",
+            Self::NotExecutor => "the other site's agent takes the step; the status here shows its decision",
             Self::ExecutorUnavailable => {
-                "writes go on; after three operation deadlines leadership is moved to a member whose agent answers, at \
-                 most once in ten minutes"
+                "etcd accepts writes; after three operation deadlines leadership is moved to a member whose agent answers, \
+                 at most once in ten minutes"
             }
             Self::NotAcknowledged => {
                 "nothing is sent; the same intent is proposed again under a higher number"
             }
             Self::FenceFailed => {
-                "nothing is sent; term and member list are read again, and the step is planned anew"
+                "nothing is sent; term and member list are read again, and the step is planned again"
             }
             Self::NoRecord => {
-                "this agent answers no proposals, and rebuilds its record when enough of the other agents have answered; \
-                 its members go on"
+                "this agent acknowledges no proposals, and rebuilds its record when enough other agents have answered; its \
+                 members keep running"
             }
             Self::LearnerNotAlive | Self::LearnerLagging | Self::LearnerUnreachable => {
-                "the learner stays a learner, which no quorum counts; it is promoted when it has proven itself, and removed \
-                 after five minutes without progress"
+                "the learner stays a learner and does not count for the quorum; it is promoted when it is ready, and \
+                 removed after five minutes without progress"
             }
             Self::LearnerDataUnproven => {
-                "HashKV of learner and leader is compared at one revision until it is equal; a learner that differs is \
-                 removed"
+                "the HashKV of learner and leader are compared at one revision; a learner that differs is removed"
             }
             Self::LearnerTooOld => "the learner stays a learner",
             Self::CertificateExpiring => {
-                "certificates are renewed when two thirds of their life are over; the learner is promoted when that is done"
+                "certificates are renewed after two thirds of their validity; the learner is promoted after that"
             }
             Self::LeaderInTheWay => {
-                "leadership is moved to the alive voter that is closest, then the step is taken"
+                "leadership is moved to the alive voter that is most up to date, then the step is taken"
             }
             Self::NoTransferee => "leadership stays where it is until a follower has caught up",
             Self::QuorumLost => {
-                "members are started again on their own directories; membership, directories and the number of members are \
-                 not touched (hands off)"
+                "members are restarted on their own directories; no member is added or removed, and no directory is deleted"
             }
             Self::EvenStateUnprepared => {
-                "the number of voters stays odd until the way out of the even state is open"
+                "the number of voters stays odd until the step that makes it odd again is possible"
             }
             Self::AlarmActive | Self::MixedVersions | Self::MaintenanceRunning => {
-                "membership is frozen until it is over; writes are not quorate's to stop, and members are started again"
+                "no membership changes until it is over; members that stop are restarted"
             }
-            Self::LeaderUnstable => "membership is frozen until five minutes have passed with fewer changes",
-            Self::SpecDrift => "only membership waits; etcd and all sites that agree go on",
+            Self::LeaderUnstable => {
+                "no membership changes until there were fewer leader changes in the last five minutes"
+            }
+            Self::SpecDrift => "only membership changes wait; all members keep running",
             Self::MatrixStale => {
-                "every agent probes every member once a second; the step is taken when all rows are fresh"
+                "every agent probes every member once a second; the step is taken when all reports are recent"
             }
             Self::OutcomeUnknown => {
                 "it waits for one request timeout, reads the member list, and takes the same step again if it did not happen"
             }
-            Self::OtherStepPending => "the open step is finished first",
-            Self::NotSettled => "the next step waits until every alive voter answers the new list itself",
+            Self::OtherStepPending => "the pending step is completed first",
+            Self::NotSettled => "the next step waits until every alive voter returns the new member list",
             Self::DataUnproven => {
-                "HashKV of every alive voter is compared with the leader's; the next step waits for that"
+                "the HashKV of every alive voter is compared with the leader's; the next step waits for that"
             }
             Self::PromotionNotSettled => {
-                "nothing else is changed until the new voter calls itself one and is ready"
+                "no other change until the new voter reports that it is a voter and ready"
             }
-            Self::UpdateOfLearner => "the learner is removed, and added again under the new URL",
-            Self::UpdateUnproven => "the old URL stays; the new one is probed again and again",
-            Self::BackupTooOld => "a backup is taken first",
-            Self::NoBackup => "nothing: rule I17 is off, and every status says so",
+            Self::UpdateOfLearner => "the learner is removed, and added again with the new URL",
+            Self::UpdateUnproven => "the old URL stays in use; the new one is probed repeatedly",
+            Self::BackupTooOld => "a backup is made first",
+            Self::NoBackup => "nothing: rule I17 does not apply, and the status shows it",
             Self::BackupFailed => {
-                "the backups that are there stay; it goes on from the last revision that is safe"
+                "existing backups stay; the next one continues from the last revision that was backed up"
             }
-            Self::BackupNotCopied => "the copy is offered again and again; the other sites keep theirs",
+            Self::BackupNotCopied => "the copy is retried; the other sites keep theirs",
             Self::StillQuorate
             | Self::MembersSurvive
             | Self::BackupMissing
             | Self::NothingSurvives
             | Self::SurvivorLeftOut
-            | Self::RestoreOther => "nothing is stopped and nothing is restored; it looks again all the time",
+            | Self::RestoreOther => {
+                "nothing is stopped and nothing is restored; the conditions are checked continuously"
+            }
             Self::RestoreUnfinished => "no etcd is started for this federation",
             Self::Stale | Self::IntentConflict => {
-                "the message is refused; the executor reads all records and numbers again"
+                "the message is rejected; the executor reads all records and numbers again"
             }
             Self::EpochConflict => {
-                "no step is taken on either side, and nothing is archived: both go on serving"
+                "no membership changes on either side, and nothing is archived: both clusters keep serving"
             }
-            Self::WrongEpoch => "the message is refused; the older side learns of the newer epoch",
-            Self::SlotNotReady => "it takes the offer as soon as that agent makes one",
+            Self::WrongEpoch => "the message is rejected; the site in the older epoch catches up",
+            Self::SlotNotReady => "the member is added as soon as that agent offers the slot",
             Self::DivergentData => {
-                "a member that was just promoted is removed again; otherwise membership is frozen and nothing is deleted"
+                "a member that was just promoted is removed again; otherwise no membership changes, and nothing is deleted"
             }
             Self::NonTransitivePartition => {
-                "it goes on with what both ends of each link see; nothing is removed"
+                "a link counts as working only if both ends report so; nothing is removed"
             }
-            Self::VotersOnOneNode => "nothing: no running member is moved without need",
-            Self::QuorumAtRisk => "nothing: the layout is the file's, and quorate never changes it",
+            Self::VotersOnOneNode => "nothing: no running member is moved unless necessary",
+            Self::QuorumAtRisk => "nothing: the file defines the layout, and quorate never changes it",
             Self::Retired => "its member is stopped once it is removed; the volume and the record stay",
-            Self::ActivationPending => {
-                "everything stays as the old spec says until enough sites hold the new one"
-            }
+            Self::ActivationPending => "the old spec stays effective until enough sites hold the new one",
             Self::PeerUnreachable => {
-                "it dials again and again; writes go on, only steps that need that site wait"
+                "it keeps dialling; etcd accepts writes, only steps that need that site wait"
             }
-            Self::NoPeer => "nothing is sent there and nothing is born without it; the other sites go on",
+            Self::NoPeer => {
+                "nothing is sent there, and no bootstrap happens without it; the other sites keep running"
+            }
             Self::MeasuringDistance => {
-                "every agent measures the way to every other one; after ten seconds the birth goes on with etcd's own timers"
+                "the agents measure the round-trip times; after ten seconds the bootstrap continues with etcd's default timers"
             }
             Self::BirthsUnderway => {
-                "the others are born first; one that does not come to its end lets the next one begin after two minutes"
+                "the others are bootstrapped first; one that does not complete lets the next one start after two minutes"
             }
-            Self::TooFar => "its learner stays a learner, which no quorum counts",
+            Self::TooFar => "its learner stays a learner and does not count for the quorum",
             Self::RestartRunning => {
-                "nothing else is begun for up to half a minute, and no other voter is restarted before this one is back"
+                "no other operation starts for up to half a minute, and no other voter restarts before this one is back"
             }
             Self::TokenUnsure => "the restart waits; a membership step does not",
-            Self::NoSlack => "the member runs on with its old settings, which are valid beside the new ones",
-            Self::StepsFirst => "the restart is asked for again every few seconds",
+            Self::NoSlack => "the member keeps its old settings, which are compatible with the new ones",
+            Self::StepsFirst => "the restart is requested again every few seconds",
             Self::RestartPending => {
-                "members are restarted one at a time, each when the one before it is back for some seconds: a longer election \
-                 timeout first everywhere, then the heartbeat, shorter ones the other way round; leadership is moved away \
+                "members are restarted one at a time, each some seconds after the previous one is back: a longer election \
+                 timeout on all members first, then the heartbeat, shorter ones in reverse order; leadership is moved away \
                  before the leader is restarted"
             }
             Self::PeerRootsUnread => {
                 "no learner is added at the new site; etcd reads peer roots only at its start, so members are restarted one at a \
                  time, the leader last and after leadership was moved away, and then the learner is added"
             }
-            Self::SlowFailover => "nothing: the timers follow from the distance of the sites",
-            Self::NameTaken => "nothing is begun, and the federation that is there goes on",
+            Self::SlowFailover => "nothing: the timers depend on the distance of the sites",
+            Self::NameTaken => "nothing is bootstrapped, and the existing federation keeps running",
             Self::VolumesWithoutRecord => {
                 "no etcd is started on these volumes or beside them, and nothing is moved or deleted"
             }
             Self::SpecAbsent | Self::SpecDeleted => {
-                "members go on serving; membership steps wait until the sites agree again"
+                "members keep serving; membership changes wait until the sites agree again"
             }
             Self::Paused => {
-                "members go on serving, and a step that has begun is ended; no member is added, promoted or removed, a lost \
-                 one not replaced, and a new spec not taken up; planned restarts and node drains go on"
+                "members keep serving, and a step in progress is completed; no member is added, promoted, removed or \
+                 replaced, and no new spec is activated; planned restarts and node drains continue"
             }
-            Self::DeletionWaits => {
-                "the members go on serving, and the agent asks the other sites again and again"
-            }
+            Self::DeletionWaits => "the members keep serving, and the agent keeps asking the other sites",
             Self::Deleted => {
-                "etcd is stopped, record and data stay; it starts where it was once the file is back"
+                "etcd is stopped, record and data stay; once the file is back, etcd starts on the same data"
             }
             Self::PeerDNSUnresolved => {
-                "the joiner is held back for a minute and looks again every few seconds; then it is started all the same, \
-                 since the member that is not found may be gone for good"
+                "the start is delayed for up to a minute, and the name is resolved again every few seconds; then etcd is \
+                 started anyway, since that member may be permanently lost"
             }
             Self::PortInUse | Self::EtcdMissing | Self::EtcdTooOld | Self::EtcdOtherVersion => {
-                "the member is tried again every few seconds and starts by itself when the cause is gone; data and record \
-                 stay as they are, and other federations of this agent go on"
+                "the start is retried every few seconds; data and record stay unchanged, and other federations of this \
+                 agent keep running"
             }
             Self::StateNotWritable | Self::DiskFull | Self::HostFault => {
-                "nothing is acknowledged or started that could not be written down first; it is tried again every few \
-                 seconds, and other federations of this agent go on where they can"
+                "nothing is acknowledged or started whose state could not be written first; the write is retried every few \
+                 seconds, and other federations of this agent keep running where possible"
             }
             Self::NamespaceTerminating => {
-                "the members of the other sites go on, and keep the one of this site listed; once namespace and FederatedEtcd \
-                 are there again, the agent makes everything anew, and the member is replaced by one with a new id"
+                "the members of the other sites keep running and keep this one listed; once namespace and FederatedEtcd are \
+                 back, the agent creates all objects again and replaces the member by one with a new id"
             }
             Self::AdoptUnreachable
             | Self::AdoptOtherCluster
@@ -224,23 +221,23 @@ impl Code {
             | Self::AdoptPeerUrl
             | Self::AdoptLearner
             | Self::AdoptEndpointMissing => {
-                "the foreign etcd is looked at again every second and is not touched; the site that speaks for it takes it \
-                 over once it is as declared"
+                "the external etcd is checked every second and not changed; the site in spec.adopt.cluster adopts it once it \
+                 matches the spec"
             }
             Self::AdoptCertificateMissing => {
-                "the site asks for the certificates again every second; no learner is added at it before it has them"
+                "the site requests the certificates again every second; it gets no learner before it has them"
             }
             Self::AdoptPeerUnreachable => {
-                "the foreign peer ports are probed again and again; no learner is added at that site before all of them answer"
+                "the external peer ports are probed repeatedly; no learner is added at that site before all of them answer"
             }
             Self::AdoptUnfinished => {
-                "the spec with spec.adopt stays the effective one, and the foreign members go on leaving as it says"
+                "the spec with spec.adopt stays effective, and the external members are removed as it says"
             }
-            Self::AsWished => "it goes on looking",
+            Self::AsWished => "it keeps monitoring",
             Self::Starting => {
-                "it waits until etcd answers and follows the leader; a process that ends is started again"
+                "it waits until etcd answers and follows the leader; a process that exits is restarted"
             }
-            Self::PlanRejected => "the step is not taken; a metric counts it, and the planner is asked again",
+            Self::PlanRejected => "the step is not taken; a metric counts it, and the step is planned again",
         }
     }
 
@@ -385,12 +382,12 @@ impl Code {
         match self.topic() {
             Topic::Member => &[
                 ("quorate members -o wide", "which member it is, its state and id"),
-                ("quorate status", "conditions, and what happens next"),
+                ("quorate status", "conditions and the next step"),
                 ("quorate doctor", "links, certificates, versions and disks"),
             ],
             Topic::Mesh => &[
-                ("quorate doctor", "who hears whom, and what stands between them"),
-                ("quorate status -o wide", "which sites are heard"),
+                ("quorate doctor", "which sites reach each other, and what blocks the others"),
+                ("quorate status -o wide", "which sites are reachable"),
                 ("quorate plan", "which step waits for it"),
             ],
             Topic::Spec => &[
@@ -400,12 +397,12 @@ impl Code {
             ],
             Topic::Plan => &[
                 ("quorate plan", "the steps, and what each waits for"),
-                ("quorate status -o wide", "the open intent and the executor"),
+                ("quorate status -o wide", "the pending intent and the executor"),
             ],
             Topic::Quorum => &[
-                ("quorate status", "the arithmetic, and who is missing"),
-                ("quorate plan", "what is refused, and the lines with which a person can decide"),
-                ("quorate simulate --lose site=NAME", "what a further loss would do"),
+                ("quorate status", "quorum, fault tolerance and missing members"),
+                ("quorate plan", "what is refused, and the lines to paste for an override"),
+                ("quorate simulate --lose site=NAME", "the effect of a further loss"),
             ],
         }
     }

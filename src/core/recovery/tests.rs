@@ -141,7 +141,7 @@ impl World {
 #[test]
 fn one_seed_begins_with_the_backup_after_the_last_member_is_fenced() {
     let mut w = World::new(CONFIRM);
-    // Nothing of its own is left at east, which goes first; its ballot is refused as long as west's member may run.
+    // East, the coordinator, has no members left; its ballot is refused as long as west's member may run.
     let mint = BallotMove::Mint { uid: Some(Uid(7)), epoch: Epoch(2) };
     assert_eq!(w.next(0), mint);
     let ballot = Arc::new(w.at(0, |s| ballot::mint(s, Uid(7), Epoch(2))));
@@ -286,7 +286,7 @@ fn a_site_that_was_away_binds_to_the_restored_cluster_once_its_own_past_is_over(
     assert_eq!((w.records[2].epoch, w.next(2)), (Epoch(2), BallotMove::Done));
 }
 
-/// Its disk was lost after the restore, and the line still stands in the file.
+/// Its disk was lost after the restore, and the spec still requests that restore.
 #[test]
 fn a_site_that_remembers_nothing_needs_the_list_of_a_leader() {
     let mut w = World::new(CONFIRM);
@@ -324,7 +324,7 @@ fn slots_that_were_given_up_are_not_waited_for() {
     let (member, epoch, end) = (MemberId(3), Epoch(1), (Term(2), Index(9)));
     let left = Left { slot: slot.clone(), member, epoch, end, folder: "removed-3".into() };
     let report = MemberReport { process: Process::Fenced, left: Some(left), ..MemberReport::unknown(slot) };
-    // Once there were two members here: the second one left, in this epoch or in an earlier one.
+    // The site once had a second member, which was removed in this epoch or belongs to an earlier one.
     for (epoch, member, removed) in [(Epoch(1), MemberId(4), true), (Epoch(0), MemberId(5), false)] {
         let before = record.incarnations[0].clone();
         let slot = Slot { ordinal: 1, ..before.slot.clone() };

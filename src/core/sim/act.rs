@@ -1,4 +1,4 @@
-//! What an agent does for its own site: the birth of a federation, and one thing after the other for its own members.
+//! What an agent does for its own site: the bootstrap of a federation, and the actions for its local members.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::intent::record::Record;
 use crate::node::{self, Local, LocalAction};
 
 impl World {
-    /// The birth of a federation; true if the own seed may start now.
+    /// The bootstrap of a federation; true if the local seed may start now.
     pub(super) fn vote(&mut self, s: usize, agent: &mut Agent) -> bool {
         let record = match &agent.record {
             Some(record) => Arc::clone(record),
@@ -74,22 +74,22 @@ impl World {
                 self.persist(s, agent, ballot::join(&record, joining, cr.digest, &cr.spec));
             }
             BallotMove::Wait(reason) => self.count(reason.rule()),
-            // No history begins with a foreign etcd.
+            // No history starts with an external etcd.
             BallotMove::Adopt(_) | BallotMove::Fence | BallotMove::Done => {}
         }
         false
     }
 
-    /// The volume of a seed that was never recorded as seeded.
+    /// The volume of a seed whose bootstrap was never recorded.
     fn interrupted_seed(&self, s: usize, record: &Record) -> Option<usize> {
         let seed = |v: &super::site::Volume| v.incarnation.as_ref().is_some_and(|i| i.seed);
         record.seeded.is_none().then(|| self.sites[s].volumes.iter().position(seed)).flatten()
     }
 
-    /// Votes, persisting the vote before saying so.
+    /// Votes; the vote is persisted before it is published.
     pub fn vote_for(&mut self, s: usize, agent: &mut Agent, ballot: &Arc<ballot::Ballot>) {
         let Some(record) = agent.record.clone() else { return };
-        // For a higher ballot an interrupted seeding is first stopped and archived (safety.md 7.3).
+        // Before a vote for a higher ballot, an interrupted bootstrap is stopped and archived.
         if let Some(v) = self.interrupted_seed(s, &record).filter(|_| ballot.epoch > record.epoch) {
             self.archive(s, v);
         }
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// One thing for the own members; false if there is nothing to do, or it did not work.
+    /// Performs one action for the local members; false if there is none, or if it failed.
     pub(super) fn act_locally(&mut self, s: usize, agent: &mut Agent, view: &View, may_seed: bool) -> bool {
         let (Some(record), Some(layout)) = (agent.record.clone(), agent.layout()) else { return false };
         let spec = record.effective.as_ref().map(|e| Arc::clone(&e.spec));
@@ -179,7 +179,7 @@ impl World {
             }
             LocalAction::Grant(grant) => {
                 let Some(v) = volume_of(self, &grant.slot) else { return false };
-                // Persisted before it is given: a grant that was given and forgotten would be given twice.
+                // Persisted before it is delivered: a grant that was delivered but forgotten would be delivered twice.
                 let first = grant.kind != crate::federation::member::GrantKind::Resume;
                 if first
                     && !self.persist(s, agent, node::with(record, grant.incarnation, |i| i.granted = true))
@@ -225,7 +225,7 @@ impl World {
         self.persist(s, agent, ballot::learn(&next, seeded))
     }
 
-    /// How far each own member was seen: an index counts once a later Status shows a higher one (rule I5).
+    /// Updates the marks of the local members: an index counts once a later Status shows a higher one (rule I5).
     pub(super) fn note_marks(&mut self, s: usize, agent: &mut Agent) {
         for v in 0..self.sites[s].volumes.len() {
             let Some((index, term)) =
@@ -246,7 +246,7 @@ impl World {
             }
             let known =
                 volume.outside.as_ref().filter(|o| o.incarnation == id).map(|o| o.mark).unwrap_or_default();
-            // Written when the term changes, and now and then while only the index moves.
+            // Written when the term changes, and every few entries while only the index changes.
             if mark.index.0 > known.index.0 + 8 || Term(term) > known.term && mark.index.0 > 0 {
                 mark.term = Term(term);
                 let state = volume.outside.as_ref().map_or(IncarnationState::Started, |o| o.state);
@@ -256,7 +256,7 @@ impl World {
     }
 }
 
-/// The digest that all alive voters answer themselves, if they agree with the list.
+/// The digest of the member list, if all alive voters report the same one.
 fn settled(view: &View, list: &MemberList) -> Option<Digest> {
     let digest = list.digest();
     view.voters().filter(|m| m.life.alive()).all(|m| m.list == Some(digest)).then_some(digest)

@@ -16,7 +16,7 @@ use crate::intent::record::{Activated, Record};
 use crate::membership::plan;
 use crate::membership::step::{Decision, StepKind};
 
-/// How often an agent looks at everything, ms; with some jitter. The rules ask for 1 s while a step is wished.
+/// Interval of the agent's loop, ms; with some jitter. The rules ask for 1 s while a step is due.
 pub const TICK_MS: u64 = 1_500;
 /// etcd's 5 s between changes, without round-trip times.
 pub const SETTLE_MS: u64 = 5_000;
@@ -30,15 +30,15 @@ pub const MAX_BACKUP_AGE_S: u64 = 900;
 pub struct Probe {
     /// The member.
     pub member: MemberId,
-    /// Misses in a row.
+    /// Consecutive misses.
     pub misses: u32,
-    /// Own clock since when it is good.
+    /// Local time since which it is good.
     pub good_since: Option<u64>,
-    /// Own clock of the last probe.
+    /// Local time of the last probe.
     pub at: u64,
 }
 
-/// The wish that follows from an effective spec, kept until the spec changes.
+/// An effective spec with its layout, kept until the spec changes.
 #[derive(Debug)]
 pub struct Effective {
     /// The spec.
@@ -47,11 +47,11 @@ pub struct Effective {
     pub layout: Arc<Layout>,
 }
 
-/// One process of one site's agent.
+/// One agent process of a site.
 pub struct Agent {
-    /// Names this start; events for another one are dropped.
+    /// Identifies this start; events for another one are dropped.
     pub boot: u32,
-    /// Its monotonic clock is the world's plus this.
+    /// The difference between its monotonic clock and the world's.
     pub offset: u64,
     /// Its memory.
     pub tracker: Tracker,
@@ -59,27 +59,27 @@ pub struct Agent {
     pub record: Option<Arc<Record>>,
     /// The store's version at that moment.
     pub version: u64,
-    /// What others are told of the record.
+    /// The summary of the record that other agents get.
     pub summary: Arc<RecordSummary>,
-    /// The record is lost or was rolled back; own clock since when.
+    /// Local time since which the record is known to be lost or rolled back.
     pub missing: Option<u64>,
-    /// Full records that others sent for the recovery.
+    /// Full records that other agents sent for the recovery.
     pub told: Vec<(SiteName, Arc<Record>)>,
     /// Probes of all listed members.
     pub probes: Vec<Probe>,
-    /// The step under way.
+    /// The step that is running.
     pub run: Option<Box<Run>>,
     /// The effective spec's layout.
     pub effective: Option<Effective>,
     /// Last index seen in a Status, and the index that counts, by incarnation.
     pub marks: Vec<(crate::id::IncarnationId, u64, Mark)>,
-    /// Nothing happens before.
+    /// The process is suspended until this time.
     pub paused_until: u64,
-    /// A write failed and may have happened: the record is read again before anything is said of it.
+    /// A write failed but may have taken effect: the record is read again before it is used.
     pub doubtful: bool,
-    /// It ends when the current event is over.
+    /// The process ends when the current event is over.
     pub dies: bool,
-    /// The planner's last word.
+    /// The planner's last decision.
     pub decision: Option<Decision>,
 }
 
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Agent {
 }
 
 impl Agent {
-    /// A process that has just read its record.
+    /// A process that has just started.
     pub fn new(boot: u32, offset: u64, tracker: Tracker) -> Self {
         Self {
             boot,
@@ -112,12 +112,12 @@ impl Agent {
         }
     }
 
-    /// Own clock.
+    /// The local clock.
     pub const fn clock(&self, now: u64) -> u64 {
         now + self.offset
     }
 
-    /// Takes over a record as read or written.
+    /// Stores a record as read or written.
     pub fn adopt(&mut self, record: Option<Arc<Record>>, version: u64) {
         self.version = version;
         let mut summary = record.as_ref().map(|r| r.summary()).unwrap_or_default();
@@ -135,7 +135,7 @@ impl Agent {
         self.record = record;
     }
 
-    /// The layout that counts: of the effective spec, before birth of the voted one.
+    /// The layout that applies: of the effective spec, before the bootstrap of the voted one.
     pub fn layout(&self) -> Option<Arc<Layout>> {
         if let Some(effective) = &self.effective {
             return Some(Arc::clone(&effective.layout));
@@ -146,7 +146,7 @@ impl Agent {
 }
 
 impl World {
-    /// Runs something with one agent taken out of the world, and puts it back unless it died of it.
+    /// Runs something with one agent taken out of the world, and puts it back unless it has ended.
     pub fn with_agent<T>(
         &mut self,
         s: usize,
@@ -169,7 +169,7 @@ impl World {
         Some(result)
     }
 
-    /// Starts an agent process: it reads its record.
+    /// Starts an agent process, which reads its record.
     pub fn start_agent(&mut self, s: usize) {
         self.boots += 1;
         let boot = self.boots;
@@ -192,7 +192,7 @@ impl World {
         agent.adopt(store.record.clone(), store.version);
     }
 
-    /// Writes the record, if nobody else has written since it was read. False: it may or may not have been written.
+    /// Writes the record, unless another process wrote it since it was read. False: the outcome is not known.
     pub fn persist(&mut self, s: usize, agent: &mut Agent, next: Record) -> bool {
         if agent.record.as_ref().is_some_and(|now| **now == next) {
             return true;
@@ -222,7 +222,7 @@ impl World {
         true
     }
 
-    /// The agent's loop.
+    /// One turn of the agent's loop.
     pub fn tick(&mut self, s: usize, boot: u32) {
         self.advance_etcd();
         self.notice_ends(s);
@@ -283,8 +283,8 @@ impl World {
         }
     }
 
-    /// What this site missed is taken over from its peers: an activation, and who had a part before it. Then what the
-    /// effective spec says of the own site.
+    /// Adopts what this site missed from the records of its peers: an activation, and former participants. Then records
+    /// whether the effective spec still names the local site.
     fn catch_up(&mut self, s: usize, agent: &mut Agent) {
         for _ in 0..3 {
             let (Some(record), None) = (&agent.record, agent.missing) else { return };
@@ -300,14 +300,14 @@ impl World {
             let Some(next) = activated().or_else(former).or_else(|| record.standing(&self.names[s])) else {
                 return;
             };
-            self.note(|| "takes over what it missed".to_owned(), Some(s));
+            self.note(|| "catches up with its peers".to_owned(), Some(s));
             if !self.persist(s, agent, next) {
                 return;
             }
         }
     }
 
-    /// The planner's word; a step or an open intent starts a run of the executor.
+    /// Runs the planner; a step or a pending intent starts a run of the executor.
     fn decide(&mut self, s: usize, agent: &mut Agent, view: &View) {
         let Some(wish) = self.wish(s, agent, Some(view)) else { return };
         if self.sites[s].rng.chance(self.options.questions) {
@@ -329,7 +329,7 @@ impl World {
                 Decision::Step(step) => format!("plans {step}"),
                 Decision::Wait(reason) => format!("waits: {reason}"),
                 Decision::Refuse(reason) => format!("refuses: {reason}"),
-                Decision::Done => "as wished".to_owned(),
+                Decision::Done => "up to date".to_owned(),
             };
             self.note(|| text, Some(s));
         }
@@ -349,12 +349,12 @@ impl World {
         }
     }
 
-    /// Fresh ids for the executor.
+    /// A fresh operation id for the executor.
     pub fn fresh_op(&mut self, s: usize) -> OpId {
         OpId(self.sites[s].rng.wide())
     }
 
-    /// Tells everybody what is new.
+    /// Publishes the observation to all other sites, and notifies sites that were removed from the spec.
     fn gossip(&mut self, s: usize, agent: &Agent, observation: &Arc<SiteObservation>) {
         let mut observation = Arc::clone(observation);
         let told = self.told(s, &observation.record);

@@ -1,5 +1,5 @@
-//! `quorate-bench-plan`: how long the planner takes for one decision, over views of seven voters at five sites that
-//! simulated agents had. The last line is JSON.
+//! `quorate-bench-plan`: measures how long the planner takes for one decision, with views that simulated agents had of
+//! seven voters at five sites. The last line is JSON.
 
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use quorate_core::sim::world::Options;
 
 /// Views to collect.
 const VIEWS: usize = 1_000;
-/// Decisions per view in one measurement: one alone is near the clock's own step.
+/// Decisions per view in one measurement: a single one is too close to the resolution of the clock.
 const TIMES: u32 = 20;
 
 fn collect() -> Vec<(quorate_core::federation::view::View, quorate_core::federation::view::Wish)> {

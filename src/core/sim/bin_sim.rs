@@ -81,7 +81,7 @@ fn traced(seed: u64) -> Summary {
     summary
 }
 
-/// A failed seed with the fewest faults that still fail.
+/// Prints a failed seed with the fewest faults that still break the invariant.
 fn explain(seed: u64) {
     let (faults, report) = shrink(seed);
     eprintln!("seed {seed} ({}): replay with --seed {seed} --trace", report.scenario);

@@ -1,5 +1,5 @@
-//! Carries out what the real executor asks for: one effect after the other, each of which can fail before or after it
-//! took effect.
+//! Carries out the effects that the real executor asks for, one after the other. Each can fail before or after it takes
+//! effect.
 
 use std::sync::Arc;
 
@@ -14,17 +14,17 @@ use crate::id::{OpId, SiteName};
 use crate::intent::{Intent, Resolution};
 use crate::reason::Reason;
 
-/// How long an agent waits for the answers of others, ms.
+/// How long an agent waits for responses of other agents, ms.
 const PEER_TIMEOUT_MS: u64 = 1_000;
 
 /// One run of the executor.
 #[derive(Debug)]
 pub struct Run {
     id: u32,
-    /// Names the current wait, so that the timeout of an earlier one changes nothing.
+    /// Identifies the current wait, so that the timeout of an earlier one has no effect.
     token: u32,
     machine: Executor,
-    /// The own member whose leadership was proven; it alone is called.
+    /// The local member whose leadership was proven; only this one is called.
     proven: Option<(usize, super::etcd::At)>,
     waiting: Waiting,
 }
@@ -35,7 +35,7 @@ enum Waiting {
     Records(Vec<(SiteName, Option<RecordSummary>)>, usize),
     Acks(Vec<(SiteName, Result<bool, Reason>)>, usize),
     Pause,
-    /// A call of etcd that is about to be sent, after a pause of the process if there is one.
+    /// An etcd call that is about to be sent, after a pause of the process if there is one.
     Sending {
         call: Call,
         not_after: u64,
@@ -113,7 +113,7 @@ impl World {
                     got.push((self.names[s].clone(), own));
                 }
                 if refused {
-                    return Some(Answer::Acks(got)); // the own agent persists first, or nobody is asked
+                    return Some(Answer::Acks(got)); // the local agent persists first, otherwise no other is asked
                 }
                 let others: Vec<SiteName> = sites.into_iter().filter(|site| *site != self.names[s]).collect();
                 self.ask_all(s, agent, &others, &Body::Propose(Arc::clone(&intent)));
@@ -179,7 +179,7 @@ impl World {
         None
     }
 
-    /// The wait of a run is over: a timeout, a pause, or an answer of etcd.
+    /// The wait of a run is over: a timeout, a pause, or a response of etcd.
     pub fn resume(&mut self, s: usize, agent: &mut Agent, token: u32) {
         if agent.paused_until > self.now {
             self.schedule(agent.paused_until - self.now, Event::Resume(s, agent.boot, token));
@@ -214,7 +214,7 @@ impl World {
         self.drive(s, agent, answer);
     }
 
-    /// An answer of another agent.
+    /// Handles the response of another agent.
     pub fn replied(&mut self, s: usize, agent: &mut Agent, id: u32, from: &SiteName, answered: Answered) {
         if let Answered::Whole(record) = answered {
             if !agent.told.iter().any(|(name, _)| name == from) {
@@ -227,7 +227,7 @@ impl World {
         let left = match (&mut run.waiting, answered) {
             (Waiting::Records(got, left), Answered::Record(summary)) => {
                 if got.iter().any(|(site, _)| site == from) {
-                    return; // a doubled message
+                    return; // a duplicate message
                 }
                 let mut summary = RecordSummary::clone(&summary);
                 // A number lower than one seen before: that record was rolled back and does not count.

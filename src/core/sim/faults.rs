@@ -1,4 +1,4 @@
-//! What goes wrong: generated from the seed before the history begins, so that the list can be shrunk.
+//! The faults. They are drawn from the seed before the history starts, so that the list can be shrunk.
 
 use super::agent::Agent;
 use super::rng::Rng;
@@ -15,25 +15,25 @@ pub enum Io {
     Peer,
 }
 
-/// Before or after it takes effect.
+/// Whether a step fails before or after it takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     /// It does not happen.
     Before,
-    /// It happens, and nobody learns of it.
+    /// It happens, but its result is lost.
     After,
 }
 
 /// A fault that waits for the next IO step of its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Armed {
-    /// The step fails; the agent may die of it.
+    /// The step fails; the agent may end because of it.
     Step(Io, When, bool),
     /// The agent pauses between the fence and the call, ms.
     PauseBeforeSend(u64),
-    /// The proposal is on its way for so long, ms.
+    /// The proposal is delayed for so long, ms.
     LateCall(u64),
-    /// The storage of the next new member is bad.
+    /// The storage of the next new member corrupts its data.
     BadStorage,
 }
 
@@ -44,13 +44,13 @@ pub enum Fault {
     Cut(usize, usize, bool, u64),
     /// A site is cut off for so long.
     CutOff(usize, u64),
-    /// Messages get lost, doubled and late for so long: percent.
+    /// Messages are lost, duplicated and delayed for so long: percent.
     BadNetwork(u64, u64),
     /// The agent ends and starts again.
     CrashAgent(usize),
     /// The agent process is stopped for so long.
     PauseAgent(usize, u64),
-    /// A second agent of the site is alive for so long.
+    /// The site has a second running agent for so long.
     SecondAgent(usize, u64),
     /// Something fails at the next IO step.
     Arm(usize, Armed),
@@ -74,11 +74,11 @@ pub enum Fault {
     RollBackRecord(usize),
     /// The site holds another spec for so long.
     Drift(usize, u64),
-    /// The user changes his mind.
+    /// The user changes the spec once more.
     Edit(usize),
     /// The wall clock jumps, ms.
     ClockJump(usize, i64),
-    /// Nobody has a young backup any more.
+    /// No site has a recent backup any more.
     OldBackups,
     /// The quota is reached for so long.
     NoSpace(u64),
@@ -88,20 +88,20 @@ pub enum Fault {
     OlderEtcd(usize, u64),
     /// The certificates of the site end soon, for so long.
     CertificatesEnd(usize, u64),
-    /// The site is gone for good; a person then says so.
+    /// The site is permanently lost; the operator declares this later.
     Gone(usize),
     /// The site gets another address.
     Readdress(usize),
-    /// The site lies about its record for so long; the draw says how.
+    /// The site publishes a false record for so long; the draw decides which.
     Lie(usize, u64, u64),
 }
 
-/// A fault and when.
+/// A fault and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timed {
     /// World time, ms.
     pub at: u64,
-    /// What.
+    /// The fault.
     pub fault: Fault,
 }
 
@@ -182,17 +182,17 @@ impl World {
         ms
     }
 
-    /// A pause of the agent between fence and call.
+    /// A pause of the agent between fence and call, ms.
     pub fn pause_before_send(&mut self, s: usize) -> u64 {
         self.take_armed(s, |a| if let Armed::PauseBeforeSend(ms) = a { Some(*ms) } else { None })
     }
 
-    /// How long a proposal is on its way.
+    /// The delay of a proposal, ms.
     pub fn late_call(&mut self, s: usize) -> u64 {
         self.take_armed(s, |a| if let Armed::LateCall(ms) = a { Some(*ms) } else { None })
     }
 
-    /// Whether the storage of a new member is bad.
+    /// Whether the storage of a new member corrupts its data.
     pub fn fresh_storage_fault(&mut self, s: usize) -> bool {
         self.take_armed(s, |a| matches!(a, Armed::BadStorage).then_some(1)) > 0
     }

@@ -1,4 +1,4 @@
-//! One history: the world of a seed, its faults, the healing, and what came of it.
+//! One history: the world of a seed, its faults, their repair, and the result.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use super::scenario::{BEGIN_MS, Scenario};
 use super::world::{Event, Options, Violation, World};
 use crate::federation::view::{View, Wish};
 
-/// In so many of 100 histories one site lies.
+/// Percentage of histories in which one site lies.
 const LIARS: u64 = 10;
-/// Faults strike within this time of the world.
+/// Faults strike within this time after the start.
 const FAULTS_MS: u64 = 22_000;
-/// The troubles end here.
+/// Everything that can be repaired is repaired at this time.
 const HEAL_MS: u64 = 28_000;
-/// A person looks after so long whether something waits for him.
+/// So long after the repair the operator checks whether something needs a decision.
 const PERSON_MS: u64 = 120_000;
-/// After the healing the world must be as wished within this time: unstable leaders freeze it for five minutes, and a person may be
-/// needed before and after.
+/// After the repair the world must reach the desired state within this time: unstable leaders block changes for five
+/// minutes, and the operator may be needed before and after.
 const PATIENCE_MS: u64 = 900_000;
 
-/// What came of a history.
+/// The result of a history.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The seed.
@@ -34,7 +34,7 @@ pub struct Report {
     pub faults: u64,
     /// Steps by kind.
     pub steps: BTreeMap<&'static str, u64>,
-    /// The world ended as wished.
+    /// The world reached the desired state.
     pub converged: bool,
     /// A membership operation was completed.
     pub completed: bool,
@@ -55,12 +55,12 @@ pub fn faults_of(seed: u64) -> Vec<Timed> {
     faults_among(seed, LIARS)
 }
 
-/// The same, if in so many of 100 histories one site lies.
+/// The same, with another percentage of histories in which one site lies.
 pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
     let sites = Scenario::draw(&mut Rng::new(seed, 1)).map_or(3, |scenario| scenario.names.len());
     let (from, to) = (BEGIN_MS + 2_500, BEGIN_MS + FAULTS_MS);
     let mut faults = faults::generate(&mut Rng::new(seed, 2), sites, from, to);
-    // A stream of its own: the histories of older seeds stay what they are.
+    // A stream of its own, so that the histories of older seeds stay the same.
     let mut liar = Rng::new(seed, 8);
     if liar.chance(liars) {
         let site = usize::try_from(liar.below(sites as u64)).unwrap_or(0);
@@ -77,7 +77,7 @@ pub fn play(seed: u64, given: Option<&[Timed]>, trace: bool) -> Report {
     play_with(seed, given, trace, Options { backups, questions: 25, keep_views: 0 }, None)
 }
 
-/// Plays a seed under other circumstances.
+/// Plays a seed with other options, or another scenario.
 pub fn play_with(
     seed: u64,
     given: Option<&[Timed]>,
@@ -141,9 +141,9 @@ const fn nothing(seed: u64) -> Report {
     }
 }
 
-/// Everything that can be mended from outside is: links, machines, agents, specs. What was lost stays lost.
+/// Repairs everything that can be repaired from outside: links, machines, agents, specs. Lost data stay lost.
 fn heal(world: &mut World) {
-    world.note(|| "everything is mended".to_owned(), None);
+    world.note(|| "everything is repaired".to_owned(), None);
     world.healed = true;
     world.good_network();
     world.apply_wanted();
@@ -153,7 +153,7 @@ fn heal(world: &mut World) {
         }
         world.ease(s);
         world.sites[s].armed.clear();
-        // The elder one has lost its lease, as ever.
+        // The older one has lost its lease, as always.
         let elder = world.sites[s].agents.len().saturating_sub(1);
         world.sites[s].agents.drain(..elder);
         world.sites[s].agents.iter_mut().for_each(|agent| agent.paused_until = 0);

@@ -1,5 +1,5 @@
-//! Steps that must be refused, asked of the rules directly: the planner would never bring them up. A "yes" is a
-//! violation, whatever the planner does.
+//! Illegal steps. The rules are asked directly, because the planner would never propose them. A step that a rule
+//! permits is a violation, whatever the planner does.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::reason::{Code, Reason, Rule};
 const OPERATION: Operation = Operation { kind: OperationKind::ReplaceLive, source: None, new: None };
 
 impl World {
-    /// Asks one illegal question about the present view, in turn for every rule.
+    /// Asks one rule, drawn at random, about a step that it must refuse in the present view.
     pub fn ask_illegal(&mut self, s: usize, view: &View, wish: &Wish) {
         let rule = Rule::ALL[usize::try_from(self.sites[s].rng.below(18)).unwrap_or(0)];
         let verdict = match rule {
@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// A directory behind its mark (rule I5).
+    /// A start on a directory that is behind its high-water mark (rule I5).
     fn start_on_older_directory(&self, s: usize) -> Option<Result<(), Reason>> {
         let volume =
             self.sites[s].volumes.iter().position(|v| v.incarnation.is_some() && v.grant.is_some())?;
@@ -90,7 +90,7 @@ impl World {
         let record = self.sites[s].store.record.as_ref()?;
         let held = record.intent.as_ref()?;
         let mut intent = held.intent.as_ref().clone();
-        // Another op under a lower number; or under a higher one that does not close the open one.
+        // Another op under a lower number; or under a higher one that does not close the pending one.
         let other =
             if held.open() { held.intent.seq.0.checked_add(1) } else { held.intent.seq.0.checked_sub(1) };
         intent.seq = Seq(other?);
@@ -104,10 +104,10 @@ impl World {
     }
 }
 
-/// Another step than the open one (rule I14): with an open intent in the view only its own end may follow.
+/// Another step than the pending one (rule I14): while an intent is pending, only its resolution may follow.
 fn step_while_unknown(view: &View) -> Option<Result<(), Reason>> {
     let (site, held) = view.open.as_ref()?;
-    // The rule that speaks first is I1; the question was about I14, so it is told under the code of the executor.
+    // I1 would refuse first. The question was about I14, so the refusal has the executor's code.
     let reason = Reason::new(Code::OtherStepPending).site(site).numbers(held.intent.seq.0, 0);
     Some(Err(reason))
 }
@@ -122,7 +122,7 @@ fn add(slot: &Slot) -> StepKind {
     StepKind::AddLearner { slot: slot.clone(), peer_url, incarnation: IncarnationId(1) }
 }
 
-/// A view in which everything is well, so that only the one thing that is made wrong can be refused.
+/// A view without problems, so that a refusal can only be due to the one thing that is then made wrong.
 fn calm(view: &View) -> Option<View> {
     let mut calm = view.clone();
     let leader = calm.leader?;
@@ -160,7 +160,7 @@ fn calm(view: &View) -> Option<View> {
     Some(calm)
 }
 
-/// Every voter was compared and found equal.
+/// Adds an equal data comparison for every voter.
 fn complete_checks(view: &mut View) {
     for member in view.members.iter().filter(|m| !m.learner) {
         if !view.checks.iter().any(|c| c.member == member.id) {
@@ -177,7 +177,7 @@ fn complete_checks(view: &mut View) {
     }
 }
 
-/// Every site has a good link to every member.
+/// Gives every site a good link to every member.
 fn complete_rows(view: &mut View) {
     for site in &mut view.sites {
         let Some(observation) = &mut site.observation else { continue };
@@ -230,7 +230,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
             add(&slot)
         }
         Rule::I2 => {
-            // Of three one is missing: without another one, one of two would be left.
+            // One of three is missing: after a removal, one of two would be left.
             if v.voters().count() != 3 {
                 return None;
             }
@@ -240,7 +240,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
             remove(goes)
         }
         Rule::I12 => {
-            // One voter is missing: a promotion to an even number has no way out.
+            // One voter is missing: after a promotion to an even number, no next step is possible.
             let missing = follower?;
             fit(&mut v, &learner);
             v.members
@@ -260,7 +260,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
             remove(gone)
         }
         Rule::I4 => {
-            // One site has two of four voters; without one of the others it would have two of three.
+            // One site has two of four voters; after the removal of another one it would have two of three.
             let same = |a: &crate::federation::view::MemberView, b: &crate::federation::view::MemberView| {
                 a.site() == b.site()
             };

@@ -1,4 +1,4 @@
-//! The rules of safety.md as predicates on what really happened: one function each, run after every event.
+//! The rules of docs/design/rules.md as predicates on the true state: one function each, run after every event.
 
 use super::etcd::{At, Conf};
 use super::world::World;
@@ -17,7 +17,7 @@ const STATE: [(&str, Check); 6] = [
     ("no acknowledged write is lost", no_acknowledged_write_is_lost),
 ];
 
-/// All invariants on the state, after every event.
+/// Checks all invariants on the state, after every event.
 pub fn after_event(w: &mut World) {
     let now = w.now;
     let change = match w.clusters.last() {
@@ -43,7 +43,7 @@ pub fn after_event(w: &mut World) {
     }
 }
 
-/// A state that stays broken is told once.
+/// Reports a violation once, even if the state stays wrong.
 fn once(w: &mut World, name: &'static str, text: String) {
     if !w.violations.iter().any(|v| v.invariant == name) {
         w.violate(name, text);
@@ -142,7 +142,7 @@ fn i6_ids_are_used_once(w: &World) -> Option<String> {
     again.map(|(_, node)| format!("id {} was used twice", node.id))
 }
 
-/// A step that was closed, and happens all the same, meets others that nobody weighed it against.
+/// A closed step that takes effect after all would meet steps that were planned without it.
 fn i14_what_is_void_never_happens(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     let learner = |conf: &Conf, id| conf.list.get(id).map(|member| member.learner);
     let happens = |kind: &IntentKind| match kind {
@@ -152,7 +152,7 @@ fn i14_what_is_void_never_happens(w: &World, before: &Conf, after: &Conf) -> Opt
         IntentKind::Remove { member, .. } => {
             learner(before, *member).is_some() && learner(after, *member).is_none()
         }
-        // Whatever else is late changes no quorum.
+        // Any other late step changes no quorum.
         IntentKind::AddLearner { .. }
         | IntentKind::UpdateUrl { .. }
         | IntentKind::Void { .. }
@@ -163,7 +163,7 @@ fn i14_what_is_void_never_happens(w: &World, before: &Conf, after: &Conf) -> Opt
     ops.all(|op| op.void).then(|| format!("{void} was closed, and has happened"))
 }
 
-/// After a change the voters that were alive of late make a majority, unless they did not before either.
+/// After a change the recently alive voters are a majority, unless they were none before either.
 fn margin_is_kept(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     let alive = |conf: &Conf| conf.voters().filter(|at| w.truth.alive(*at, w.now)).count();
     let (was, is) = (alive(before), alive(after));
@@ -171,7 +171,7 @@ fn margin_is_kept(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     (!kept).then(|| format!("{is} of {} voters alive after the change", after.voter_count()))
 }
 
-/// Why the world is not as wished; none if it is.
+/// Why the world is not in the desired state; none if it is.
 pub fn unsettled(w: &World) -> Option<String> {
     let cr = w.scenario.current.as_ref()?;
     let cluster = w.clusters.last()?;

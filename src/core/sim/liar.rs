@@ -1,8 +1,8 @@
-//! A hostile site: with its valid certificate it tells others of steps that never were, or of real ones that they were
-//! other steps, or ended otherwise. It can at most hold steps up.
+//! A compromised site. With its valid certificate it publishes steps that never existed, or real ones with another
+//! content or outcome. At worst it delays changes.
 //!
-//! Its agent and members do their work meanwhile, and it does not deny what it has sent: whoever runs a member can ask
-//! etcd for anything, and needs no lie for that.
+//! Its agent and members keep working meanwhile, and it does not deny what it has sent: an attacker who controls a
+//! member can send any request to etcd, and needs no lie for that.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, Oper
 use crate::membership::quorum::quorum;
 
 impl World {
-    /// What a site tells of its record. The same lie is told until it ends, beside whatever the record holds by then.
+    /// The record summary that a site publishes. A lie stays the same until it ends, whatever the record contains.
     pub(super) fn told(&self, s: usize, record: &Arc<RecordSummary>) -> Arc<RecordSummary> {
         let sent = record.intent.as_ref().is_some_and(|held| held.sent_by_me);
         match self.sites[s].lie {
@@ -27,7 +27,7 @@ impl World {
         }
     }
 
-    /// Nobody can be asked whether a site lies that holds a quorum of voters.
+    /// Whether a site has a quorum of voters alone: then nobody else can tell whether it lies.
     fn rules_alone(&self, s: usize) -> bool {
         let (Some(conf), Some(cluster)) = (&self.truth.conf, self.clusters.last()) else { return true };
         let here = conf.voters().filter(|at| cluster.nodes[*at].site == s).count();
@@ -35,7 +35,7 @@ impl World {
     }
 
     fn invented(&self, s: usize, record: &RecordSummary, mut rng: Rng) -> Option<Arc<HeldIntent>> {
-        // Never a higher number: for whoever has seen that, the true record would be rolled back ever after.
+        // Never a higher number: peers that have seen it would permanently take the true record for a rolled-back one.
         let seq = record.seq();
         let state = [IntentState::Open, IntentState::Open, IntentState::Applied, IntentState::Void];
         let state = *rng.pick(&state)?;

@@ -1,5 +1,5 @@
-//! What a fault may not do: more than any software could mend. A majority of intact directories always remains, and
-//! whatever a rule leaves to a person has a person.
+//! Limits of the faults, so that recovery stays possible. A majority of intact directories always remains, and a
+//! simulated operator takes every decision that a rule leaves to the operator.
 
 use super::etcd::Node;
 use super::world::World;
@@ -7,7 +7,7 @@ use crate::federation::member::IncarnationState;
 use crate::membership::quorum::quorum;
 
 impl World {
-    /// Members of a site may only be destroyed if a majority of intact ones remains: beyond that no software can help.
+    /// Whether members of a site may be destroyed. Without a majority of intact ones no software could recover.
     pub(super) fn may_destroy(&self, s: usize, volume: Option<usize>) -> bool {
         let Some(cluster) = self.clusters.last() else { return false };
         let Some(leader) = cluster.true_leader() else { return false };
@@ -15,11 +15,11 @@ impl World {
         let one = volume.and_then(|v| self.sites[s].volumes[v].node).map(|(_, at)| at);
         let goes = |at: usize| one.map_or(cluster.nodes[at].site == s, |one| one == at);
         let intact = conf.voters().filter(|at| !goes(*at) && !self.doomed(&cluster.nodes[*at]));
-        // Also after a promotion that may be under way.
+        // Also after a promotion that may be in progress.
         let learners = conf.members.len() - conf.voter_count();
         let promoted = |at: usize| self.being_promoted(cluster.nodes[at].id);
         let here = conf.members.iter().any(|(at, learner)| goes(*at) && (!learner || promoted(*at)));
-        // Also after a removal that may be on its way.
+        // Also after a removal that may be in progress.
         let going = |at: &usize| self.being_removed(cluster.nodes[*at].id);
         let rest = intact.clone().filter(|at| !going(at)).count();
         let removal = !conf.voters().any(|at| going(&at)) || rest >= quorum(conf.voter_count() - 1);
@@ -33,7 +33,7 @@ impl World {
             || site.agents.iter().any(|agent| agent.missing.is_some())
     }
 
-    /// Its removal is acknowledged somewhere and may be on its way.
+    /// Its removal is acknowledged somewhere and may be in progress.
     pub(super) fn being_removed(&self, id: crate::id::MemberId) -> bool {
         let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
         held.filter(|held| held.open()).any(|held| {
@@ -41,7 +41,7 @@ impl World {
         })
     }
 
-    /// Its promotion is acknowledged somewhere and may be on its way.
+    /// Its promotion is acknowledged somewhere and may be in progress.
     pub(super) fn being_promoted(&self, id: crate::id::MemberId) -> bool {
         let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
         held.filter(|held| held.open()).any(
@@ -49,8 +49,8 @@ impl World {
         )
     }
 
-    /// A member that is lost, that loses what it did not fsync when it ends, or whose agent has lost the record that
-    /// proves it.
+    /// Whether a member counts as lost: also if it will lose writes without fsync when it ends, or if it does not run
+    /// and its agent has lost the record that proves its state.
     pub(super) fn doomed(&self, node: &Node) -> bool {
         let site = &self.sites[node.site];
         let record = site.store.record.is_none() || site.agents.iter().any(|agent| agent.missing.is_some());
@@ -61,7 +61,7 @@ impl World {
             || (record && !node.running)
     }
 
-    /// Whether any record of a site attests that a life is lost.
+    /// Whether the record of any site attests that the data of a member are lost.
     pub fn attested_lost(&self, id: crate::id::MemberId) -> bool {
         self.sites.iter().filter_map(|site| site.store.record.as_ref()).any(|record| {
             record.incarnations.iter().any(|i| i.member == Some(id) && i.state == IncarnationState::Lost)

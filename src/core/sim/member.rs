@@ -1,4 +1,4 @@
-//! The supervisors: the guard decides, etcd starts or does not.
+//! The supervisors: the guard decides whether etcd may start.
 
 use super::etcd::{At, Cluster};
 use super::rng::Rng;
@@ -9,17 +9,17 @@ use crate::federation::member::{
 use crate::id::{ClusterId, Index, MemberId, Term};
 use crate::identity::{self, Evidence, Start};
 
-/// A supervisor starts an etcd that ended again after so long.
+/// A supervisor restarts an etcd that has ended after this time.
 const RESTART_MS: u64 = 1_000;
 
 impl World {
-    /// The etcd behind a volume.
+    /// The etcd member behind a volume.
     pub fn node(&self, s: usize, v: usize) -> Option<&super::etcd::Node> {
         let (cluster, at) = self.sites[s].volumes[v].node?;
         self.clusters.get(cluster)?.nodes.get(at)
     }
 
-    /// What lies in a data directory.
+    /// The state of a data directory.
     pub fn dir(&self, s: usize, v: usize) -> DirFacts {
         let Some((cluster, at)) = self.sites[s].volumes[v].node else { return DirFacts::Empty };
         let cluster = &self.clusters[cluster];
@@ -40,7 +40,7 @@ impl World {
             .collect()
     }
 
-    /// The supervisor looks at its volume and its process, and does what the guard permits.
+    /// One turn of the supervisor: it checks its volume and its process, and does what the guard permits.
     pub fn supervise(&mut self, s: usize, v: usize) {
         let running = self.node(s, v).is_some_and(|n| n.running);
         let volume = &mut self.sites[s].volumes[v];
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// An agent that answers tells how far it has seen this life.
+    /// The highest mark at which agents saw this incarnation, as far as the local agent responds.
     fn seen_by_agent(&self, s: usize, v: usize) -> Mark {
         let site = &self.sites[s];
         let id = site.volumes[v].incarnation.as_ref().map(|i| i.id);
@@ -98,7 +98,7 @@ impl World {
         let marks = answering.flat_map(|agent| &agent.marks);
         let fresh = marks.filter(|(i, ..)| Some(*i) == id).map(|(_, _, mark)| *mark);
         let own = fresh.fold(known.map(|i| i.mark).unwrap_or_default(), Mark::max);
-        // What other sites' agents have seen comes with their gossip.
+        // Marks that the agents of other sites have seen are part of their observations.
         let told = site.agents.iter().filter_map(|agent| Some(agent.tracker.seen_mark(id?)));
         told.fold(own, Mark::max)
     }
@@ -132,7 +132,7 @@ impl World {
         volume.incarnation = Some(Self::beside(&grant, grant.kind == GrantKind::Seed));
         volume.node = Some((number, 0));
         self.start_etcd(s, v);
-        // The supervisor asks its etcd for the ids as soon as it answers.
+        // The supervisor reads the ids from its etcd as soon as that responds.
         if let Some(incarnation) = &mut self.sites[s].volumes[v].incarnation {
             incarnation.cluster = Some(id);
             incarnation.member = Some(member);
@@ -162,7 +162,7 @@ impl World {
     fn start_etcd(&mut self, s: usize, v: usize) {
         let Some((cluster, at)) = self.sites[s].volumes[v].node else { return };
         self.note(|| format!("etcd of volume {v} starts"), Some(s));
-        // A seed has nothing to be compared with.
+        // There is nothing with which the data of a seed could be compared.
         let fresh = at > 0 && self.fresh_storage_fault(s);
         let cluster = &mut self.clusters[cluster];
         cluster.advance(self.now);
@@ -178,7 +178,7 @@ impl World {
         volume.starts += 1;
     }
 
-    /// The process ended: the supervisor looks again after a back-off.
+    /// The process has ended: the supervisor checks again after a back-off.
     pub fn etcd_ended(&mut self, s: usize, v: usize) {
         let volume = &mut self.sites[s].volumes[v];
         if volume.process == Process::Running {
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Stops etcd and moves its directory away.
+    /// Stops etcd and moves its directory to the archive.
     pub fn archive(&mut self, s: usize, v: usize) {
         if let Some((cluster, at)) = self.sites[s].volumes[v].node {
             let attested = self.attested_lost(self.clusters[cluster].nodes[at].id);
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// The lists and links of a whole site change at once.
+    /// Cuts or restores one direction between two sites, for agents and members.
     pub fn set_link(&mut self, from: usize, to: usize, up: bool) {
         self.links.set(from, to, up);
         for cluster in &mut self.clusters {

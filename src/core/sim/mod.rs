@@ -1,8 +1,8 @@
-//! The seeded simulator: many short histories of a world of agents, members and a network, with faults before and after
-//! every step, judged after every event against what really happened.
+//! The seeded simulator: many short histories of agents, members and a network, with faults before and after every
+//! step. After every event the invariants are checked against the true state.
 //!
-//! The agents are the real thing: tracker, record, ballot, local actions, planner, check and executor of this crate. The
-//! etcd is a model that a contract test holds against real processes. Same seed, same history, on every machine.
+//! The agents run this crate's real tracker, record, ballot, local actions, planner, check and executor. The etcd is a
+//! model, which a contract test compares with real processes. The same seed gives the same history on every machine.
 
 mod act;
 pub mod agent;

@@ -1,4 +1,4 @@
-//! What agents say to each other: messages are delayed, dropped, doubled and overtaken; links are cut one way or both.
+//! Messages between agents: they are delayed, lost, duplicated and reordered; links are cut in one or both directions.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use crate::intent::retirement::Retired;
 use crate::intent::{Intent, Resolution};
 use crate::reason::Reason;
 
-/// What one agent asks of another.
+/// A request of one agent to another.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// The summary of its record.
+    /// For the summary of its record.
     Record,
-    /// All of its record, for somebody who lost his own.
+    /// For its full record, from an agent that has lost its own.
     WholeRecord,
     /// To acknowledge an intent.
     Propose(Arc<Intent>),
-    /// To take note of how one ended.
+    /// To record how an intent was resolved.
     Tell(Arc<Resolution>),
     /// To vote.
     Vote(Arc<Ballot>),
 }
 
-/// The answer.
+/// The response to a request.
 #[derive(Debug, Clone)]
 pub enum Answered {
     /// To `Record`.
@@ -43,35 +43,35 @@ pub enum Answered {
 /// One message.
 #[derive(Debug, Clone)]
 pub enum Message {
-    /// An observation, true at a time of the world; with how far the sender has seen the receiver's record.
+    /// An observation, with the highest number that the sender has seen in the receiver's record.
     Gossip {
         /// The observation.
         observation: Arc<SiteObservation>,
-        /// When it was made.
+        /// World time at which it was made.
         at: u64,
         /// The receiver's highest number that the sender has seen.
         seen: Option<(Epoch, Seq)>,
     },
-    /// The receiver's site was taken out of the spec.
+    /// The receiver's site was removed from the spec.
     Retired(Box<Retired>),
-    /// A question.
+    /// A request.
     Request {
-        /// The asking agent.
+        /// The start of the agent that sent it.
         boot: u32,
-        /// Its run.
+        /// The executor run of that agent.
         run: u32,
-        /// The question.
+        /// The request itself.
         body: Body,
         /// The receiver's highest number that the sender has seen.
         seen: Option<(Epoch, Seq)>,
     },
-    /// An answer.
+    /// A response.
     Reply {
-        /// The agent that asked.
+        /// The start of the agent that sent the request.
         boot: u32,
-        /// Its run.
+        /// The executor run of that agent.
         run: u32,
-        /// The answer.
+        /// The response itself.
         answered: Answered,
     },
 }
@@ -95,7 +95,7 @@ impl Links {
         Self { cut: [0; 16], loss: 0, double: 0, late: 0, rng }
     }
 
-    /// Cuts or mends one direction.
+    /// Cuts or restores one direction.
     pub fn set(&mut self, from: usize, to: usize, up: bool) {
         if up {
             self.cut[from] &= !(1 << to);
@@ -104,7 +104,7 @@ impl Links {
         }
     }
 
-    /// Whether nothing arrives.
+    /// Whether this direction is cut.
     pub const fn is_cut(&self, from: usize, to: usize) -> bool {
         from != to && self.cut[from] & (1 << to) != 0
     }
@@ -115,7 +115,7 @@ impl Links {
 }
 
 impl World {
-    /// Puts a message on its way.
+    /// Sends a message, which may be lost, duplicated or late.
     pub fn send(&mut self, from: usize, to: usize, message: Message) {
         if self.links.is_cut(from, to) || self.links.rng.chance(self.links.loss) {
             return;
@@ -128,7 +128,7 @@ impl World {
         self.schedule(delay, Event::Deliver { from, to, message: Box::new(message) });
     }
 
-    /// Asks another agent; the answer, if any, is a message too.
+    /// Sends a request to another agent; the response, if any, is a message too.
     pub fn request(&mut self, s: usize, agent: &mut Agent, to: &SiteName, run: u32, body: Body) {
         let Some(to) = self.names.iter().position(|name| name == to) else { return };
         if self.io(s, agent, Io::Peer, When::Before) {
@@ -139,7 +139,7 @@ impl World {
         self.io(s, agent, Io::Peer, When::After);
     }
 
-    /// A message arrives at a site: its first agent gets it, or both if two are alive and it is gossip.
+    /// Delivers a message to a site: an observation to all its agents, any other message to one of them.
     pub fn deliver(&mut self, from: usize, to: usize, message: Message) {
         match message {
             Message::Gossip { observation, at, seen } => {
@@ -148,7 +148,7 @@ impl World {
                 }
             }
             Message::Request { boot, run, body, seen } => {
-                // With two agents alive the Service may reach either.
+                // While two agents run, the Service may route to either.
                 let count = self.sites[to].agents.len() as u64;
                 let which = usize::try_from(self.sites[to].rng.below(count)).unwrap_or(0);
                 let Some(server) = self.sites[to].agents.get(which).map(|agent| agent.boot) else { return };
@@ -166,7 +166,7 @@ impl World {
                 self.with_agent(to, boot, |world, agent| {
                     let record = agent.record.as_ref().filter(|_| agent.missing.is_none());
                     if let Some(next) = record.and_then(|record| record.retire(&told)) {
-                        world.note(|| "is told that it was taken out".to_owned(), Some(to));
+                        world.note(|| "is notified of its removal".to_owned(), Some(to));
                         world.persist(to, agent, next);
                     }
                 });
@@ -191,7 +191,7 @@ impl World {
             return; // the connection of a paused process breaks
         }
         let (now, age) = (agent.clock(self.now), self.now - at);
-        // An older observation that was overtaken is not news.
+        // An older observation may arrive after a newer one; then it is ignored.
         let newer = agent.tracker.observation(&observation.site).is_none() || age < 1_000;
         if newer {
             agent.tracker.hear(Arc::clone(observation), age, now);
@@ -200,14 +200,14 @@ impl World {
         self.with_agent(s, boot, |world, agent| world.check_rolled_back(s, agent, seen));
     }
 
-    /// "A peer saw a higher number from here": the record was rolled back (safety.md 4).
+    /// If a peer has seen a higher number in the local record, that was rolled back (docs/design/agreement.md).
     fn check_rolled_back(&mut self, s: usize, agent: &mut Agent, seen: Option<(Epoch, Seq)>) {
         let behind =
             |agent: &Agent| seen.is_some_and(|seen| seen > (agent.summary.epoch, agent.summary.seq()));
         if agent.missing.is_some() || !behind(agent) {
             return;
         }
-        // The other process of this agent may have written: look again before saying so.
+        // The second process of this agent may have written it: the record is read again first.
         self.read_record(s, agent);
         if behind(agent) {
             agent.missing = Some(agent.clock(self.now));
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    /// Answers a proposal; none if the answer must not be given because the record could not be written.
+    /// Answers a proposal; none if there must be no response, because the record could not be written.
     pub fn acknowledge(
         &mut self,
         s: usize,
@@ -269,7 +269,7 @@ impl World {
         }
     }
 
-    /// Persists how an intent ended.
+    /// Persists how an intent was resolved.
     pub fn take_note(&mut self, s: usize, agent: &mut Agent, resolution: &Resolution) -> bool {
         let Some(record) = agent.record.clone() else { return false };
         if agent.missing.is_some() {

@@ -1,4 +1,4 @@
-//! What an agent sees of its own members and of the links to others.
+//! What an agent observes: its local members, and the links to others.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::id::{Index, Revision, Term};
 use crate::node;
 
 impl World {
-    /// Probes every listed member's peer port, both ways of the link being needed for an answer.
+    /// Probes the peer port of every listed member. A response needs both directions of the link.
     pub fn probe(&mut self, s: usize, agent: &mut Agent) {
         let now = agent.clock(self.now);
         let Some(cluster) = self.cluster_of(s) else { return };
@@ -33,7 +33,7 @@ impl World {
                 probe.misses = 0;
                 probe.good_since.get_or_insert(now);
             } else {
-                // One probe a second; the looks of the simulated agent are further apart.
+                // Agents probe once a second; the turns of the simulated agent are further apart.
                 let missed = (now.saturating_sub(probe.at) / 1_000).max(1);
                 probe.misses = probe.misses.saturating_add(u32::try_from(missed).unwrap_or(u32::MAX));
                 probe.good_since = None;
@@ -61,7 +61,7 @@ impl World {
         own.or_else(|| self.clusters.len().checked_sub(1))
     }
 
-    /// A member that runs knows under which address it is listed.
+    /// Updates the listed addresses: a running member knows its own.
     fn follow_addresses(&mut self, s: usize) {
         for v in 0..self.sites[s].volumes.len() {
             let listed = self.node(s, v).filter(|n| n.running).and_then(|n| n.conf().list.get(n.id));
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// The observation that this agent tells.
+    /// The observation that this agent publishes.
     pub fn observe(&mut self, s: usize, agent: &Agent) -> Arc<SiteObservation> {
         self.follow_addresses(s);
         let now = agent.clock(self.now);
@@ -88,7 +88,7 @@ impl World {
             observation.has_data = !record.incarnations.is_empty();
             observation.members.reserve_exact(record.incarnations.len());
             for incarnation in &record.incarnations {
-                // A lost one is told until it is removed: that is the attestation.
+                // A lost one is published until it is removed: that is the attestation.
                 let shown = incarnation.state >= IncarnationState::Added
                     && incarnation.state != IncarnationState::Removed;
                 if shown {
@@ -126,13 +126,13 @@ impl World {
         i64::try_from(self.now).unwrap_or(i64::MAX) + self.sites[s].skew
     }
 
-    /// By the wall clock, which may have jumped since.
+    /// The age by the wall clock, which may have jumped since.
     fn backup_age(&self, s: usize) -> Option<u64> {
         let age = self.wall(s) - self.sites[s].backup_at?;
         Some(u64::try_from(age).unwrap_or(0) / 1_000)
     }
 
-    /// A verified backup is there now.
+    /// Records a verified backup.
     pub fn take_backup(&mut self, s: usize) {
         self.truth.backup_at = Some(self.now);
         self.sites[s].backup_at = Some(self.wall(s));
@@ -183,7 +183,7 @@ impl World {
         })
     }
 
-    /// The own member that leads, with its linearizable list.
+    /// The local member that leads: its cluster and its index there.
     pub fn leading(&self, s: usize) -> Option<(usize, At)> {
         let nodes = self.sites[s].volumes.iter().filter_map(|v| v.node);
         nodes.into_iter().find(|(c, at)| {

@@ -1,4 +1,4 @@
-//! A lost or rolled-back record is made whole from what the others hold (safety.md 4).
+//! Rebuilds a lost or rolled-back record from the records of other sites (docs/design/agreement.md).
 
 use super::agent::{Agent, DEADLINE_MS};
 use super::network::Body;
@@ -10,7 +10,7 @@ use crate::intent::record::Record;
 use crate::node;
 
 impl World {
-    /// A lost record is rebuilt from what the others hold (safety.md 4).
+    /// One attempt to rebuild a lost record.
     pub(super) fn recover(&mut self, s: usize, agent: &mut Agent) {
         let (Some(since), now) = (agent.missing, agent.clock(self.now)) else { return };
         self.count(Some(crate::reason::Rule::I8));
@@ -29,7 +29,7 @@ impl World {
         let n = list.voters().count();
         let site_of = |url: &crate::id::PeerUrl| url.slot(&self.key.name).map(|(site, _)| site);
         let told = |site: &SiteName| agent.told.iter().any(|(name, _)| name == site);
-        // Voters that are proven dead count as come.
+        // Voters that are declared lost count as if their site had responded.
         let declared = |id: MemberId| {
             self.sites[s].cr.as_ref().is_some_and(|cr| cr.spec.lost_members().any(|lost| lost == id))
         };
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// Incarnations come from the files beside running members; any other is lost.
+    /// Adds the incarnations from the files beside the members; those of members that do not run count as lost.
     pub(super) fn lives_beside(&mut self, s: usize, next: &mut Record, list: &MemberList) {
         for (v, volume) in self.sites[s].volumes.iter().enumerate() {
             let Some(beside) = &volume.incarnation else { continue };
@@ -73,11 +73,11 @@ impl World {
                 });
             }
         }
-        // Listed at an own address, and nothing here explains it: that life is lost. Without this nobody would ever
-        // attest it, and an empty directory could be started under its id.
+        // A member is listed at a local address, and no incarnation explains it: its data are lost. Otherwise no agent
+        // could ever attest that, and an empty directory could be started under its id.
         let slots: Vec<_> = self.sites[s].volumes.iter().map(|v| v.slot.clone()).collect();
         for slot in slots {
-            // By slot, not by address: that may have changed since.
+            // By slot, because the address may have changed since.
             let here = |url: &crate::id::PeerUrl| {
                 url.slot(&self.key.name).is_some_and(|(site, n)| site == slot.site && n == slot.ordinal)
             };

@@ -1,5 +1,5 @@
-//! A small seeded generator. Every actor draws from a stream of its own, so that a new draw in one place does not
-//! shift what happens in the others.
+//! A small seeded generator. Every actor has a stream of its own, so that a new draw in one place does not change what
+//! happens in the others.
 
 /// splitmix64: one addition and three multiplications a draw, and every seed is a good seed.
 #[derive(Debug, Clone, Copy)]

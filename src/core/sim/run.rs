@@ -1,4 +1,4 @@
-//! Many histories, on some threads, and their sum.
+//! Plays many histories on several threads, and sums them up.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,16 +8,16 @@ use serde::Serialize;
 use super::history::{Report, play};
 use crate::reason::Rule;
 
-/// Seeds that failed once and are played first, for ever.
+/// Seeds that failed once. They are always played first.
 const REGRESSIONS: &str = include_str!("regressions.txt");
 
-/// The kept seeds.
+/// The seeds of that file.
 pub fn kept_seeds() -> Vec<u64> {
     let text = REGRESSIONS.lines().map(|line| line.split('#').next().unwrap_or("").trim());
     text.filter_map(|line| line.parse().ok()).collect()
 }
 
-/// The sum of many histories.
+/// Totals over many histories.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
     /// Histories.
@@ -28,7 +28,7 @@ pub struct Summary {
     pub faults: u64,
     /// Steps by kind.
     pub steps: BTreeMap<&'static str, u64>,
-    /// Histories that ended as wished.
+    /// Histories that reached the desired state.
     pub converged: u64,
     /// Histories that completed a membership operation.
     pub completed: u64,
@@ -36,7 +36,7 @@ pub struct Summary {
     pub troubled: u64,
     /// Histories that completed an operation and had three faults or more.
     pub completed_troubled: u64,
-    /// Acknowledged writes, all of them still there.
+    /// Acknowledged writes; the loss of one is a violation.
     pub writes: u64,
     /// Histories by scenario.
     pub scenarios: BTreeMap<&'static str, u64>,
@@ -111,7 +111,7 @@ impl Summary {
         self.failed.truncate(20);
     }
 
-    /// Rules that never refused anything: nothing would notice if they were taken away.
+    /// Rules that never refused anything: these histories would not reveal if they were missing.
     pub fn silent_rules(&self) -> Vec<String> {
         Rule::ALL
             .iter()

@@ -1,4 +1,4 @@
-//! Where a history begins and what its user wants: always something that needs a membership operation.
+//! How a history starts and what its user wants: always something that needs a membership operation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::id::{
 use crate::intent::record::{Activated, Record};
 use crate::node::etcd_name;
 
-/// Worlds begin a little after their etcd was born.
+/// Worlds start a little after the bootstrap of their etcd.
 pub const BEGIN_MS: u64 = 10_000;
 
-/// The first wish is applied so long after the beginning.
+/// The first change or loss happens so long after the start.
 const WISH_MS: u64 = 2_000;
 
-/// What the user does.
+/// The sites, and the specs that the user applies.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// A name for people.
+    /// A name for display.
     pub name: &'static str,
     /// The federation.
     pub key: FederationKey,
@@ -36,11 +36,11 @@ pub struct Scenario {
     pub names: Vec<SiteName>,
     /// The spec at the beginning.
     pub first: Option<Arc<Cr>>,
-    /// The spec that the user holds now.
+    /// The spec that the user wants now.
     pub current: Option<Arc<Cr>>,
-    /// The spec that he wants after a while.
+    /// The spec that the user applies after a while.
     pub wanted: Option<Arc<Cr>>,
-    /// Nothing runs at the beginning: the sites vote.
+    /// There is no etcd at the beginning: the sites vote.
     pub unborn: bool,
     /// Something is lost at the beginning, so that it must be replaced.
     pub loses: bool,
@@ -81,7 +81,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
 type Voters = &'static [(&'static str, u32)];
 
 impl Scenario {
-    /// Draws one.
+    /// Draws a scenario.
     pub fn draw(rng: &mut Rng) -> Option<Self> {
         let key =
             FederationKey { namespace: ObjectName::new("etcd").ok()?, name: ObjectName::new("main").ok()? };
@@ -106,7 +106,7 @@ impl Scenario {
         Self::of(name, key, sites, first, wanted)
     }
 
-    /// Seven voters at five sites, one of which is lost: the benchmark's.
+    /// Seven voters at five sites, one of which is lost: for the benchmark.
     pub fn seven() -> Option<Self> {
         let key =
             FederationKey { namespace: ObjectName::new("etcd").ok()?, name: ObjectName::new("main").ok()? };
@@ -205,7 +205,7 @@ impl World {
         world
     }
 
-    /// An etcd that runs already, with everything that its birth left behind.
+    /// Creates a running etcd cluster, with the records and volumes that its bootstrap has left.
     fn born(&mut self) {
         let Some(cr) = self.scenario.first.clone() else { return };
         let mut rng = Rng::new(self.seed, 5);
@@ -335,7 +335,7 @@ impl World {
         }
     }
 
-    /// The user changes his mind: sites are swapped, or the size.
+    /// The user changes the spec once more: other sites, and in some cases another setting.
     pub fn edit_again(&mut self, s: usize) -> bool {
         let declared =
             self.scenario.current.as_ref().is_some_and(|cr| cr.spec.lost_members().next().is_some());
@@ -362,7 +362,7 @@ impl World {
         true
     }
 
-    /// An open removal of a voter; also one that a Void could not close.
+    /// A pending removal of a voter; also one that a Void could not close.
     fn open_removal(&self) -> Option<Arc<crate::intent::Intent>> {
         use crate::intent::IntentKind;
         let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
@@ -371,8 +371,8 @@ impl World {
         steps.find(|step| matches!(step.kind, IntentKind::Remove { learner: false, .. })).cloned()
     }
 
-    /// An open removal of a healthy voter, while another one has died since, is a person's to decide (safety.md 4): he
-    /// sets I3 aside for this operation.
+    /// If another voter has failed since, only the operator can decide about a pending removal of a healthy voter
+    /// (docs/design/agreement.md): here the operator overrides I3 for this operation.
     pub(super) fn person(&mut self) {
         let (Some(stuck), Some(cr)) = (self.open_removal(), self.scenario.current.clone()) else { return };
         let mut spec = cr.spec.as_ref().clone();
@@ -382,12 +382,12 @@ impl World {
             by: "a person".to_owned(),
         });
         if let Some(cr) = Cr::new(spec, &self.key) {
-            self.note(|| format!("the user sets I3 aside for {}", stuck.operation), None);
+            self.note(|| format!("the user overrides I3 for {}", stuck.operation), None);
             self.apply_spec(cr);
         }
     }
 
-    /// A person takes a burnt site out of the spec, puts the spare one in, and lists the lost ids.
+    /// The operator removes a lost site from the spec, adds the spare one, and lists the lost ids.
     pub fn declare_lost(&mut self, s: usize) {
         let lost: Vec<MemberId> = self.sites[s]
             .volumes

@@ -1,4 +1,4 @@
-//! The rules of safety.md for a membership call, at the moment it leaves: one function each.
+//! The rules of docs/design/rules.md for a membership call, checked when it is sent: one function each.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::executor::Call;
 use crate::intent::{Intent, IntentKind, OperationKind};
 use crate::membership::quorum::quorum;
 
-/// A membership call as it leaves.
+/// A membership call that is being sent.
 struct Sent<'a> {
     call: &'a Call,
     intent: Option<&'a Intent>,
@@ -53,7 +53,7 @@ impl Sent<'_> {
 type Check = fn(&World, &Sent<'_>) -> Option<String>;
 
 impl World {
-    /// All invariants on a membership call, at the moment it is sent.
+    /// Checks all invariants on a membership call when it is sent.
     pub fn judge_send(&mut self, s: usize, cluster: usize, at: At, call: &Call, intent: Option<&Intent>) {
         const ALL: [(&str, Check); 11] = [
             ("i2", i2_the_new_quorum_was_alive),
@@ -87,7 +87,7 @@ impl World {
         }
         if let Some(intent) = intent {
             if let Some(op) = self.truth.ops.iter_mut().find(|op| op.id == intent.op) {
-                // An executor may take back what another one repeats.
+                // One executor may repeat what another one has voided.
                 (op.sent, op.void) = (true, false);
             }
             if let (Call::AddLearner(_), IntentKind::AddLearner { .. }) = (call, &intent.kind) {
@@ -173,7 +173,7 @@ fn i13_the_cluster_was_calm(w: &World, sent: &Sent<'_>) -> Option<String> {
 
 fn i14_nothing_else_is_unknown(w: &World, sent: &Sent<'_>) -> Option<String> {
     let intent = sent.intent?;
-    // A removed id can never be promoted: the removal ends the promotion.
+    // A removed id can never be promoted: the removal resolves the promotion.
     let ended = |op: &Op| match (&op.kind, sent.call) {
         (IntentKind::Promote { member }, Call::Remove(removed)) => member == removed,
         _ => false,
@@ -187,7 +187,7 @@ fn i14_nothing_else_is_unknown(w: &World, sent: &Sent<'_>) -> Option<String> {
     Some(format!("{} under number {} is still unknown", other.kind, other.seq))
 }
 
-/// Whether the list shows it, or it can never happen any more.
+/// Whether the list shows the effect of an operation, or it can never happen any more.
 fn effective(op: &Op, conf: &Conf) -> bool {
     match &op.kind {
         IntentKind::AddLearner { .. } | IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => true,
@@ -220,7 +220,7 @@ fn i16_updates_are_for_voters(_: &World, sent: &Sent<'_>) -> Option<String> {
 
 fn i17_there_was_a_backup(w: &World, sent: &Sent<'_>) -> Option<String> {
     sent.removes_voter().filter(|_| w.options.backups && !sent.excused())?;
-    // A wall clock that jumped may be wrong by as much as the fault makes it.
+    // Includes the largest jump of a wall clock.
     let limit = super::agent::MAX_BACKUP_AGE_S * 1_000 + 2_100_000;
     let old =
         w.truth.backups_lost_at + GRACE_MS < w.now && w.truth.backup_at.is_none_or(|at| w.now - at > limit);

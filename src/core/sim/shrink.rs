@@ -1,9 +1,9 @@
-//! The shortest list of faults that still breaks the same invariant.
+//! Finds the shortest list of faults that still breaks the same invariant.
 
 use super::faults::Timed;
 use super::history::{Report, faults_of, play};
 
-/// Takes faults away one by one, as long as the same invariant stays broken.
+/// Removes faults one by one, as long as the same invariant stays broken.
 pub fn shrink(seed: u64) -> (Vec<Timed>, Report) {
     let mut faults = faults_of(seed);
     let mut report = play(seed, Some(&faults), true);

@@ -14,7 +14,7 @@ use crate::federation::spec::Spec;
 use crate::id::{Digest, FederationKey, PeerUrl, SiteName, Slot};
 use crate::intent::record::Record;
 
-/// The `FederatedEtcd` that lies at a site, with what follows from it.
+/// The `FederatedEtcd` of a site, with what follows from it.
 #[derive(Debug)]
 pub struct Cr {
     /// The spec.
@@ -36,13 +36,13 @@ impl Cr {
 /// The durable record store: every write carries the version that it replaces.
 #[derive(Debug, Clone, Default)]
 pub struct Store {
-    /// Rises with every write.
+    /// Increases with every write.
     pub version: u64,
     /// The record; none if it was never written, or lost.
     pub record: Option<Arc<Record>>,
-    /// A copy from earlier, for the fault that brings it back.
+    /// An earlier copy, for the fault that restores it.
     pub copy: Option<Arc<Record>>,
-    /// A record was written once: none means lost.
+    /// A record was written before: if there is none now, it is lost.
     pub written: bool,
 }
 
@@ -63,17 +63,17 @@ pub struct Volume {
     pub grant: Option<Grant>,
     /// The etcd that wrote the data directory: cluster and member.
     pub node: Option<(usize, At)>,
-    /// What the supervisor says.
+    /// The state that the supervisor reports.
     pub process: Process,
-    /// The mark that is kept outside of the volume.
+    /// The mark that is stored outside the volume.
     pub outside: Option<OutsideMark>,
     /// How many directories were archived.
     pub archived: usize,
     /// Starts of etcd.
     pub starts: u64,
-    /// What the running etcd was started with.
+    /// The options of the running etcd.
     pub running: Option<EtcdOptions>,
-    /// The machine is off: nothing starts before.
+    /// The machine is off until this time.
     pub held_until: u64,
 }
 
@@ -128,7 +128,7 @@ pub struct Site {
     pub store: Store,
     /// Volumes by ordinal.
     pub volumes: Vec<Volume>,
-    /// Usually one; two when a lease failed.
+    /// Usually one; two after a lease has failed.
     pub agents: Vec<Box<Agent>>,
     /// Faults that wait for the next IO step.
     pub armed: Vec<Armed>,
@@ -142,16 +142,16 @@ pub struct Site {
     pub older_etcd: bool,
     /// Its certificates end soon.
     pub certificates_end: bool,
-    /// It tells others something else than what its record holds; the draw of what.
+    /// The draw that decides which false record it publishes; none if it publishes the true one.
     pub lie: Option<u64>,
-    /// Agents are not started again: the site is gone.
+    /// The site is permanently lost: agents are not started again.
     pub gone: bool,
     /// Draws of this site's agents.
     pub rng: Rng,
 }
 
 impl Site {
-    /// The reports of all supervised members.
+    /// The peer URLs of all slots.
     pub fn urls(&self) -> Vec<(Slot, PeerUrl)> {
         self.volumes.iter().map(|v| (v.slot.clone(), v.url.clone())).collect()
     }

@@ -1,4 +1,4 @@
-//! How each fault is done to the world.
+//! How each fault changes the world.
 
 use super::faults::Fault;
 use super::site::Cr;
@@ -11,12 +11,12 @@ impl World {
         self.sites[s].volumes.iter().position(|v| v.node.is_some())
     }
 
-    /// A fault strikes. Not every fault fits every moment; only those that did something count.
+    /// Applies a fault. Not every fault fits every moment; only those that had an effect count.
     pub fn strike(&mut self, fault: Fault) {
         self.advance_etcd();
         let struck = self.apply_fault(fault);
         self.note(|| format!("FAULT {fault:?}{}", if struck { "" } else { " (nothing to do)" }), None);
-        // A moment to which the drawn fault does not fit gets one that always does.
+        // A fault that does not fit is replaced by one that always does.
         let instead = Fault::BadNetwork(10, 4_000);
         let struck = struck || {
             self.note(|| format!("FAULT {instead:?}"), None);
@@ -192,7 +192,7 @@ impl World {
                 volume.process = Process::AwaitingGrant; // another supervisor on an empty volume
             }
             Fault::OldCopy(_, entries) => {
-                // A copy that is younger than every mark cannot be told from the real thing: beyond what I5 promises.
+                // A copy that is newer than every mark looks like the real directory: I5 does not cover that.
                 let node = &self.clusters[c].nodes[at];
                 let behind = node.durable().saturating_sub(entries) as u64;
                 let marked =
@@ -220,7 +220,7 @@ impl World {
         running
     }
 
-    /// A member that did not fsync loses its power.
+    /// The power of a member's machine fails while the member does not fsync.
     pub fn kill_now(&mut self, s: usize, v: usize) {
         if let Some((c, at)) = self.sites[s].volumes[v].node {
             self.clusters[c].crash(at);
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// Only what the others can make whole again: records of more than n − q(n) voters' agents must be left.
+    /// Only what the others can restore: records of more than n − q(n) voters' agents must be left.
     pub(super) fn lose_record(&mut self, s: usize, back: bool) -> bool {
         let whole = |o: usize| {
             let site = &self.sites[o];
@@ -269,13 +269,13 @@ impl World {
         store.record = if back { copy } else { None };
         store.version += 1;
         self.truth.forgive(s);
-        // The store is read at the start of an agent.
+        // The store is read when an agent starts.
         self.sites[s].agents.clear();
         self.schedule(2_000, Event::StartAgent(s));
         true
     }
 
-    /// A site burns down; after a while a person takes it out of the spec and declares its members lost.
+    /// A site is lost; after a while the operator removes it from the spec and declares its members lost.
     pub(super) fn lose_site(&mut self, s: usize) -> bool {
         let filled: Vec<usize> =
             (0..self.sites[s].volumes.len()).filter(|v| self.sites[s].volumes[*v].node.is_some()).collect();

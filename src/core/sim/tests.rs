@@ -1,4 +1,4 @@
-//! The simulator is judged too: it must be the same every time, explore something, and see what it is there to see.
+//! Tests of the simulator itself: it must be deterministic, cover every rule, and notice what it is meant to notice.
 
 use super::etcd::{Answer, Cluster, Loss, Refusal, Request};
 use super::history::{faults_among, faults_of, play};
@@ -17,7 +17,7 @@ fn histories_keep_every_invariant_and_explore_every_rule() {
     assert!(summary.histories >= 300 + kept_seeds().len() as u64);
 }
 
-/// Each of them did not settle once, or forgot a step that was sent: not every one has a liar by itself.
+/// These seeds once did not settle, or forgot a step that had been sent. Not all of them draw a lying site.
 #[test]
 fn histories_in_which_a_liar_did_harm_once_end_as_wished() {
     let seeds = [
@@ -99,7 +99,7 @@ fn a_member_added_as_a_voter_costs_the_quorum_at_once() {
 fn a_second_change_is_dropped_without_a_word() {
     let mut cluster = three();
     let leader = cluster.true_leader().unwrap();
-    // The followers are slow: the first change is not yet committed when the second comes.
+    // The followers are slow: the first change is not committed yet when the second one arrives.
     (0..3).filter(|at| *at != leader).for_each(|at| cluster.nodes[at].intake = 0);
     let first = cluster.call(leader, &add(3, true), 7_000, 0);
     let second = cluster.call(leader, &Request::Remove(cluster.nodes[(leader + 1) % 3].id), 7_000, 0);
@@ -116,7 +116,7 @@ fn an_emptied_voter_that_is_started_again_loses_acknowledged_writes() {
     cluster.set_link(leader, slow, false);
     cluster.set_link(slow, leader, false);
     assert_eq!(call(&mut cluster, &Request::Put), Some(Answer::Done));
-    // Only leader and one follower hold the write. That follower is emptied, and nobody guards it.
+    // Only the leader and one follower have the write. That follower is emptied, and restarted without a guard.
     cluster.crash(leader);
     cluster.wipe(wiped);
     cluster.start(wiped);
@@ -138,7 +138,7 @@ fn etcd_promotes_a_dead_learner_and_refuses_adds_with_one_voter_down() {
     advance(&mut cluster, 2_000);
     cluster.crash(learner);
     let id = cluster.nodes[learner].id;
-    assert_eq!(call(&mut cluster, &Request::Promote(id)), Some(Answer::Done), "fact 2 of safety.md");
+    assert_eq!(call(&mut cluster, &Request::Promote(id)), Some(Answer::Done), "etcd promotes a dead learner");
     advance(&mut cluster, 6_000);
     assert_eq!(call(&mut cluster, &Request::Remove(id)), Some(Answer::Done));
     let leader = cluster.true_leader().unwrap();

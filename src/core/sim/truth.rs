@@ -1,4 +1,4 @@
-//! What really happened, beside what etcd's model knows itself.
+//! The true state, as far as the model of etcd does not record it itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use crate::id::{Epoch, MemberId, OpId, PeerUrl, Seq, SiteName, Slot, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, IntentKind, IntentState, Resolution};
 
-/// What an agent acts on may be as old as the rules allow an observation to be, plus the time of one run.
+/// An agent may act on observations as old as the rules allow, plus the time of one run.
 pub(super) const GRACE_MS: u64 = 9_000;
 
-/// One operation, as the truth knows it.
+/// One operation with its true state.
 #[derive(Debug, Clone)]
 pub(super) struct Op {
     pub(super) id: OpId,
@@ -24,12 +24,12 @@ pub(super) struct Op {
     pub(super) void: bool,
 }
 
-/// What really happened.
+/// The true state.
 #[derive(Debug)]
 pub struct Truth {
     /// Steps that were carried out, by kind.
     pub steps: BTreeMap<&'static str, u64>,
-    /// Writes of records that met another version.
+    /// Writes of records that failed because of another version.
     pub conflicts: u64,
     /// When the newest backup was taken.
     pub backup_at: Option<u64>,
@@ -53,7 +53,7 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// Nothing happened yet.
+    /// The state before any event.
     pub fn new(sites: usize) -> Self {
         Self {
             steps: BTreeMap::new(),
@@ -77,22 +77,22 @@ impl Truth {
         }
     }
 
-    /// A step was carried out.
+    /// Counts a step that was carried out.
     pub fn count_step(&mut self, kind: &'static str) {
         *self.steps.entry(kind).or_default() += 1;
     }
 
-    /// A seed may start.
+    /// Records a seed that may start.
     pub fn note_seed(&mut self, grant: &Grant, site: usize) {
         self.seeds.push((grant.uid, grant.epoch, site));
     }
 
-    /// The cluster of a world that begins with one.
+    /// Records the seed of a world that starts with a cluster.
     pub fn note_birth(&mut self, uid: Uid, epoch: Epoch, site: usize) {
         self.seeds.push((uid, epoch, site));
     }
 
-    /// Which slot a member fills.
+    /// Records which slot a member fills.
     pub fn note_slot(&mut self, member: MemberId, slot: &Slot) {
         self.slots.push((member, slot.clone()));
     }
@@ -102,17 +102,17 @@ impl Truth {
         self.slots.iter().find(|(id, _)| *id == member).map(|(_, slot)| slot.clone())
     }
 
-    /// A fault took this site's record away or back: its numbers may fall once.
+    /// A fault has removed or rolled back this site's record: its numbers may fall.
     pub const fn forgive(&mut self, s: usize) {
         self.forgiven |= 1 << s;
     }
 
-    /// The highest number that a site's store ever held.
+    /// The highest number that was ever stored at a site.
     pub fn highest_at(&self, s: usize) -> (Epoch, Seq) {
         self.highest.get(s).copied().unwrap_or_default()
     }
 
-    /// A record is about to be written: `i18` on the durable store.
+    /// Checks `i18` on the durable store, before a record is written.
     pub fn note_persist(&mut self, s: usize, old: Option<&Record>, new: &Record) {
         let number = (new.epoch, new.seq());
         let fell = old.is_some_and(|old| number < (old.epoch, old.seq()));
@@ -122,7 +122,7 @@ impl Truth {
         self.highest[s] = self.highest[s].max(number);
     }
 
-    /// An executor proposes.
+    /// Records a proposal of an executor.
     pub fn note_proposal(&mut self, intent: &Intent, _by: &SiteName) {
         if let Some(op) = self.ops.iter_mut().find(|op| op.id == intent.op) {
             op.seq = intent.seq;
@@ -132,14 +132,14 @@ impl Truth {
         }
     }
 
-    /// Etcd refused for certain: the operation is as if never sent.
+    /// etcd has refused for certain: the operation counts as never sent.
     pub fn note_refused(&mut self, op: Option<OpId>) {
         if let Some(op) = self.ops.iter_mut().find(|o| Some(o.id) == op) {
             op.sent = false;
         }
     }
 
-    /// An operation ended.
+    /// Records which operations were resolved.
     pub fn note_resolution(&mut self, resolution: &Resolution) {
         for op in &mut self.ops {
             let closed = resolution.closed.contains(&op.id);
@@ -149,7 +149,7 @@ impl Truth {
         }
     }
 
-    /// A directory goes into the archive: never that of a listed, unharmed voter of a living cluster (`i11`).
+    /// Checks `i11` before a directory is archived: not that of a listed, intact voter of a running cluster.
     pub fn note_archive(&mut self, cluster: &Cluster, at: At, attested: bool) {
         let node = &cluster.nodes[at];
         let listed = cluster.true_leader().is_some_and(|leader| cluster.nodes[leader].conf().is_voter(at));
@@ -164,7 +164,7 @@ impl Truth {
         }
     }
 
-    /// A member whose data are gone, whatever is listed.
+    /// Whether the data of a member are lost, whatever is listed.
     pub const fn lost(&self, node: &Node) -> bool {
         !node.disk || node.behind
     }

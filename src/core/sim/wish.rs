@@ -1,4 +1,4 @@
-//! What is wished at a site, and what its agent takes for the state of the world.
+//! The desired state at a site, and the view of its agent.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::id::{Digest, MemberId};
 use crate::membership::agreement;
 
 impl World {
-    /// The merge of what this agent has heard.
+    /// The merge of the observations that this agent has received.
     pub fn view(&mut self, s: usize, agent: &mut Agent) -> Option<View> {
         let record = agent.record.clone()?;
         let wish = self.wish(s, agent, None);
@@ -27,7 +27,7 @@ impl World {
         Some(agent.tracker.view(frame))
     }
 
-    /// What is wished here: the effective spec, and what acts from the own CR without activation.
+    /// The desired state here: the effective spec, plus the local CR's fields that take effect without activation.
     pub fn wish(&self, s: usize, agent: &Agent, view: Option<&View>) -> Option<Wish> {
         let effective = agent.effective.as_ref()?;
         let cr = self.sites[s].cr.as_ref();
@@ -65,7 +65,7 @@ impl World {
 }
 
 impl World {
-    /// A spec by its digest, wherever it lies: agents ask each other for it.
+    /// Finds a spec by its digest, at whichever site: agents request it from each other.
     pub(super) fn spec_of(&self, digest: Digest) -> Option<Arc<Spec>> {
         let held = self.sites.iter().filter_map(|site| site.cr.as_ref()).find(|cr| cr.digest == digest);
         let records = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.effective.as_ref());
@@ -73,8 +73,8 @@ impl World {
         held.map(|cr| Arc::clone(&cr.spec)).or_else(effective)
     }
 
-    /// The spec that may become effective: the one that a quorum's CRs hold, else the own one. What lies elsewhere is
-    /// asked for by its digest; that cannot change anything but when it is known.
+    /// The spec that may become effective: the one in the CRs of a quorum, else the local one. Agents request an
+    /// unknown spec by its digest, which affects only when it is known.
     pub(super) fn pending(&self, s: usize, view: Option<&View>) -> Option<Arc<Cr>> {
         match view.and_then(agreement::held_by_quorum) {
             Some(digest) => {
@@ -86,7 +86,7 @@ impl World {
     }
 }
 
-/// Addresses that sites want changed: their own configuration says another one than the list.
+/// Peer URLs that sites want to change: their own configuration differs from the member list.
 fn url_changes(w: &World, view: &View) -> Vec<(MemberId, crate::id::PeerUrl, bool)> {
     let mut changes = Vec::new();
     for volume in w.sites.iter().flat_map(|site| &site.volumes).filter(|v| v.url != v.listed) {

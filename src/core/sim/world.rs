@@ -1,4 +1,4 @@
-//! The world: sites, one etcd, a network, a queue of events and the truth about all of them.
+//! The world: sites, etcd, a network, a queue of events, and the true state of all of them.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,10 +15,10 @@ use crate::federation::view::{View, Wish};
 use crate::id::{FederationKey, SiteName};
 use crate::reason::Rule;
 
-/// What can happen next.
+/// An event.
 #[derive(Debug)]
 pub enum Event {
-    /// An agent looks at everything.
+    /// One turn of an agent's loop.
     Tick(usize, u32),
     /// A message arrives.
     Deliver {
@@ -26,38 +26,38 @@ pub enum Event {
         from: usize,
         /// Receiver.
         to: usize,
-        /// What.
+        /// The message.
         message: Box<Message>,
     },
     /// A wait of an executor is over.
     Resume(usize, u32, u32),
-    /// A supervisor looks at its process.
+    /// One turn of a supervisor.
     Supervise(usize, usize),
     /// An agent starts, if none runs.
     StartAgent(usize),
-    /// The elder of two agents ends.
+    /// The older of two agents ends.
     EndSecondAgent(usize),
     /// A client writes.
     Write,
     /// A fault strikes.
     Strike(Fault),
-    /// A link is good again.
+    /// A link is restored.
     Mend(usize, usize),
-    /// Messages arrive again.
+    /// The network between agents is good again.
     GoodNetwork,
-    /// A site holds the common spec again.
+    /// A site has the common spec again.
     SameSpec(usize),
-    /// The user applies the wish at a site.
+    /// The user applies the present spec at a site.
     Apply(usize),
     /// The quota is raised.
     Space,
-    /// Slowness, maintenance, old versions and certificates of a site are over.
+    /// Slowness, maintenance, old versions, expiring certificates and lies of a site are over.
     Ease(usize),
-    /// A member's machine loses its power.
+    /// The power of a member's machine fails.
     KillNow(usize, usize),
-    /// A person looks whether something waits for him.
+    /// The operator checks whether something needs a decision.
     Person,
-    /// A person declares the members of a site lost.
+    /// The operator declares the members of a site lost.
     DeclareLost(usize),
 }
 
@@ -85,12 +85,12 @@ impl Ord for Due {
     }
 }
 
-/// What a history is played with.
+/// The options of a history.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Backups run, so rule I17 holds.
+    /// Backups run, so rule I17 applies.
     pub backups: bool,
-    /// Percent of the looks at which illegal steps are asked for.
+    /// Percentage of planner runs with a question about an illegal step.
     pub questions: u64,
     /// Views to keep for the benchmark.
     pub keep_views: usize,
@@ -99,7 +99,7 @@ pub struct Options {
 /// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// Its name.
     pub invariant: &'static str,
     /// What happened.
     pub text: String,
@@ -107,7 +107,7 @@ pub struct Violation {
     pub at: u64,
 }
 
-/// Everything.
+/// The complete state of a history.
 #[derive(Debug)]
 pub struct World {
     /// The history's seed.
@@ -120,15 +120,15 @@ pub struct World {
     pub names: Vec<SiteName>,
     /// The sites.
     pub sites: Vec<Site>,
-    /// Every etcd cluster that was ever born; one, if all is well.
+    /// Every etcd cluster that was ever bootstrapped; normally one.
     pub clusters: Vec<Cluster>,
     /// Links between sites.
     pub links: Links,
-    /// What is wanted, and when.
+    /// What the user wants, and when.
     pub scenario: Scenario,
-    /// How it is played.
+    /// The options of this history.
     pub options: Options,
-    /// The truth.
+    /// The true state.
     pub truth: Truth,
     /// Broken invariants.
     pub violations: Vec<Violation>,
@@ -184,13 +184,13 @@ impl World {
         }
     }
 
-    /// Puts an event into the queue, `ms` from now.
+    /// Schedules an event, `ms` from now.
     pub fn schedule(&mut self, ms: u64, event: Event) {
         self.order += 1;
         self.queue.push(Reverse(Due { at: self.now + ms, order: self.order, event }));
     }
 
-    /// A line of the readable log.
+    /// Adds a line to the readable log.
     pub fn note(&mut self, text: impl FnOnce() -> String, site: Option<usize>) {
         if let Some(trace) = &mut self.trace {
             let name = site.and_then(|s| self.names.get(s)).map_or("", SiteName::as_str);
@@ -199,14 +199,14 @@ impl World {
         }
     }
 
-    /// A rule refused something.
+    /// Counts a refusal by a rule.
     pub fn count(&mut self, rule: Option<Rule>) {
         if let Some(rule) = rule {
             self.refusals[rule as usize] += 1;
         }
     }
 
-    /// An invariant is broken.
+    /// Records a broken invariant.
     pub fn violate(&mut self, invariant: &'static str, text: String) {
         let violation = Violation { invariant, text, at: self.now };
         self.note(|| format!("VIOLATION {invariant}: {}", violation.text), None);
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// Lets etcd catch up with the time.
+    /// Advances etcd to the present time.
     pub fn advance_etcd(&mut self) {
         let now = self.now;
         for cluster in &mut self.clusters {
@@ -223,7 +223,7 @@ impl World {
         }
     }
 
-    /// The next event; false if nothing is left to happen.
+    /// Handles the next event; false if there is none.
     pub fn step(&mut self) -> bool {
         let Some(Reverse(due)) = self.queue.pop() else { return false };
         self.now = due.at;
@@ -275,14 +275,14 @@ impl World {
         }
     }
 
-    /// Messages arrive, once and in time.
+    /// Ends the faults of the network between agents.
     pub(super) const fn good_network(&mut self) {
         self.links.loss = 0;
         self.links.double = 0;
         self.links.late = 0;
     }
 
-    /// A site's own troubles are over, and it tells the truth.
+    /// Ends the temporary faults of a site, including lies.
     pub(super) fn ease(&mut self, s: usize) {
         let site = &mut self.sites[s];
         site.maintenance = false;
@@ -308,7 +308,7 @@ impl World {
         self.schedule(1_700, Event::Write);
     }
 
-    /// The agent of a site that counts: the first.
+    /// The agent that represents a site: the first one.
     pub fn agent(&self, s: usize) -> Option<&Agent> {
         self.sites[s].agents.first().map(Box::as_ref)
     }

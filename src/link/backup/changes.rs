@@ -1,4 +1,4 @@
-//! Changes of a living etcd on their way into a segment.
+//! Incremental backups: writes the changes of a live etcd to a backup file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,17 +16,17 @@ use crate::etcd::EtcdClient;
 use crate::etcd::database::{Moment, Pages};
 use crate::etcd::history::{Event, Heard};
 
-/// More revisions, or leases, are read from the database itself. A watch would make etcd read all of them at once, under a lock for
-/// which every write waits; and of each lease etcd has to be asked, which goes to its leader and back.
+/// More revisions or leases are read from the database itself. A watch would make etcd read all revisions at once,
+/// under a lock that blocks every write, and each lease needs a request that etcd forwards to its leader.
 const FEW: usize = 10_000;
 
-/// Rows after a revision.
+/// The rows of an incremental backup: all changes after a revision.
 pub(super) struct Rows<W> {
     writer: DeltaWriter<W>,
     /// The last revision so far, and the ordinal of its last change.
     pub(super) revision: u64,
     sub: u64,
-    /// That revision is complete: a large one comes in several parts.
+    /// Whether that revision is complete: etcd sends a large one in several parts.
     pub(super) whole: bool,
 }
 
@@ -52,7 +52,7 @@ impl<W: Write> Rows<W> {
         Ok(())
     }
 
-    /// Everything that was written later, from a database, and the leases of then; or where it was compacted, if some of it is gone.
+    /// Adds all later changes from a database. Returns its leases, or the compaction revision if changes are gone.
     fn read(mut self, pages: &Pages) -> Result<Result<(Self, Leases), i64>, quorate_snapshot::Error> {
         let db = Db::open(pages, pages.size()?)?;
         let buckets = db.buckets()?;
@@ -78,28 +78,28 @@ impl<W: Write> Rows<W> {
     }
 }
 
-/// For how long each lease was granted, as far as it was asked for. That never changes: whoever keeps it asks for new ones only.
+/// The granted TTL of each known lease. It never changes, so a caller that keeps it requests only new leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases(BTreeMap<i64, i64>);
 
 impl Leases {
-    /// Those that [`Leases::write`] left; none if that cannot be read.
+    /// Reads the file that [`Leases::write`] wrote; empty if it is unreadable.
     pub fn read(path: &Path) -> Self {
         let text = fs::read(path).unwrap_or_default();
         Self(serde_json::from_slice::<Vec<(i64, i64)>>(&text).unwrap_or_default().into_iter().collect())
     }
 
-    /// Keeps them for the next time. Nothing waits until it is on the disk: etcd's log is there too.
+    /// Stores them for the next backup. The file is not synced: etcd's log is on the same disk and would wait.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let new = path.with_extension("new");
         fs::write(&new, serde_json::to_vec(&self.0.iter().collect::<Vec<_>>())?)?;
         fs::rename(&new, path)
     }
 
-    /// What is taken beside the data.
+    /// Collects the metadata beside the data: leases, auth revision and members.
     pub(super) async fn sidecar(&mut self, client: &EtcdClient) -> Result<Sidecar, Error> {
         let ids: BTreeSet<_> = asked(client, client.leases().await)?.into_iter().collect();
-        // A lease that ends right now may be gone from the list before its keys are: after this, that would show as a revision.
+        // An expiring lease may leave the list before its keys are deleted. The later barrier covers that.
         let rev = asked(client, client.barrier().await)?.cast_unsigned();
         let new: Vec<_> = ids.iter().copied().filter(|id| !self.0.contains_key(id)).collect();
         self.0.extend(granted(client, &new).await?);
@@ -107,7 +107,7 @@ impl Leases {
         self.at(client, rev).await
     }
 
-    /// The same where the leases of a revision are known.
+    /// The same for a revision whose leases are known.
     async fn at(&self, client: &EtcdClient, rev: u64) -> Result<Sidecar, Error> {
         let list = asked(client, client.member_list(false).await)?;
         let members = list.members.into_iter().map(|member| Member {
@@ -128,7 +128,7 @@ impl Leases {
     }
 }
 
-/// For how many seconds each of these leases was granted; they are in order.
+/// The TTL in seconds with which each of these leases was granted; `leases` must be sorted.
 async fn granted(client: &EtcdClient, leases: &[i64]) -> Result<BTreeMap<i64, i64>, Error> {
     if leases.len() > FEW
         && let Some(moment) = asked(client, client.moment().await)?
@@ -144,7 +144,7 @@ async fn granted(client: &EtcdClient, leases: &[i64]) -> Result<BTreeMap<i64, i6
     Ok(asked(client, client.granted(leases).await)?.into_iter().collect())
 }
 
-/// What is found in the database of a moment, which is over then.
+/// Runs `find` on the database of a moment, and releases the moment afterwards.
 async fn look<T: Send + 'static>(
     client: &EtcdClient,
     moment: Moment,
@@ -157,8 +157,8 @@ async fn look<T: Send + 'static>(
     Ok(found)
 }
 
-/// Everything after a revision up to now, as a segment; none if nothing changed. [`Error::Gap`] if the changes are gone. Only leases that
-/// are not `known` are asked for.
+/// Writes everything after a revision to a backup file; none if nothing changed. Fails with [`Error::Gap`] if the
+/// changes are gone. Requests only leases that are not `known`.
 pub async fn since<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,
@@ -169,7 +169,7 @@ pub async fn since<W: Write + Send + 'static>(
     since_of(client, identity, after, (out, known), FEW as u64).await
 }
 
-/// The same, where more revisions than `few` are read from the database itself.
+/// The same, but reads more revisions than `few` from the database itself.
 pub async fn since_of<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,

@@ -1,7 +1,7 @@
-//! The changes of a living etcd, written down as they happen.
+//! Continuous backup: writes the changes of a live etcd as they happen.
 //!
-//! A segment ends between two revisions. Only when its entry is in the manifest does the next one count from there: whatever breaks
-//! before that is written again.
+//! A backup file ends between two revisions. The next one continues there only once the manifest contains its entry:
+//! after an earlier failure the same changes are written again.
 
 use std::time::Duration;
 
@@ -18,26 +18,26 @@ use super::changes::{Leases, Rows};
 use super::full::{Identity, asked, found, hash, to_store};
 use super::journal::Journal;
 
-/// How often the changes are written, and how many.
+/// How often the changes are written, and how large a backup file becomes.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
-    /// The longest time between two segments, if anything changed.
+    /// The longest time between two backup files, if anything changed.
     pub every: Duration,
-    /// The bytes after which one ends earlier.
+    /// The size in bytes at which a backup file ends earlier.
     pub size: u64,
-    /// How many segments pass until the living etcd is asked for a hash again: that costs it time.
+    /// A hash is requested once in this many backup files, because it costs the live etcd time.
     pub hash_each: u32,
 }
 
-/// A backup that goes on.
+/// A continuous backup.
 pub struct Follow<'a> {
     client: &'a EtcdClient,
     store: &'a Store,
     identity: &'a Identity,
     journal: Journal,
-    /// etcd's own id of it.
+    /// The id of the etcd cluster.
     cluster: u64,
-    /// The id of the full snapshot, and the last revision that is safe.
+    /// The id of the full snapshot, and the last revision that is backed up.
     chain: String,
     last: u64,
     auth: u64,
@@ -46,17 +46,17 @@ pub struct Follow<'a> {
     written: u32,
 }
 
-/// What came of a while.
+/// The result of [`Follow::write`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Came {
-    /// A full snapshot or changes, or nothing new.
+    /// An incremental backup; none if nothing changed.
     Written(Option<Box<Entry>>),
-    /// The changes after the last one are gone; a full snapshot has to follow.
+    /// The next changes are gone; a full snapshot has to follow.
     Broken(String),
 }
 
 impl<'a> Follow<'a> {
-    /// Begins with a full snapshot.
+    /// Starts with a full snapshot.
     pub async fn begin(
         client: &'a EtcdClient,
         store: &'a Store,
@@ -85,13 +85,13 @@ impl<'a> Follow<'a> {
         Ok((follow, entry))
     }
 
-    /// Watches everything after what is safe.
+    /// Watches everything after the last revision that is backed up.
     pub async fn changes(&self) -> Result<Changes, Error> {
         let from = i64::try_from(self.last + 1).unwrap_or(i64::MAX);
         asked(self.client, self.client.changes(from).await)
     }
 
-    /// Collects changes for a while and writes them; ends early when `stop` does.
+    /// Collects changes at the given pace and writes them; ends early when `stop` does.
     pub async fn write(
         &mut self,
         changes: &mut Changes,
@@ -99,7 +99,7 @@ impl<'a> Follow<'a> {
         stop: impl Future<Output = ()>,
     ) -> Result<Came, Error> {
         let status = asked(self.client, self.client.status().await)?;
-        // A restored etcd may stand where the one before was: its revisions are others.
+        // A restored etcd may use the same endpoint: its revisions are different ones.
         if status.header.cluster_id != self.cluster {
             return Err(Error::Another { endpoint: self.client.endpoint().to_owned() });
         }
@@ -110,7 +110,7 @@ impl<'a> Follow<'a> {
         let end = tokio::time::sleep(pace.every);
         tokio::pin!(end, stop);
         let mut over = false;
-        // The changes of one revision may come in several parts, and stay together.
+        // The changes of one revision may arrive in several parts, and stay together.
         while !rows.whole || !over && rows.length() < pace.size {
             let heard = tokio::select! {
                 heard = changes.next() => asked(self.client, heard)?,
@@ -135,7 +135,11 @@ impl<'a> Follow<'a> {
         let sidecar = self.leases.sidecar(self.client).await?;
         if sidecar.auth_revision != self.auth {
             return self
-                .broken("AuthChanged", "users or roles were changed, which no one can read", &status)
+                .broken(
+                    "AuthChanged",
+                    "users or roles were changed, which incremental backups do not contain",
+                    &status,
+                )
                 .await;
         }
         self.written += 1;
@@ -156,7 +160,7 @@ impl<'a> Follow<'a> {
         Ok(Came::Written(Some(Box::new(entry))))
     }
 
-    /// What etcd has in memory of the data before some compaction, if they are in here.
+    /// The hash that etcd keeps in memory for a revision before a compaction, if this backup contains that revision.
     async fn remembered(&mut self, saved: u64) -> Option<Hash> {
         let (revision, hash) = self.compactions.hash(self.client).await.ok()??;
         let rev = u64::try_from(revision).ok().filter(|revision| *revision <= saved)?;

@@ -1,4 +1,4 @@
-//! A full snapshot of a living etcd, into a file or a store, while it comes: nothing is kept in between.
+//! Streams a full snapshot of a live etcd to a file or a store, without a copy in between.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -25,32 +25,32 @@ use super::incoming::key;
 use super::journal::{Journal, folder};
 use super::{Error, remote, work};
 
-/// Parts between the connection and whoever writes them, each of 32 KiB.
+/// Parts that are buffered between the connection and the writer, each of 32 KiB.
 const SENT: usize = 64;
-/// The same where they come from etcd's own file, each of 1 MiB.
+/// The same for parts from etcd's database file, each of 1 MiB.
 const READ: usize = 2;
 
-/// Whose backup it is, and who writes it.
+/// Identifies the federation of a backup, and its writer.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The federation, or for an etcd without one an uid made of its cluster id.
+    /// The federation; for an etcd without one, a uid made from its cluster id.
     pub federation: Uuid,
     /// Rises with each restore.
     pub epoch: u32,
     /// The site or host that writes.
     pub site: String,
-    /// One run of the program.
+    /// Identifies one run of the program.
     pub boot: Uuid,
 }
 
 impl Identity {
-    /// Of an etcd that belongs to no federation.
+    /// For an etcd that belongs to no federation.
     pub fn of(cluster_id: u64, site: String) -> Self {
         let federation = Uuid::from_u128(cluster_id.into());
         Self { federation, epoch: 1, site, boot: random() }
     }
 
-    /// The id of a new segment, its key in the folder of the federation, and in the store.
+    /// The id of a new backup file, its key in the folder of the federation, and its key in the store.
     pub(super) fn segment(&self) -> (String, String, String) {
         let id = random().to_string();
         let key = key(&id);
@@ -63,7 +63,7 @@ impl Identity {
         Header { kind, federation, epoch: self.epoch, cluster_id, page_size }
     }
 
-    /// An entry to fill in; `status` is that of the member that it is about.
+    /// An entry to fill in; `status` is that of the member that was backed up.
     pub fn entry(&self, kind: Kind, status: Option<&Status>) -> Entry {
         let of = |status: &Status| (status.header, status.version.clone(), status.storage_version.clone());
         let (header, version, storage_version) = status.map(of).unwrap_or_default();
@@ -96,21 +96,22 @@ pub(super) fn random() -> Uuid {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid()
 }
 
-/// The etcd's answers, with its name in the errors.
+/// Adds the endpoint of the etcd to an error.
 pub(super) fn asked<T>(client: &EtcdClient, answer: Result<T, crate::etcd::Error>) -> Result<T, Error> {
     answer.map_err(|error| Error::Etcd { endpoint: client.endpoint().to_owned(), error })
 }
 
-/// Why nobody can say whether a member has every write that was acknowledged.
+/// Why it is unknown whether a member has every acknowledged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alone {
-    /// It only learns what the others have.
+    /// It is a learner.
     Learner,
-    /// It follows nobody, and leads nobody.
+    /// It has no leader.
     NoLeader,
 }
 
-/// The client to save with. The last member that somebody has left is saved as well, and then it is said what that means.
+/// The client for a backup. A learner or a member without a leader may be the last one left, so it is backed up as
+/// well, and the reason for doubt is returned.
 pub async fn willing(client: &EtcdClient) -> Result<(EtcdClient, Option<Alone>), Error> {
     let alone = |status: &Status| match status {
         status if status.is_learner => Some(Alone::Learner),
@@ -118,7 +119,7 @@ pub async fn willing(client: &EtcdClient) -> Result<(EtcdClient, Option<Alone>),
         _ => None,
     };
     let mut found = client.status().await.ok().as_ref().and_then(alone);
-    // A leader that has just lost the others takes a moment to notice.
+    // A leader that has just lost its quorum takes a moment to notice.
     if found.is_none()
         && let Err(error) = client.barrier().await
     {
@@ -130,20 +131,20 @@ pub async fn willing(client: &EtcdClient) -> Result<(EtcdClient, Option<Alone>),
     Ok((if found.is_some() { client.as_it_is() } else { client.clone() }, found))
 }
 
-/// A database on its way.
+/// A database that is being received.
 struct Coming {
     parts: mpsc::Receiver<Vec<u8>>,
-    /// The last bytes are its seal.
+    /// Whether the last bytes are its SHA-256.
     sealed: bool,
 }
 
-/// Lets `write` have the database while it comes. `told` hears how many bytes came and how many are left.
+/// Streams the database to `write`. `told` receives the number of bytes that have arrived and that are left.
 async fn receive<T: Send + 'static>(
     client: &EtcdClient,
     told: &(dyn Fn(u64, u64) + Send + Sync),
     write: impl FnOnce(Coming) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    // Whatever was acknowledged before is in it.
+    // After the barrier the database contains every write that was acknowledged before.
     if !client.takes_it_as_it_is() {
         asked(client, client.barrier().await)?;
     }
@@ -163,21 +164,21 @@ async fn receive<T: Send + 'static>(
         Ok(())
     };
     let (sent, written) = tokio::join!(sending, work(move || write(Coming { parts, sealed })));
-    // A stream that broke has no seal; why it broke says more.
+    // A broken stream also lacks its SHA-256; the reason why it broke is more useful.
     sent.and(written)
 }
 
 /// A snapshot in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Saved {
-    /// Its bytes.
+    /// Its size in bytes.
     pub size: u64,
     /// Its last revision.
     pub revision: u64,
 }
 
-/// Saves what `etcdctl snapshot save` would: the database and its seal. The file appears when it is whole, and that means all of it: etcd
-/// sends pages that its disk has damaged as they are, with a fitting seal.
+/// Writes the same file as `etcdctl snapshot save`: the database and its SHA-256. The file gets its name only after all
+/// of it was checked: etcd sends pages that its disk has damaged as they are, with a matching SHA-256.
 pub async fn to_file(
     client: &EtcdClient,
     path: &Path,
@@ -213,14 +214,14 @@ pub async fn to_file(
     });
     let written = written.await;
     if written.is_err() {
-        // Half of a snapshot helps nobody.
+        // An incomplete snapshot is useless.
         let _ = fs::remove_file(half);
     }
     written
 }
 
-/// Everything that etcd has, as a segment. Leases and the state of users are asked for before: what changes while the snapshot comes
-/// has to be seen afterwards.
+/// Writes the whole database to a backup file. Leases and the auth revision are read first, so that changes during the
+/// snapshot are noticed afterwards.
 pub async fn segment<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,
@@ -228,7 +229,7 @@ pub async fn segment<W: Write + Send + 'static>(
     told: &(dyn Fn(u64, u64) + Send + Sync),
 ) -> Result<(Written, W), Error> {
     let status = asked(client, client.status().await)?;
-    // Without a leader nobody tells of leases; those that there were are in the database too.
+    // Without a leader etcd does not list its leases; the database contains them too.
     let sidecar =
         if client.takes_it_as_it_is() { None } else { Some(Leases::default().sidecar(client).await?) };
     let (who, cluster_id) = (identity.clone(), status.header.cluster_id);
@@ -248,7 +249,7 @@ pub async fn segment<W: Write + Send + 'static>(
     written.await
 }
 
-/// Adds a full snapshot to a backup. Gives its manifest entry.
+/// Adds a full snapshot to a backup. Returns its manifest entry.
 pub async fn to_store(
     client: &EtcdClient,
     store: &Store,
@@ -267,24 +268,24 @@ pub async fn to_store(
     journal.append(Entry { segment: Some(segment), ..identity.entry(Kind::Full, Some(&status)) }).await
 }
 
-/// What a segment in a store says of itself.
+/// The metadata of a backup file in a store.
 #[derive(Debug, Clone, Copy)]
 pub struct Found {
     /// Its first bytes.
     pub header: Header,
     /// Its last bytes.
     pub footer: Footer,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub size: u64,
-    /// The last revision in it. etcd does not say that of a full snapshot, and its file only at the end.
+    /// The last revision in it. etcd does not report it for a full snapshot, so it is read from the complete file.
     pub revision: u64,
-    /// How far etcd was compacted then; −1 if never, or if nobody knows.
+    /// The compaction revision of etcd at that time; −1 if there was none, or if it is unknown.
     pub compacted: i64,
-    /// Rises with each change of users and roles; 0 where nobody asked.
+    /// Rises with each change of users and roles; 0 if unknown.
     pub auth: u64,
 }
 
-/// Looks at a segment in a store; only a few parts of it are read.
+/// Reads the metadata of a backup file in a store; only a few parts of the file are read.
 pub async fn found(store: &Store, key: String, size: u64) -> Result<Found, Error> {
     let bytes = remote::open(store, &key, size).await?;
     let found = work(move || {
@@ -303,10 +304,10 @@ pub async fn found(store: &Store, key: String, size: u64) -> Result<Found, Error
 }
 
 impl Found {
-    /// What a manifest says of it; `chain` is the id of the full snapshot that it follows.
+    /// The description for the manifest; `chain` is the id of the full snapshot that it follows.
     ///
-    /// At the revision of its last compaction etcd tells for ever what it had before that. The hash counts only if the rows of then
-    /// are still in the file: with another one an intact backup would pass for a damaged one.
+    /// For the revision of its last compaction, etcd permanently returns the hash from before it. The hash is stored
+    /// only if the file still contains the rows of that time: otherwise an intact backup would appear damaged.
     pub fn describe(
         &self,
         id: String,
@@ -336,8 +337,8 @@ impl Found {
     }
 }
 
-/// What the living etcd gives at a revision; nothing if it does not say so, for a backup is one without it as well. A large one is not
-/// asked: it would apply no write meanwhile.
+/// The hash of the live etcd at a revision; none if it does not return one, since a backup is valid without. A large
+/// etcd is not asked: it would apply no write meanwhile.
 pub(super) async fn hash(client: &EtcdClient, revision: u64, status: &Status) -> Option<Hash> {
     if !u64::try_from(status.db_size).is_ok_and(is_small) {
         return None;

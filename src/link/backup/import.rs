@@ -1,4 +1,4 @@
-//! A backup of another tool becomes one of ours. The other one is only read.
+//! Imports a backup of another tool. The original is only read.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::place::Place;
 use super::remote::{Meter, Writer};
 use super::{Error, work};
 
-/// Adds every file of a backup to a store, in order. Nothing may be there yet for this identity.
+/// Adds every file of a backup to a store, in order. The store must not contain a backup of this identity yet.
 pub async fn import(
     place: &Place,
     name: Option<&str>,
@@ -68,7 +68,7 @@ fn encode(
         artefact.rows(&mut |key, value| writer.row(key, value))?;
         return writer.finish(None, -1);
     }
-    // Nothing of it counts before all of it was read.
+    // The whole snapshot is read and checked before anything is written.
     let file = tempfile::tempfile()?;
     artefact.copy(&file)?;
     skim(&file)?;

@@ -1,4 +1,4 @@
-//! A segment that comes from elsewhere, made already: its bytes are kept as they are.
+//! Receives a complete backup file and stores its bytes unchanged.
 
 use aws_lc_rs::digest::{Context, SHA256};
 
@@ -7,7 +7,7 @@ use super::full::{Found, found};
 use super::journal::folder;
 use crate::store::{Store, Upload};
 
-/// See the module. It appears when it is finished; dropped before, it leaves nothing.
+/// See the module. The file becomes visible when it is finished; dropped before, it is aborted.
 pub struct Incoming {
     store: Store,
     place: String,
@@ -17,7 +17,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Begins the file of a segment with this id.
+    /// Starts the backup file with this id.
     pub async fn begin(store: &Store, federation: &str, id: &str) -> Result<Self, Error> {
         let place = format!("{}/{}", folder(federation), key(id));
         let upload = store.upload_gently(&place).await?;
@@ -31,7 +31,7 @@ impl Incoming {
         Ok(self.upload.write(bytes).await?)
     }
 
-    /// Ends it, and tells what it is and its SHA-256. A file that is none is removed.
+    /// Finishes the file, and returns its metadata and its SHA-256. An invalid file is removed.
     pub async fn finish(self) -> Result<(Found, [u8; 32]), Error> {
         let Self { store, place, upload, hash, size } = self;
         upload.finish().await?;
@@ -47,7 +47,7 @@ impl Incoming {
     }
 }
 
-/// Where a segment lies in the folder of its federation.
+/// The key of a backup file in the folder of its federation.
 pub fn key(id: &str) -> String {
     format!("data/{id}.qseg")
 }

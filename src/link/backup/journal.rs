@@ -1,4 +1,4 @@
-//! The manifest of a backup in its store: entries that are created and never changed, each with the hash of the one before.
+//! The manifest of a backup: entries that are created and never changed, each with the hash of the previous one.
 
 use crate::durable::sha256_hex;
 use crate::store::Store;
@@ -7,7 +7,7 @@ use quorate_snapshot::manifest::{Checkpoint, Entry, FORMAT, Kind, Prev};
 
 use super::Error;
 
-/// Entries that are read at once.
+/// Entries that are read at the same time.
 const PARALLEL: usize = 16;
 
 /// The folder of a federation in its store.
@@ -20,16 +20,16 @@ pub fn folder(federation: &str) -> String {
 pub struct Journal {
     store: Store,
     folder: String,
-    /// All entries, in order; of those before a checkpoint only what still counts.
+    /// All entries, in order; of those before a checkpoint only what still applies.
     pub entries: Vec<Entry>,
     last: Option<Prev>,
-    /// The number of the oldest entry that is there, and of the last checkpoint.
+    /// The number of the oldest entry in the store, and of the last checkpoint.
     first: u64,
     checkpoint: Option<u64>,
 }
 
 impl Journal {
-    /// Reads it; every entry has to be the one that its successor names.
+    /// Reads the manifest; every entry must have the hash that its successor names.
     pub async fn read(store: &Store, federation: &str) -> Result<Self, Error> {
         let folder = folder(federation);
         let objects = store.list(&format!("{folder}/manifest")).await?;
@@ -69,7 +69,7 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Whose it is.
+    /// The federation of the backup.
     pub fn federation(&self) -> &str {
         self.folder.trim_start_matches("q1/")
     }
@@ -78,7 +78,7 @@ impl Journal {
         format!("{}/manifest/{seq:020}.json", self.folder)
     }
 
-    /// Reads the entry of a segment again; `seq` is the number that it had in [`Journal::entries`].
+    /// Reads the entry of a backup file again; `seq` is the number that it had in [`Journal::entries`].
     pub async fn entry(&self, seq: u64, segment: &str) -> Result<Entry, Error> {
         let key = self.key(seq);
         let newer = || Error::Newer { place: self.store.url().to_owned(), key: key.clone() };
@@ -87,8 +87,8 @@ impl Journal {
         all.find(|entry| entry.segment.as_ref().is_some_and(|found| found.id == segment)).ok_or_else(newer)
     }
 
-    /// Writes a checkpoint once so many entries have come since the last one, and removes what was before that one: whoever reads right now
-    /// still finds its way. An entry to fill in is given. Where somebody else writes at the same moment, it is done the next time.
+    /// Writes `entry` as a checkpoint, after `each` entries since the last one, and removes what was before that one:
+    /// concurrent readers still find a complete manifest. If another writer interferes, the next call tries again.
     pub async fn shorten(&mut self, entry: Entry, each: u64) -> Result<(), Error> {
         let Some(last) = self.last.clone() else { return Ok(()) };
         if last.seq + 1 - self.checkpoint.unwrap_or(self.first) < each {
@@ -104,16 +104,16 @@ impl Journal {
         }
         self.last = Some(Prev { seq, sha256 });
         let before = self.checkpoint.replace(seq).unwrap_or(self.first);
-        // In order, and not beyond one that the store keeps for now: a hole would look like a lost entry.
+        // In order, and not beyond one that the store still locks: a gap would look like a lost entry.
         while self.first < before && self.store.remove(&self.key(self.first)).await.is_ok() {
             self.first += 1;
         }
         Ok(())
     }
 
-    /// Adds an entry after all others; its place and the hash before it are filled in here. Whoever writes data to the same place at
-    /// the same time is refused, unless it was us and only the answer was lost; who only verified or removed old files is not in the
-    /// way. Gives the whole entry.
+    /// Appends an entry, and returns it with its number and the hash of the previous one. Fails if another writer has
+    /// added data meanwhile. Entries about verified or removed files do not conflict, and neither does this entry
+    /// itself if it was written before and only the response was lost.
     pub async fn append(&mut self, entry: Entry) -> Result<Entry, Error> {
         loop {
             let seq = self.last.as_ref().map_or(1, |last| last.seq + 1);
@@ -192,7 +192,7 @@ mod tests {
         journal.shorten(blank(), 6).await.unwrap();
         assert_eq!(read().await.checkpoint, None, "not yet");
 
-        // Somebody else writes meanwhile: that must not be forgotten.
+        // Another writer adds an entry meanwhile: it must not be lost.
         let mut late = read().await;
         journal.append(full(&identity, "d")).await.unwrap();
         late.shorten(blank(), 5).await.unwrap();

@@ -1,7 +1,7 @@
-//! The way of backups between an etcd and a store: what `quorate-snapshot` does with files, here it gets them.
+//! Transfers backups between an etcd and a store. `quorate-snapshot` implements the file formats and the restore.
 //!
-//! The engine reads and writes like a plain program; it runs on threads of its own, and [`remote`] lets it reach a store from
-//! there.
+//! That crate uses blocking I/O on threads of its own; [`remote`] connects it to a store. A backup file is a `Segment`
+//! in the code, and a full snapshot with its incremental backups a `Chain`.
 
 pub mod changes;
 pub mod follow;
@@ -19,18 +19,18 @@ use crate::{etcd, store};
 /// Why a backup was not made or cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The etcd.
+    /// A call to an etcd failed.
     #[error("{endpoint}: {error}")]
     Etcd {
         /// Which member.
         endpoint: String,
-        /// What it said.
+        /// Its error.
         error: etcd::Error,
     },
-    /// The store.
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The files.
+    /// A backup file is invalid.
     #[error("{name}")]
     File {
         /// Which one.
@@ -39,8 +39,8 @@ pub enum Error {
         #[source]
         source: quorate_snapshot::Error,
     },
-    /// What a member sent is damaged, although it came as it was sent.
-    #[error("the database of this member is damaged, {name} was not written; save from another member")]
+    /// The database of a member is damaged, although it was transferred correctly.
+    #[error("the database of this member is damaged, {name} was not written; back up another member")]
     Member {
         /// The file that was to be made.
         name: String,
@@ -48,46 +48,46 @@ pub enum Error {
         #[source]
         source: quorate_snapshot::Error,
     },
-    /// The operating system.
+    /// A local file cannot be used.
     #[error("cannot use {name}")]
     Io {
         /// Which file.
         name: String,
-        /// What it said.
+        /// The error of the operating system.
         #[source]
         source: std::io::Error,
     },
-    /// There is nothing that could be restored.
+    /// There is no backup to restore.
     #[error("{place} holds no backup{wish}")]
     Nothing {
-        /// Where was looked.
+        /// The location.
         place: String,
-        /// Which one was wanted, or what is there instead.
+        /// Which backup was requested, or what was found instead.
         wish: String,
     },
-    /// Changes after a revision that etcd does not give any more.
-    #[error("the changes after revision {after} cannot be had: {why}")]
+    /// etcd no longer has the changes after a revision.
+    #[error("the changes after revision {after} are not available: {why}")]
     Gap {
-        /// What is safe.
+        /// The last revision that is backed up.
         after: u64,
         /// Why.
         why: String,
     },
-    /// Not the etcd that the backup began with.
-    #[error("{endpoint}: another etcd answers there now; its backup has to begin anew")]
+    /// The endpoint belongs to another etcd than at the start of the backup.
+    #[error("{endpoint}: another etcd cluster responds there now; start a new backup")]
     Another {
-        /// Where.
+        /// The endpoint.
         endpoint: String,
     },
-    /// Another one writes there.
-    #[error("{place}: somebody else wrote {key} meanwhile; only one may write to a backup")]
+    /// Another writer uses the same backup.
+    #[error("{place}: another writer created {key}; a backup can have only one writer")]
     Taken {
         /// Which store.
         place: String,
         /// The entry that was there already.
         key: String,
     },
-    /// An entry of the manifest is not the one that the next one names.
+    /// A manifest entry does not have the hash that its successor names.
     #[error("{place}: {key} was changed after it was written")]
     Changed {
         /// Which store.
@@ -95,7 +95,7 @@ pub enum Error {
         /// Which entry.
         key: String,
     },
-    /// A newer version wrote something that must not be ignored.
+    /// A newer version wrote an entry that must not be ignored.
     #[error("{place}: {key} was written by a newer version of quorate")]
     Newer {
         /// Which store.
@@ -105,7 +105,7 @@ pub enum Error {
     },
 }
 
-/// Runs the engine on a thread that may wait.
+/// Runs blocking work on a separate thread.
 pub async fn work<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,

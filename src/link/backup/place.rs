@@ -1,4 +1,4 @@
-//! What lies at a place: backups of ours, buckets of etcd-backup-restore, or a single file.
+//! Finds the backups at a location: those of quorate, buckets of etcd-backup-restore, or single files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,17 +17,17 @@ use super::journal::Journal;
 use super::remote::{Meter, Metered};
 use super::{Error, plain, remote, work};
 
-/// Backups at one place.
+/// The backups at one location.
 pub struct Place {
     store: Store,
     /// By the uid of a federation, or by the folder of another tool.
     pub backups: BTreeMap<String, Vec<Listed>>,
-    /// Files that are no snapshots, with what they are; only where nobody keeps a backup of a known form.
+    /// Files that are not snapshots, with a description; only if there is no backup in a known layout.
     pub others: Vec<(String, String)>,
 }
 
 impl Place {
-    /// Looks at a bucket or a folder.
+    /// Lists the backups in a bucket or a folder.
     pub async fn open(url: &str) -> Result<Self, Error> {
         let store = Store::open(url)?;
         let mut backups = BTreeMap::<_, Vec<_>>::new();
@@ -53,7 +53,7 @@ impl Place {
         Ok(Self { store, backups, others: Vec::new() })
     }
 
-    /// The backup of this name; without one, the only one that there is. Gives its name as well.
+    /// The backup with this name; without a name, the only one. Returns its name as well.
     pub fn backup(&self, name: Option<&str>) -> Result<(&str, &[Listed]), Error> {
         let mut found = self.backups.iter().filter(|(key, _)| name.is_none_or(|name| name == *key));
         match (found.next(), found.next()) {
@@ -65,7 +65,7 @@ impl Place {
             }
             (Some(_), Some(_)) => {
                 let names: Vec<_> = self.backups.keys().map(String::as_str).collect();
-                Err(self.nothing(format!(" of a single etcd; say --of with one of {}", names.join(", "))))
+                Err(self.nothing(format!(" of a single etcd; use --of with one of {}", names.join(", "))))
             }
         }
     }
@@ -99,9 +99,9 @@ impl Place {
         Ok(Chain { full, deltas, hash })
     }
 
-    /// Does something with the backup that leads to a wish. Where its snapshot is damaged, an older one with more changes does as
-    /// well; where the last changes are damaged, what came before is taken, for a writer may have been killed. The meter is asked
-    /// before both.
+    /// Runs `work_on` with the backup files for the requested state. If the full snapshot is damaged, an older one with
+    /// more incremental backups is used. If the last incremental backup is damaged, it is left out when the latest
+    /// state is requested: its writer may have been killed. Both need the consent of the meter.
     pub async fn with<T: Send + 'static>(
         &self,
         name: Option<&str>,
@@ -182,7 +182,7 @@ pub fn created(entry: &Entry) -> i64 {
     entry.at.parse::<Timestamp>().map_or(0, Timestamp::as_second)
 }
 
-/// A file of etcd-backup-restore: it lies in `v2`, or in `v1` in a folder of its own for each full snapshot.
+/// A file of etcd-backup-restore: in `v2`, or in `v1` in a folder for each full snapshot.
 fn foreign(object: &Object) -> Option<(String, Listed)> {
     let (folder, name) = object.key.rsplit_once('/').unwrap_or(("", &object.key));
     let name = Name::parse(name)?;

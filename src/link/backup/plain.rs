@@ -1,4 +1,4 @@
-//! Snapshots as etcd's own tools and the platforms around it leave them: files with a date in their names, beside other things.
+//! Snapshots of etcd's own tools and of Kubernetes distributions: files with a date in their names, among other files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use super::{remote, work};
 use crate::causes::chain;
 use crate::store::{Object, Store};
 
-/// More files than anybody keeps snapshots in one place: then it is a place for something else.
+/// The number of files that are read. A location with more of them is not used for snapshots.
 const FILES: usize = 1_000;
 
-/// What lies at a place that is no backup of a known form.
+/// The files at a location without a backup in a known layout.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// By the folder, or where there are snapshots of several etcds, by the newest file of each.
+    /// By folder; if a folder has snapshots of several etcd clusters, by the newest file of each.
     pub(super) backups: BTreeMap<String, Vec<Listed>>,
-    /// Everything else, with what it is.
+    /// All other files, with a description.
     pub(super) others: Vec<(String, String)>,
 }
 
-/// Looks at each file.
+/// Reads the metadata of each file.
 pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
     let mut found = Found::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
@@ -65,7 +65,7 @@ pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
 }
 
 async fn seen(object: &Object, bytes: Bytes) -> Result<Glance, String> {
-    // Whoever copies or saves gives the file its name in the end.
+    // Tools that copy or save a file give it its final name at the end.
     if [".part", ".tmp", ".partial"].iter().any(|end| object.key.ends_with(end)) {
         return Err("it is unfinished".to_owned());
     }
@@ -82,7 +82,7 @@ async fn seen(object: &Object, bytes: Bytes) -> Result<Glance, String> {
     work(glance).await.map_err(|error| chain(&error))
 }
 
-/// When a file was made, in seconds since 1970, by its name: copies have other times than what they were copied from.
+/// When a file was made, in seconds since 1970, according to its name: a copy has another modification time.
 fn dated(key: &str) -> Option<i64> {
     let name = key.rsplit('/').next().unwrap_or(key);
     // `etcd-snapshot-node-1766225100`, as k3s has it: seconds, between 2014 and 2065.

@@ -1,4 +1,4 @@
-//! Lets old backups go: what goes is named in the manifest first, and then removed.
+//! Deletes expired backups: the manifest lists the files first, then they are removed.
 
 use std::collections::BTreeSet;
 
@@ -11,33 +11,33 @@ use super::full::Identity;
 use super::journal::{Journal, folder};
 use super::place::created;
 
-/// So many entries are written before one repeats what still counts (backup.md 2.2).
+/// The number of manifest entries between two checkpoints (docs/design/backup.md).
 const ENTRIES: u64 = 256;
 
-/// A file that is not needed any more.
+/// An expired backup file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Old {
-    /// Where it lies.
+    /// Its key in the store.
     pub key: String,
     /// Its size in bytes.
     pub size: u64,
-    /// Why the store keeps it for now; the next time it is tried again.
+    /// Why the store does not delete it yet; the next run tries again.
     pub locked: Option<String>,
 }
 
-/// A backup whose old files may go.
+/// A backup whose expired files can be deleted.
 pub struct Prune<'a> {
-    /// Where it lies.
+    /// The store that contains it.
     pub store: &'a Store,
-    /// Who does it.
+    /// The writer.
     pub identity: &'a Identity,
     /// Its manifest.
     pub journal: Journal,
 }
 
 impl Prune<'_> {
-    /// What may go once the newest snapshot, which is at a key, is known to be good. `proven`: it has the hash of the living etcd.
-    /// Nothing is changed yet.
+    /// The files that can be deleted after the newest snapshot, with the given key, is verified, and the manifest entry
+    /// about that. `proven`: it has the hash of the live etcd. Changes nothing yet.
     pub fn verified(&self, key: &str, proven: bool, keep: Keep) -> Option<(Entry, Vec<Old>)> {
         let folder = folder(&self.identity.federation.to_string());
         let place = |key: &str| format!("{folder}/{key}");
@@ -45,7 +45,7 @@ impl Prune<'_> {
             live(&self.journal.entries).into_iter().find(|(_, segment)| place(&segment.key) == key)?;
         let method = if proven { "hashkv" } else { "pages" }.to_owned();
         let verify = Verify { segment: full.id.clone(), method, ok: true, detail: String::new() };
-        // Whoever does not know of it loses nothing.
+        // A reader that does not know this kind of entry can ignore it.
         let entry =
             Entry { verify: Some(verify), critical: false, ..self.identity.entry(Kind::Verify, None) };
         let entries = [self.journal.entries.as_slice(), std::slice::from_ref(&entry)].concat();
@@ -54,7 +54,7 @@ impl Prune<'_> {
         Some((entry, old.collect::<BTreeSet<_>>().into_iter().collect()))
     }
 
-    /// Notes that it was verified, and removes what may go, with what is left of earlier times and entries that nobody needs.
+    /// Records the verification, and deletes expired files, leftovers of earlier runs and old manifest entries.
     pub async fn run(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Old>, Error> {
         let old = self.remove(verified, keep).await?;
         self.journal.shorten(self.identity.entry(Kind::Checkpoint, None), ENTRIES).await?;
@@ -82,7 +82,7 @@ impl Prune<'_> {
         if ids.is_empty() {
             return Ok(old);
         }
-        // Nobody removes what another one named: whoever was replaced meanwhile cannot write this.
+        // A writer that was replaced meanwhile cannot write this entry, so it deletes nothing.
         let retire = Some(Retire { segments: ids.into_iter().collect() });
         self.journal.append(Entry { retire, ..self.identity.entry(Kind::Retire, None) }).await?;
         for old in &mut old {

@@ -1,4 +1,4 @@
-//! Objects of a store for programs that read and write like with files. Only for threads that may wait.
+//! Blocking reads and writes of objects in a store. Only for threads that may block.
 
 use std::fs::File;
 use std::io;
@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// Asked for at once, and one more ahead: most objects are read from the begin to the end.
+/// The size of a request. The next block is requested in advance, because most objects are read from start to end.
 const BLOCK: u64 = 4 << 20;
 
 /// An object that is read.
@@ -30,18 +30,18 @@ type Fetched = JoinHandle<Result<Vec<u8>, Error>>;
 struct Read {
     begin: u64,
     bytes: Vec<u8>,
-    /// What is being fetched, and from where on.
+    /// The block that is being fetched, with its offset.
     next: Option<(u64, Fetched)>,
 }
 
-/// Whether an etcd has a file open. It writes to its database wherever that has room, and what was read meanwhile belongs to no moment.
-/// As long as the file is open here, no etcd opens it.
+/// Whether an etcd has a file open. etcd writes wherever its database has free pages, so data that are read meanwhile
+/// are not consistent. As long as the file is open here, no etcd opens it.
 pub(super) fn in_use(file: &File) -> bool {
-    // A disk that knows no locks tells nothing.
+    // A file system without locks reports nothing.
     flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
 }
 
-/// Opens an object. One that is a file on this machine is read as such.
+/// Opens an object. A local file is read directly.
 pub async fn open(store: &Store, key: &str, size: u64) -> Result<Bytes, Error> {
     if let Some((file, path)) = store.file(key).await? {
         if in_use(&file) {
@@ -97,17 +97,18 @@ impl Source for Remote {
     }
 }
 
-/// Whoever wants to know how far work is that reads files.
+/// Receives the progress of work that reads files.
 pub trait Meter: Send + Sync {
-    /// So many bytes will be read at least.
+    /// At least this many bytes will be read.
     fn total(&self, bytes: u64);
-    /// So many more were read.
+    /// This many more bytes were read.
     fn read(&self, bytes: u64);
-    /// A file is damaged, and the text says what can be done without it: whether to do that. A person should know of it afterwards.
+    /// A file is damaged; `text` says how to continue without it. Returns whether to do so. The operator should be
+    /// informed.
     fn without(&self, text: &str) -> bool;
 }
 
-/// Tells a meter of everything that is read.
+/// Reports everything that is read to a meter.
 pub(super) struct Metered {
     pub(super) inner: Bytes,
     pub(super) meter: Arc<dyn Meter>,
@@ -132,7 +133,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes to an upload that was begun.
+    /// Writes to an upload that was started.
     pub fn new(upload: Upload) -> Self {
         Self { upload, runtime: Handle::current() }
     }

@@ -20,11 +20,11 @@ use super::wire;
 use crate::tls::EtcdTls;
 use crate::transport::{Channel, dial};
 
-/// How long a call may take if nobody says otherwise. Longer than etcd's own limit for a proposal (7 s with the default
-/// election timeout), so that its answer is seen rather than ours.
+/// The default deadline of a call. It is longer than etcd's own limit for a proposal (7 s with the default election
+/// timeout), so that etcd's answer arrives first.
 pub const DEADLINE: Duration = Duration::from_secs(10);
 
-/// A key that nobody has.
+/// A key that does not exist.
 pub(super) const NO_KEY: &str = "\0quorate";
 
 /// A client of one member; cheap to clone. It connects at the first call and again after a loss.
@@ -32,16 +32,16 @@ pub(super) const NO_KEY: &str = "\0quorate";
 pub struct EtcdClient {
     services: Arc<Services>,
     deadline: Duration,
-    /// Where the data of the member lie, if that is on this host.
+    /// The data directory of the member, if it is on this host.
     data: Option<Arc<Path>>,
-    /// Its data are wanted although nobody can say whether it has everything.
+    /// Reads the data of the member even if acknowledged writes may be missing.
     as_it_is: bool,
 }
 
 struct Services {
     endpoint: String,
     pub(super) channel: Channel,
-    /// Name and password, where certificates do not say who we are.
+    /// Name and password, for an etcd that does not authenticate by certificate.
     user: Option<(String, String)>,
     kv: KvClient,
     cluster: ClusterClient,
@@ -49,7 +49,7 @@ struct Services {
     auth: AuthClient,
 }
 
-/// From where an answer comes.
+/// The origin of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Header {
     /// The cluster of the member that answered.
@@ -62,10 +62,10 @@ pub struct Header {
     pub raft_term: u64,
 }
 
-/// The state of one member, as it says itself.
+/// The state of one member, as it reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// From where.
+    /// The origin of the answer.
     pub header: Header,
     /// Its version, for example 3.6.16.
     pub version: String,
@@ -75,13 +75,13 @@ pub struct Status {
     pub db_in_use: i64,
     /// The quota in bytes; zero below 3.6.
     pub db_quota: i64,
-    /// Whom it takes for the leader; zero is nobody.
+    /// The leader according to this member; zero if there is none.
     pub leader: u64,
     /// Its committed index.
     pub raft_index: u64,
     /// Its applied index.
     pub applied_index: u64,
-    /// Alarms and troubles in words.
+    /// Alarms and errors as text.
     pub errors: Vec<String>,
     /// Whether it is a learner.
     pub is_learner: bool,
@@ -109,7 +109,7 @@ pub struct Member {
 /// A member list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberList {
-    /// From where.
+    /// The origin of the answer.
     pub header: Header,
     /// The members, sorted by id.
     pub members: Vec<Member>,
@@ -118,7 +118,7 @@ pub struct MemberList {
 /// The hash of the keyspace up to a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
-    /// From where.
+    /// The origin of the answer.
     pub header: Header,
     /// The hash.
     pub hash: u32,
@@ -154,7 +154,7 @@ impl EtcdClient {
         Self::over(endpoint, channel, None).await
     }
 
-    /// A client of any etcd, as its tools reach it: without TLS for `http://`, and with a name and a password if it wants them.
+    /// A client of an external etcd, as its own tools connect: `http://` without TLS, optional name and password.
     pub async fn foreign(
         endpoint: &str,
         tls: Option<&EtcdTls>,
@@ -178,7 +178,7 @@ impl EtcdClient {
         mut user: Option<(String, String)>,
     ) -> Result<Self, Error> {
         let connected = match client(&channel, user.clone(), false).await {
-            // A name and a password that are not asked for are no mistake: they may stand in the environment.
+            // A name and a password that are not needed are no error: they may come from the environment.
             Err(Error::Refused { message, .. }) if message.contains("authentication is not enabled") => {
                 user = None;
                 client(&channel, None, false).await
@@ -210,13 +210,13 @@ impl EtcdClient {
         Self { data: Some(folder.into()), ..self.clone() }
     }
 
-    /// The same client, which takes the data of a learner, or of a member without a leader, as they are.
+    /// The same client, but it reads the data of a learner, or of a member without a leader, as they are.
     #[must_use]
     pub fn as_it_is(&self) -> Self {
         Self { as_it_is: true, ..self.clone() }
     }
 
-    /// Whether it does.
+    /// Whether [`EtcdClient::as_it_is`] applies.
     pub const fn takes_it_as_it_is(&self) -> bool {
         self.as_it_is
     }
@@ -230,7 +230,7 @@ impl EtcdClient {
         &self.services.endpoint
     }
 
-    /// A client for long streams, which end when the member has no leader any more, unless it is taken as it is.
+    /// A client for long streams. They end when the member loses its leader, unless [`EtcdClient::as_it_is`] applies.
     pub(super) async fn streams(&self) -> Result<Client, Error> {
         client(&self.services.channel, self.services.user.clone(), !self.as_it_is).await
     }
@@ -280,7 +280,7 @@ impl EtcdClient {
         }
     }
 
-    /// What etcd gives for a name and a password. A token ends with the etcd that gave it, so each call has its own.
+    /// The token for name and password. It ends with the etcd process that issued it, so each call gets its own.
     async fn token(&self) -> Result<Option<wire::Token>, tonic::Status> {
         let Some((name, password)) = &self.services.user else { return Ok(None) };
         match wire::authenticate(self.services.channel.clone(), name, password).await {
@@ -294,7 +294,7 @@ impl EtcdClient {
         self.auth().await.map(|(enabled, _)| enabled)
     }
 
-    /// The same, and a number that rises with each change of users and roles.
+    /// Whether users have to authenticate, and the auth revision, which rises with each change of users and roles.
     pub async fn auth(&self) -> Result<(bool, u64), Error> {
         let call = async {
             let token = self.token().await?;
@@ -337,7 +337,7 @@ impl EtcdClient {
         Ok(list(answer.header.as_ref(), answer.members))
     }
 
-    /// Removes a member for ever; returns the list after the change.
+    /// Removes a member permanently; returns the list after the change.
     pub async fn member_remove(&self, id: u64) -> Result<MemberList, Error> {
         let answer = self.call(self.services.cluster.clone().member_remove(id)).await?.0;
         Ok(list(answer.header.as_ref(), answer.members))
@@ -351,8 +351,8 @@ impl EtcdClient {
         Ok(list(answer.header.as_ref(), answer.members))
     }
 
-    /// Hands leadership over; only the leader takes this call. The other member ignores the one request that it gets while it has a
-    /// membership change to apply, and etcd waits in vain: after the deadline it can be asked again.
+    /// Moves leadership; only the leader accepts this call. The other member ignores the only request that it gets
+    /// while it has a membership change to apply. Then the call times out and can be repeated.
     pub async fn move_leader(&self, target: u64) -> Result<(), Error> {
         self.call(self.services.maintenance.clone().move_leader(target)).await.map(drop)
     }
@@ -369,7 +369,7 @@ impl EtcdClient {
         })
     }
 
-    /// Forgets the history before a revision.
+    /// Compacts the history before a revision.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
         self.call(self.services.kv.clone().compact(revision, None)).await.map(drop)
     }
@@ -389,7 +389,7 @@ impl EtcdClient {
         Ok(answer.alarms().iter().filter_map(alarm).collect())
     }
 
-    /// Ends one alarm of one member, whether that is listed or not.
+    /// Disarms one alarm of one member, whether it is listed or not.
     pub async fn disarm(&self, alarm: Alarm) -> Result<(), Error> {
         let mut client = self.services.maintenance.clone();
         let kind = match alarm.kind {
@@ -408,8 +408,8 @@ impl EtcdClient {
         Ok(self.call(self.services.kv.clone().get("", Some(options))).await?.count())
     }
 
-    /// A linearizable read of nothing: when it returns, this member has applied every write that was acknowledged before. Gives
-    /// the revision at which that is so.
+    /// A linearizable read without a result: when it returns, this member has applied every write that was acknowledged
+    /// before. Returns the revision at that time.
     pub async fn barrier(&self) -> Result<i64, Error> {
         let options = GetOptions::new().with_count_only();
         let answer = self.call(self.services.kv.clone().get(NO_KEY, Some(options))).await?;
@@ -445,7 +445,7 @@ impl fmt::Debug for EtcdClient {
     }
 }
 
-/// Nothing else is ever sent to etcd as a peer URL.
+/// Checks a peer URL: only plain ones are ever sent to etcd.
 fn plain(peer_url: &str) -> Result<(), Error> {
     let plain = PeerUrl(peer_url.into()).is_plain();
     if plain { Ok(()) } else { Err(Error::Endpoint { endpoint: peer_url.to_owned() }) }
@@ -454,7 +454,7 @@ fn plain(peer_url: &str) -> Result<(), Error> {
 async fn client(channel: &Channel, user: Option<(String, String)>, led: bool) -> Result<Client, Error> {
     let options = ConnectOptions::new().with_require_leader(led);
     let options = match user {
-        // A token is over with its etcd, and after five minutes without a call.
+        // A token expires when its etcd restarts, and after five minutes without a call.
         Some((name, password)) => options.with_user(name, password).with_auto_token_refresh(true),
         None => options,
     };

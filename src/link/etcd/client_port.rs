@@ -1,7 +1,7 @@
-//! Whether somebody serves the client port of one member.
+//! Checks whether etcd serves the client port of one member.
 //!
-//! etcd binds its client port early and opens it late: until then connections are made by the operating system and nobody
-//! answers on them. Only a TLS session shows that somebody does.
+//! etcd binds its client port early and serves it late: until then the operating system accepts connections, but
+//! nothing answers on them. Only a TLS handshake shows that etcd does.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl ClientPort {
         Ok(Self { address, name, tls })
     }
 
-    /// Whether a TLS session comes about within `patience`. Nothing is asked.
+    /// Whether a TLS handshake succeeds within `patience`. Sends no request.
     pub async fn open(&self, patience: Duration) -> bool {
         let address = self.address.to_string();
         let dialled = dial::dial(&address, self.name.clone(), self.tls.configs().http);

@@ -1,8 +1,8 @@
-//! The whole database of a member, as etcd sends it, or from its own file where that lies on this host.
+//! The whole database of a member, as etcd sends it, or from its file if that is on this host.
 //!
-//! etcd answers the call for a snapshot with a read transaction. Until all of it is sent, no page of that moment is written to again;
-//! etcd itself reads its file meanwhile. So the first part of the answer, which says where the tree begins, and the rest from the
-//! file are the snapshot: several times faster, and etcd has nothing to do but wait.
+//! etcd answers a request for a snapshot with a read transaction. Until all of it is sent, no page of that state is
+//! overwritten in the file, from which etcd reads too. So the first part of the answer, which locates the root of the
+//! tree, and the rest of the file are the snapshot. That is several times faster, and etcd only has to wait.
 
 use std::fs::File;
 use std::io;
@@ -20,25 +20,25 @@ use super::EtcdClient;
 use super::client::Header;
 use super::error::{Error, from_client};
 
-/// How long a stream that has something to say may be silent. etcd reads from its disk between two parts.
+/// The longest pause in a stream that is not complete. etcd reads from its disk between two parts.
 const SILENCE: Duration = Duration::from_mins(1);
-/// Read from the file at once.
+/// Bytes that are read from the file at once.
 const PART: u64 = 1 << 20;
-/// More than can be on its way when etcd is ready to send it: the windows of the connection hold a few MiB. What comes after it was
-/// read from the database later, so the transaction was still open.
+/// More than a connection can buffer: its windows hold a few MiB. What arrives beyond that was read from the database
+/// later, so the transaction was still open.
 const ON_ITS_WAY: u64 = 16 << 20;
-/// A smaller database comes as fast through the connection.
+/// A smaller database arrives just as fast over the connection.
 const SMALL: u64 = 4 * ON_ITS_WAY;
 
-/// A database on its way.
+/// A database that is being received.
 pub struct Database {
     stream: SnapshotStreaming,
-    /// What came already, and how much is left after it.
+    /// The part that has arrived, and how many bytes follow it.
     first: Option<(Vec<u8>, u64)>,
     file: Option<Own>,
 }
 
-/// The file of an etcd that waits.
+/// The database file of an etcd that keeps its transaction open.
 struct Own {
     file: Arc<File>,
     at: u64,
@@ -46,7 +46,7 @@ struct Own {
 }
 
 impl Database {
-    /// Whether it ends with its SHA-256, as etcd sends it. A file has none.
+    /// Whether the data end with their SHA-256, as etcd sends them. A file has none.
     pub const fn sealed(&self) -> bool {
         self.file.is_none()
     }
@@ -70,7 +70,7 @@ impl Database {
         });
         let part = part.await.map_err(std::io::Error::other).flatten();
         let part =
-            part.map_err(|error| Error::Data { what: format!("cannot read etcd's own file: {error}") })?;
+            part.map_err(|error| Error::Data { what: format!("cannot read etcd's database file: {error}") })?;
         Ok(Some((part, left)))
     }
 
@@ -82,7 +82,7 @@ impl Database {
         }
     }
 
-    /// Makes sure that the transaction was open until now.
+    /// Checks that the transaction was open until now.
     async fn waited(&mut self) -> Result<(), Error> {
         let mut come = 0;
         while come < ON_ITS_WAY {
@@ -94,7 +94,7 @@ impl Database {
         Ok(())
     }
 
-    /// Goes on with the file in etcd's data directory, if that is worth it.
+    /// Continues with the file in etcd's data directory, if the database is large enough.
     async fn beside(&mut self, folder: &Path, who: Header) -> Result<(), Error> {
         let (mut head, mut left) = self.sent().await?.unwrap_or_default();
         let metas = 2 * u64::from(Meta::page_size_of(&head));
@@ -117,16 +117,16 @@ impl Database {
     }
 }
 
-/// The database of one moment, to look things up in. etcd keeps that moment until this is over.
+/// The database at one moment, for lookups. etcd preserves that state until [`Moment::over`].
 pub struct Moment {
     database: Database,
     pages: Pages,
 }
 
-/// Its pages; cheap to clone.
+/// The pages of a [`Moment`]; cheap to clone.
 #[derive(Clone)]
 pub struct Pages {
-    /// The first ones, which say where the trees begin; or all of them.
+    /// The first pages, which locate the roots of the trees; or all pages.
     sent: Arc<[u8]>,
     file: Option<Arc<File>>,
     length: u64,
@@ -149,22 +149,23 @@ impl Source for Pages {
 }
 
 impl Moment {
-    /// What can be read until it is over.
+    /// The pages, which are valid until [`Moment::over`].
     pub fn pages(&self) -> Pages {
         self.pages.clone()
     }
 
-    /// Lets it go. Only without an error was everything that was read of that moment.
+    /// Releases the state. After an error the pages that were read may be inconsistent.
     pub async fn over(mut self) -> Result<(), Error> {
         if self.pages.file.is_some() { self.database.waited().await } else { Ok(()) }
     }
 }
 
-/// The database file in a data directory, if it is that of the etcd that sent these first bytes. None if that cannot be told any more: a
-/// follower that gets everything anew from its leader puts another file in place, and goes on to read the old one for a moment.
+/// The database file in a data directory, if it belongs to the etcd that sent these first bytes. None if that can no
+/// longer be determined: a follower that receives a snapshot from its leader replaces the file, and reads the old one
+/// for a moment.
 fn own(folder: &Path, who: Header, sent: &[u8]) -> Result<Option<File>, String> {
     let member = folder.join("member");
-    // First of all: with the second transaction from now on the page that was sent is overwritten.
+    // This has to come first: the second transaction from now on overwrites the meta page that was sent.
     let file = File::open(member.join("snap").join("db"));
     let there: Vec<Meta> = file.iter().flat_map(Meta::both).collect();
     let owner = wal::owner(&member.join("wal")).map_err(|error| error.to_string())?;
@@ -178,7 +179,7 @@ fn own(folder: &Path, who: Header, sent: &[u8]) -> Result<Option<File>, String> 
         return Err(format!("not the data directory of member {:x}, which answers", who.member_id));
     }
     let sent = Meta::current(sent);
-    // A copy of the data ends earlier.
+    // A copy of the data has an older transaction.
     if there.iter().map(|meta| meta.txid).max() < sent.map(|meta| meta.txid) {
         return Err("an older copy of the data of the etcd that answers".to_owned());
     }
@@ -187,7 +188,7 @@ fn own(folder: &Path, who: Header, sent: &[u8]) -> Result<Option<File>, String> 
 }
 
 impl EtcdClient {
-    /// The database as this member has it now, if it can be read without being sent as a whole: it is small, or lies here.
+    /// The database as this member has it now; none if it is large and its file is not on this host.
     pub async fn moment(&self) -> Result<Option<Moment>, Error> {
         let mut database = self.database().await?;
         let Some((mut sent, left)) = database.next().await? else { return Ok(None) };
@@ -207,7 +208,7 @@ impl EtcdClient {
         Ok(Some(Moment { database, pages: Pages { sent: sent.into(), file, length } }))
     }
 
-    /// The database as this member has it. While it is sent, the member cannot reuse pages: read fast.
+    /// The database as this member has it. The member cannot reuse pages until all of it is sent: read fast.
     pub async fn database(&self) -> Result<Database, Error> {
         let mut client = self.streams().await?.maintenance_client();
         let stream = self.call(client.snapshot()).await?;

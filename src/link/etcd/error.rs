@@ -1,9 +1,9 @@
-//! What an answer of etcd means (etcd-facts.md section 3).
+//! Classifies the answers of etcd (docs/design/etcd.md).
 //!
-//! Some codes on the wire are wrong, and one code means both "definitely refused" and "may still happen": 14 is
-//! "unhealthy cluster", refused before the proposal, and "request timed out", which may be applied later. So the text
-//! decides, the code only where the text says nothing. In doubt the outcome is unknown: that costs one more look, while
-//! a wrong "refused" could lead to the same change twice.
+//! Some codes of etcd are wrong, and one code means both "definitely refused" and "may still happen": 14 is "unhealthy
+//! cluster", refused before the proposal, and "request timed out", which may be applied later. So the message decides,
+//! and the code only if the message is unknown. In doubt the outcome is unknown: that costs one more read, while a
+//! wrong "refused" could lead to the same change twice.
 
 use std::error::Error as StdError;
 
@@ -17,50 +17,50 @@ pub enum Error {
     /// etcd refused; nothing was and nothing will be changed.
     #[error("etcd refused ({}): {message}", kind.reason())]
     Refused {
-        /// Which rule of etcd.
+        /// Why etcd refused.
         kind: Refused,
-        /// What etcd said.
+        /// The message of etcd.
         message: String,
     },
-    /// Nobody knows whether the call had or will have an effect: look again before anything else.
+    /// It is unknown whether the call had or will have an effect: read the state before anything else.
     #[error("the outcome is unknown ({}): {message}", cause.reason())]
     Unknown {
-        /// How it got lost.
+        /// The cause.
         cause: Unknown,
-        /// What is known.
+        /// Details.
         message: String,
     },
     /// There was no connection, so nothing was sent.
     #[error("etcd cannot be reached: {message}")]
     Unreachable {
-        /// What is known.
+        /// Details.
         message: String,
-        /// Somebody answers there, and one side does not believe the other one's certificate.
+        /// Whether a server answered, but one side rejected the certificate of the other.
         refused: bool,
     },
-    /// Our credentials do not suffice; nothing was changed.
+    /// The credentials are not sufficient; nothing was changed.
     #[error(
-        "etcd wants other credentials: {message}; the agent needs the root role when authentication is on"
+        "etcd rejected the credentials: {message}; the agent needs the root role if authentication is enabled"
     )]
     Auth {
-        /// What etcd said.
+        /// The message of etcd.
         message: String,
     },
-    /// The endpoint is none that we use; nothing was sent.
+    /// The endpoint has another form than quorate uses; nothing was sent.
     #[error("{endpoint:?} is not of the form https://host:port")]
     Endpoint {
         /// The endpoint as it was given.
         endpoint: String,
     },
-    /// The data directory that was named does not help.
+    /// The data directory or the snapshot cannot be used.
     #[error("{what}")]
     Data {
-        /// What is wrong with it.
+        /// What is wrong.
         what: String,
     },
 }
 
-/// The rules of etcd by which it refuses.
+/// The rules by which etcd refuses a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refused {
     /// Not enough members were connected for long enough; normal for some seconds after each change.
@@ -69,7 +69,7 @@ pub enum Refused {
     PeerUrlExists,
     /// A member has this id.
     MemberIdExists,
-    /// The URL is none.
+    /// The URL is invalid.
     InvalidUrls,
     /// There is a learner already.
     TooManyLearners,
@@ -83,7 +83,7 @@ pub enum Refused {
     LearnerNotReady,
     /// Leadership cannot go to this member.
     BadTransferee,
-    /// Asked of a follower.
+    /// The request was sent to a follower.
     NotLeader,
     /// A learner does not answer this.
     LearnerRpc,
@@ -95,20 +95,20 @@ pub enum Refused {
     Compacted,
     /// The revision is not there yet.
     FutureRevision,
-    /// Too much at once; refused before the proposal.
+    /// Too many requests at once; refused before the proposal.
     TooManyRequests,
     /// The request is too large.
     TooLarge,
     /// The member belongs to another cluster.
     OtherCluster,
-    /// Something else that is a refusal by text or code.
+    /// Another refusal, according to the message or the code.
     Other,
 }
 
-/// How an outcome got lost.
+/// Why an outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Unknown {
-    /// Our own deadline ran out.
+    /// The local deadline expired.
     Deadline,
     /// The server gave up waiting; the proposal may still be applied.
     ServerTimeout,
@@ -120,7 +120,7 @@ pub enum Unknown {
     Stopping,
     /// The call was cancelled.
     Cancelled,
-    /// An answer that we do not understand.
+    /// An answer that is not known.
     Other,
 }
 
@@ -201,7 +201,7 @@ enum Meaning {
     Auth,
 }
 
-/// Beginnings of etcd's messages, behind `etcdserver: ` where that stands. The longer of two that begin alike is first.
+/// Prefixes of etcd's messages, after `etcdserver: ` if present. The longer of two that begin alike is first.
 const MESSAGES: &[(&str, Meaning)] = &[
     ("unhealthy cluster", Meaning::Refused(Refused::UnhealthyCluster)),
     ("Peer URLs already exists", Meaning::Refused(Refused::PeerUrlExists)),
@@ -231,7 +231,7 @@ const MESSAGES: &[(&str, Meaning)] = &[
     ("request timed out", Meaning::Unknown(Unknown::ServerTimeout)),
     ("leader transfer took too long", Meaning::Unknown(Unknown::ServerTimeout)),
     ("context deadline exceeded", Meaning::Unknown(Unknown::ServerTimeout)),
-    // Could be said before the proposal, but a follower that forwards says it too.
+    // May be sent before the proposal, but also by a follower that has forwarded the request.
     ("no leader", Meaning::Unknown(Unknown::Leader)),
     ("leader changed", Meaning::Unknown(Unknown::Leader)),
     ("server stopped", Meaning::Unknown(Unknown::Stopping)),
@@ -245,7 +245,7 @@ const MESSAGES: &[(&str, Meaning)] = &[
     ("revision of auth store is old", Meaning::Auth),
 ];
 
-/// What a status of the client API means.
+/// Classifies a status of the client API.
 pub fn classify(status: &Status) -> Error {
     if let Some(dial) = find::<DialError>(status) {
         return Error::Unreachable {
@@ -266,7 +266,7 @@ pub fn classify(status: &Status) -> Error {
     }
 }
 
-/// What an error of the client crate means.
+/// Classifies an error of the client crate.
 pub(crate) fn from_client(error: &etcd_client::Error) -> Error {
     if let etcd_client::Error::GRpcStatus(status) = error {
         return classify(status);
@@ -281,8 +281,8 @@ fn by_text(message: &str) -> Option<&'static Meaning> {
 }
 
 fn by_code(status: &Status) -> Option<&'static Meaning> {
-    // Only what etcd's own handlers say is a refusal by its code: tonic uses the same codes for its own troubles, after
-    // the request was sent.
+    // A code alone means a refusal only in messages of etcd's own handlers: tonic uses the same codes for its own
+    // errors, after the request was sent.
     let etcd = status.message().starts_with("etcdserver: ") || status.message().starts_with("auth: ");
     match status.code() {
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition if etcd => {
@@ -331,7 +331,7 @@ mod tests {
         format!("{kind} {}", error.reason())
     }
 
-    /// etcd-facts.md section 3, with the codes on the wire.
+    /// The messages of etcd, with their codes on the wire.
     #[test]
     fn every_known_answer() {
         for (code, message, expected) in [
@@ -411,7 +411,7 @@ mod tests {
             ),
             (1, "Timeout expired", "unknown Cancelled"),
             (15, "lost", "unknown OtherUnknown"),
-            // A refusal needs the name of etcd, unless there is no such method at all.
+            // A refusal needs the prefix of etcd, unless the method does not exist.
             (9, "some proxy said no", "unknown OtherUnknown"),
             (9, "etcdserver: some new rule", "definite OtherRefusal"),
             (3, "etcdserver: some new rule", "definite OtherRefusal"),

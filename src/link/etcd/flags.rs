@@ -1,8 +1,8 @@
-//! etcd's command line, by minor version (etcd-facts.md section 7).
+//! etcd's command line, by minor version (docs/design/etcd.md).
 //!
-//! What protects data is always on: checks for corruption, strict reconfiguration, pre-vote (the default of every
-//! supported minor), client certificates, TLS 1.3. `--initial-cluster-state new` is written for a seed only, and
-//! `--max-learners` never: it would have to be the same everywhere, and one learner is what the rules assume.
+//! Options that protect data are always on: the comparison of compaction hashes, strict reconfiguration, pre-vote (the
+//! default of every supported minor), client certificates, TLS 1.3. `--initial-cluster-state new` is set for a seed
+//! only, and `--max-learners` never: it would have to be equal on all members, and the rules assume one learner.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use crate::pki::Pair;
 
-/// How often the leader compares what all members hashed for their last compactions. etcd's comparison of all data is left out: every
-/// member would read them, and apply no write meanwhile.
+/// How often the leader compares the hashes that all members computed at their last compactions. etcd's periodic
+/// comparison of all data stays off: every member would read all its data, and apply no write meanwhile.
 const COMPACT_HASH_CHECK: &str = "1m";
 
-/// Why there is no command line.
+/// Why the command line cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not a version that we run.
+    /// A version that is not supported.
     #[error("etcd {0:?} is not supported; use 3.5, 3.6 or 3.7")]
     Version(String),
-    /// An argument that is ours.
+    /// An extra argument that is reserved for quorate.
     #[error("the extra argument {0:?} is set by quorate or would break its rules; remove it")]
     Extra(String),
-    /// Timers that etcd would not take.
+    /// Timers that etcd would reject.
     #[error(
         "election timeout {election} ms: at least five heartbeats of {heartbeat} ms and at most 50000 ms are needed"
     )]
@@ -35,7 +35,7 @@ pub enum Error {
         election: u64,
     },
     /// A URL without TLS.
-    #[error("{0:?} is no https URL")]
+    #[error("{0:?} is not an https URL")]
     Url(String),
 }
 
@@ -72,7 +72,7 @@ impl FromStr for Minor {
 }
 
 impl Minor {
-    /// The oldest patch that has the fixes on which the rules rest (etcd-facts.md 8).
+    /// The oldest patch version with all fixes that the rules depend on (docs/design/etcd.md).
     pub const fn oldest_patch(self) -> u32 {
         match self {
             Self::V3_5 => 30,
@@ -95,14 +95,14 @@ impl fmt::Display for Minor {
 /// What the grant allows this start to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// Begin a new cluster of one. Only with a seed grant of the ballot.
+    /// Bootstrap a new cluster with one member. Only with a seed grant of the ballot.
     Seed,
-    /// Join, with the list that the answer to the addition of this member held: (name, peer URL).
+    /// Join, with the member list that etcd returned when this member was added: (name, peer URL).
     Join {
         /// All members, this one included.
         members: Vec<(String, String)>,
     },
-    /// Go on with the data that is there. Were it gone, etcd would stop rather than begin anew.
+    /// Restart with the existing data. If they are missing, etcd exits and does not bootstrap a new cluster.
     Resume,
 }
 
@@ -115,10 +115,10 @@ pub enum AutoCompaction {
     Revisions(u64),
 }
 
-/// Everything that etcd is told.
+/// The configuration of one etcd process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flags {
-    /// Which command line.
+    /// The version of the command line.
     pub minor: Minor,
     /// `--name`: slot name and incarnation.
     pub name: String,
@@ -132,7 +132,7 @@ pub struct Flags {
     pub peer_url: String,
     /// Where the peer port binds (https URLs with an address).
     pub listen_peer: Vec<String>,
-    /// What clients are told.
+    /// The client URLs that etcd advertises.
     pub client_urls: Vec<String>,
     /// Where the client port binds (https URLs with an address).
     pub listen_client: Vec<String>,
@@ -152,43 +152,43 @@ pub struct Flags {
     pub auto_compaction: Option<AutoCompaction>,
     /// How many raft entries are kept for slow followers; 3.5 has no such flag and keeps 5000.
     pub snapshot_catchup_entries: Option<u64>,
-    /// How often an idle watch hears the revision.
+    /// How often an idle watch receives the current revision.
     pub watch_progress: Option<Duration>,
-    /// Compare all data with the other members before the first client is served. All of them read their data for that, and apply no
-    /// write meanwhile.
+    /// Compares all data with the other members before the first client is served. Every member reads all its data for
+    /// that, and applies no write meanwhile.
     pub check_at_start: bool,
     /// Histograms for each gRPC method.
     pub extensive_metrics: bool,
     /// debug, info, warn, error.
     pub log_level: String,
-    /// What the user adds; already checked against the list of what is allowed.
+    /// Extra arguments of the user. [`Flags::render`] refuses those that are reserved for quorate.
     pub extra: Vec<String>,
 }
 
 /// The certificates of the peer port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerTls {
-    /// What the port shows.
+    /// The server certificate.
     pub server: Pair,
-    /// What this member shows to others.
+    /// The client certificate for the peer ports of other members.
     pub client: Pair,
     /// The peer roots of all sites of the federation.
     pub trusted: PathBuf,
-    /// The common name that all peer certificates of the federation carry; none while peers of a foreign etcd are let in,
-    /// whose certificates carry other ones.
+    /// The common name of all peer certificates of the federation; none while peers of an external etcd are accepted,
+    /// whose certificates have other ones.
     pub common_name: Option<String>,
 }
 
 /// The certificates of the client port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientTls {
-    /// What the port shows.
+    /// The server certificate.
     pub server: Pair,
-    /// Who may come in.
+    /// The roots of the clients that are accepted.
     pub trusted: PathBuf,
 }
 
-/// Beginnings of flags that nobody may add: they are ours, or they switch a protection off.
+/// Prefixes of flags that users cannot add: quorate sets them, or they disable a protection.
 const OURS: &[&str] = &[
     "name",
     "data-dir",
@@ -225,11 +225,11 @@ const OURS: &[&str] = &[
 ];
 
 impl Flags {
-    /// The arguments behind the program name. Start etcd without the variables `ETCD_*` of its environment: it takes
-    /// each flag that is not given from there.
+    /// The arguments after the program name. Start etcd without variables `ETCD_*` in its environment: it reads each
+    /// missing flag from there.
     pub fn render(&self) -> Result<Vec<String>, Error> {
         self.check()?;
-        // Without `..`: a new field that nobody renders does not compile.
+        // Without `..`: a new field that is not rendered does not compile.
         let Self {
             minor,
             name,
@@ -378,7 +378,7 @@ impl Args {
                 self.add("experimental-compact-hash-check-enabled", "true");
                 self.add("experimental-compact-hash-check-time", COMPACT_HASH_CHECK);
             }
-            // 3.6 still takes the old names, but not together with gates.
+            // 3.6 still accepts the old names, but not together with feature gates.
             Minor::V3_6 | Minor::V3_7 => {
                 self.add("feature-gates", format!("InitialCorruptCheck={at_start},CompactHashCheck=true"));
                 self.add("compact-hash-check-time", COMPACT_HASH_CHECK);

@@ -1,4 +1,4 @@
-//! What a backup asks of a member beside its database: every change after a revision, and its leases.
+//! Reads what a backup needs in addition to the database: every change after a revision, and the leases.
 
 use etcd_client::{EventType, WatchOptions, WatchStream};
 use futures::future;
@@ -7,10 +7,10 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use super::EtcdClient;
 use super::error::{Error, from_client};
 
-/// The largest change: etcd itself takes requests of 1.5 MiB if nobody changed that, but answers hold many of them.
+/// The largest message of a watch: etcd accepts requests of 1.5 MiB by default, but an answer contains many of them.
 const MESSAGE_MAX: usize = 256 << 20;
 
-/// Leases that are asked for at the same time: a follower asks its leader for each.
+/// Leases that are requested at the same time: a follower forwards each request to its leader.
 const AT_ONCE: usize = 32;
 
 /// One change of one key.
@@ -32,19 +32,19 @@ pub struct Event {
     pub deleted: bool,
 }
 
-/// What a watch gives.
+/// A message of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Heard {
     /// Changes in order.
     Events {
         /// At least one.
         events: Vec<Event>,
-        /// The revision of the last one is complete: a large one comes in several parts.
+        /// Whether the last revision is complete: etcd sends a large one in several parts.
         last: bool,
     },
     /// The next changes are gone: etcd was compacted at this revision.
     Compacted(i64),
-    /// The watch ended; another one may go on.
+    /// The watch ended; a new one can continue.
     Ended(String),
 }
 
@@ -54,7 +54,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Waits for the next ones. Nothing is lost if this is dropped.
+    /// Waits for the next changes. None is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Heard, Error> {
         loop {
             let Some(answer) = self.stream.message().await.map_err(|error| from_client(&error))? else {
@@ -103,7 +103,7 @@ impl EtcdClient {
         Ok(answer.leases().iter().map(etcd_client::LeaseStatus::id).collect())
     }
 
-    /// For how many seconds each of these leases was granted; those that are over are left out.
+    /// The TTL in seconds with which each of these leases was granted; expired ones are left out.
     pub async fn granted(&self, leases: &[i64]) -> Result<Vec<(i64, i64)>, Error> {
         let client = self.streams().await?.lease_client();
         let one = |id: i64| {

@@ -1,7 +1,7 @@
 //! etcd: its client API, its peer port, its command line, and what its answers mean.
 //!
-//! One client speaks to one member: a client over several would spread calls, and most calls here are about the member
-//! that answers. Nothing is retried here; whether a call may be repeated is decided by who knows the intent.
+//! Each client talks to one member: a client for several would distribute calls, and most calls here are about the
+//! member that answers. Nothing is retried here: the caller knows the intent and decides that.
 
 pub mod client;
 pub mod client_port;

@@ -1,6 +1,6 @@
-//! The peer port of one member, looked at from outside with the probe certificate (networking.md section 3).
+//! Probes the peer port of one member, with the probe certificate (docs/design/networking.md).
 //!
-//! It answers where the client API does not: across sites, and for learners. Only reading requests are sent.
+//! It answers where the client API does not: across sites, and for learners. Only read requests are sent.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -26,14 +26,14 @@ use crate::transport::{DialError, dial};
 
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Longer than any answer.
+/// More than any answer needs, in bytes.
 const LIMIT: usize = 1024 * 1024;
 const CLUSTER_ID: &str = "x-etcd-cluster-id";
 
 /// Why the peer port gave no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The URL is none that we use.
+    /// The URL is not a valid peer URL.
     #[error("{url:?} is not a peer URL of the form https://host:port")]
     Url {
         /// The URL as it was given.
@@ -42,14 +42,14 @@ pub enum Error {
     /// No connection.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// A member may not be there, whoever says so.
-    #[error("{address} has no address where members may be")]
+    /// Members are not permitted at this address, whichever site published it.
+    #[error("{address} has no address that is permitted for members")]
     Outside {
         /// The address as it was given.
         address: String,
     },
-    /// The connection broke; in TLS 1.3 also what a refusal of our certificate looks like.
-    #[error("the connection broke, or the member refused our certificate")]
+    /// The connection broke. In TLS 1.3 this is also the error if the member rejects the client certificate.
+    #[error("the connection broke, or the member rejected the client certificate")]
     Connection(#[source] hyper::Error),
     /// It took too long.
     #[error("no answer within {0:?}")]
@@ -59,7 +59,7 @@ pub enum Error {
     Answer {
         /// The status.
         status: StatusCode,
-        /// What it said.
+        /// The message of etcd.
         message: String,
     },
     /// The member belongs to another cluster than the one that was asked for.
@@ -71,12 +71,12 @@ pub enum Error {
     /// The revision is not there yet.
     #[error("the member does not have the revision yet")]
     FutureRevision,
-    /// An answer that we do not understand.
+    /// An answer that cannot be parsed.
     #[error("the answer is unreadable: {0}")]
     Unreadable(String),
 }
 
-/// What a look at the peer port showed.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerProbe {
     /// The cluster of the member.
@@ -89,7 +89,7 @@ pub struct PeerProbe {
     pub cluster_version: String,
     /// The time of one request and its answer on an open connection.
     pub rtt: Duration,
-    /// Our own address on that connection.
+    /// The local address of that connection.
     pub local: SocketAddr,
 }
 
@@ -108,11 +108,11 @@ pub struct PeerHashKv {
     pub hash_revision: i64,
 }
 
-/// Where members may be.
+/// Which addresses are permitted for members.
 pub type Permits = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
-/// The peer port of one member. The connection of the last look is kept for the next one; calls at the same time get
-/// connections of their own, and so does a hash, which takes long and is asked for once an hour.
+/// The peer port of one member. The connection of the last probe is kept for the next one. Concurrent calls get their
+/// own connections, and so does a hash, which takes long and is requested once an hour.
 pub struct PeerPort {
     authority: String,
     address: String,
@@ -131,7 +131,7 @@ struct Answer<T> {
 }
 
 impl PeerPort {
-    /// The member with this peer URL. `tls` holds the peer root of its site and our probe certificate.
+    /// The member with this peer URL. `tls` contains the peer root of its site and the probe certificate.
     pub fn new(url: &str, tls: EtcdTls) -> Result<Self, Error> {
         let bad = || Error::Url { url: url.to_owned() };
         let uri: Uri = url.parse().map_err(|_| bad())?;
@@ -154,14 +154,14 @@ impl PeerPort {
         self
     }
 
-    /// Dials nothing that is not permitted: another site chose the URL.
+    /// Dials only permitted addresses, because another site chose the URL.
     #[must_use]
     pub fn only(mut self, permits: Permits) -> Self {
         self.permits = Some(permits);
         self
     }
 
-    /// Who it is, whom it knows, and how far away it is.
+    /// Reads the cluster id, the members and the versions, and measures the round-trip time.
     pub async fn probe(&self) -> Result<PeerProbe, Error> {
         let Answer { cluster_id, body, .. } =
             self.get::<Vec<MemberBody>>("/members", None, "", DEADLINE).await?;
@@ -201,7 +201,7 @@ impl PeerPort {
         })
     }
 
-    /// How the etcd was started. Its client port tells that, which answers such requests in the same way.
+    /// The command line of the etcd process. Only its client port serves that, so this needs the URL of that port.
     pub async fn command_line(&self) -> Result<Vec<String>, Error> {
         Ok(self.get::<Variables>("/debug/vars", None, "", DEADLINE).await?.body.cmdline)
     }
@@ -267,7 +267,7 @@ impl PeerPort {
     }
 }
 
-/// An answer as a whole, with the connection if more can be asked on it.
+/// A complete answer, with the connection if that can be used again.
 struct Answered {
     parts: http::response::Parts,
     body: Bytes,
@@ -282,7 +282,7 @@ async fn answer(stream: TlsStream<TcpStream>, request: Request<Full<Bytes>>) -> 
     let asked = async move {
         let (parts, body) = sender.send_request(request).await.map_err(Error::Connection)?.into_parts();
         let body = Limited::new(body, LIMIT).collect().await;
-        // The sender goes here, which ends the work on the connection and leaves it open.
+        // The sender is dropped here, which ends the HTTP task but leaves the connection open.
         let body = body.map_err(|error| Error::Unreadable(error.to_string()))?;
         Ok::<_, Error>((parts, body.to_bytes()))
     };
@@ -315,7 +315,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> Error {
     }
 }
 
-// What etcd sends; it leaves out what is empty, and later versions may add fields.
+// The answers of etcd. Empty fields are missing, and later versions may add fields.
 
 #[derive(Deserialize)]
 struct MemberBody {

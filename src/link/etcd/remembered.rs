@@ -1,5 +1,5 @@
-//! Hashes that etcd has in memory: of the data before each of its last ten compactions. At any other revision it reads all its data for
-//! a HashKV, and applies no write meanwhile.
+//! Hashes that etcd keeps in memory: of the data before each of its last ten compactions. For a HashKV at any other
+//! revision etcd reads all its data, and applies no write meanwhile.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use super::EtcdClient;
 use super::client::{HashKv, NO_KEY};
 use super::error::{Error, Refused, from_client};
 
-/// etcd tells at once that a watch begins too early.
+/// etcd reports immediately that a watch starts too early.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
-/// The last compactions, as far as somebody looked.
+/// The revisions of the last two compactions that were observed.
 #[derive(Debug, Default)]
 pub struct Compactions {
     last: i64,
@@ -20,9 +20,9 @@ pub struct Compactions {
 }
 
 impl Compactions {
-    /// A hash from memory, with its revision; none if etcd has none, which a restart may be the reason of.
+    /// A hash from memory, with its revision; none if etcd has none, for example after a restart.
     ///
-    /// Only a revision that lies before the last compaction is asked for: there etcd has a hash in memory or refuses, and reads nothing.
+    /// Requests only revisions before the last compaction: etcd has their hash in memory or refuses, and reads no data.
     pub async fn hash(&mut self, client: &EtcdClient) -> Result<Option<(i64, HashKv)>, Error> {
         let Some(now) = client.compacted().await? else { return Ok(None) };
         if now != self.last {
@@ -45,7 +45,7 @@ impl EtcdClient {
         let first = GetOptions::new().with_revision(1).with_serializable();
         match self.call(client.get(NO_KEY, Some(first))).await {
             Err(Error::Refused { kind: Refused::Compacted, .. }) => {}
-            // A watch from the first revision on would make it read everything.
+            // A watch from the first revision on would make etcd read everything.
             Ok(_) => return Ok(None),
             Err(error) => return Err(error),
         }

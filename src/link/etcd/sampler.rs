@@ -1,4 +1,4 @@
-//! Looks at one member from its own host or cluster: what it says of itself, and who belongs to the cluster that it leads.
+//! Polls one member from its own host or Kubernetes cluster: its status, and the member list if it is the leader.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +12,14 @@ use super::client::{self, EtcdClient};
 use super::words::{members, status as seen};
 use crate::clock::Clock;
 
-/// Status is answered from memory: a member that needs longer is not well.
+/// The time limit for a status. etcd answers from memory, so a member that needs longer is unhealthy.
 pub const LOOK: Duration = Duration::from_millis(1_500);
-/// How long the linearizable list may take; older looks would make a living agent seem silent.
+/// The time limit for the linearizable list. With older samples a live agent would seem unreachable.
 pub const LIST: Duration = Duration::from_secs(2);
-/// A member can stop being ready without any proposal; it is looked at again after this.
+/// A member can become unready without any proposal, so readiness is checked again after this time.
 const READY_AGAIN: Duration = Duration::from_secs(10);
 
-/// A good look: while nothing was proposed since, the list is the same and need not be asked for again.
+/// A successful poll. While nothing is proposed, the list stays the same and is not requested again.
 struct Good {
     status: Status,
     clients: Vec<(MemberId, String)>,
@@ -34,7 +34,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Asks the member behind `client`, whose health port is there. Makes no connection yet.
+    /// Polls the member behind `client`, whose health port is `health`. Does not connect yet.
     pub const fn new(client: EtcdClient, health: SocketAddr) -> Self {
         Self { client, health, good: Mutex::new(None) }
     }
@@ -44,7 +44,7 @@ impl Sampler {
         &self.client
     }
 
-    /// What the member says of itself, with the client URLs of all members as far as it knows them; none if it does not answer.
+    /// The status of the member, with the client URLs of all members that it knows; none if it does not answer.
     pub async fn status(&self) -> Option<(Status, Vec<(MemberId, String)>)> {
         let client = self.client.with_deadline(LOOK);
         let status = client.status().await.ok()?;
@@ -53,7 +53,7 @@ impl Sampler {
         }
         let ready = tokio::time::timeout(LOOK, ready(self.health));
         let (list, ready) = futures::join!(client.member_list(false), ready);
-        // A learner refuses this: what it knows of the list decides nothing.
+        // A learner refuses this; its list is not needed for any decision.
         let list = list.ok();
         let urls = list.iter().flat_map(|list| &list.members);
         let urls = urls.flat_map(|m| m.client_urls.iter().map(|url| (MemberId(m.id), url.clone())));
@@ -66,7 +66,7 @@ impl Sampler {
         Some((status, clients))
     }
 
-    /// The last good look, if nothing moved since and it is young. Only the size of the database may differ.
+    /// The last successful poll, if it is recent and nothing but the size of the database has changed since.
     fn unchanged(&self, status: &client::Status) -> Option<Arc<Good>> {
         let good = self.good.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let now = seen(status, None, true);
@@ -79,7 +79,8 @@ impl Sampler {
         list(&self.client).await
     }
 
-    /// Everything at once. The commit index is read before the list, and before anybody else is asked (safety.md 2.2).
+    /// The status, and the list if this member leads. The commit index is read before the list and before any other
+    /// member is polled (docs/design/rules.md).
     pub async fn sample(&self) -> Option<Sample> {
         let (status, clients) = self.status().await?;
         let leading = if status.leader == Some(status.member) {
@@ -98,7 +99,7 @@ impl std::fmt::Debug for Sampler {
     }
 }
 
-/// The linearizable list that any member gives.
+/// The linearizable list, as any member returns it.
 pub async fn list(client: &EtcdClient) -> Option<(MemberList, Term)> {
     let list = client.member_list(true).await.ok()?;
     Some((members(&list.members), Term(list.header.raft_term)))

@@ -1,6 +1,6 @@
-//! Requests of etcd's API that the client crate cannot send: its `member_list` always asks for the local answer, which may
-//! be stale, and it does not know `AuthStatus`. It keeps the token of a user to itself, so these get their own. The field
-//! numbers are etcd's (`rpc.proto`).
+//! Requests that the client crate cannot send: its `member_list` always requests the local answer, which may be stale,
+//! and it does not have `AuthStatus`. It does not expose the token of a user, so these requests get their own. The
+//! field numbers are etcd's (`rpc.proto`).
 
 use etcd_client::proto::PbMemberListResponse;
 use http::uri::PathAndQuery;
@@ -17,7 +17,7 @@ struct MemberListRequest {
     linearizable: bool,
 }
 
-/// What a user shows with each request.
+/// The token that authenticates each request of a user.
 pub(super) type Token = MetadataValue<Ascii>;
 
 fn request<T>(message: T, token: Option<Token>) -> Request<T> {
@@ -75,7 +75,7 @@ struct AuthStatusResponse {
     revision: u64,
 }
 
-/// Whether users have to authenticate, and a number that rises with each change of users and roles.
+/// Whether users have to authenticate, and the auth revision, which rises with each change of users and roles.
 pub(super) async fn auth_status(channel: Channel, token: Option<Token>) -> Result<(bool, u64), Status> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(Status::from_error)?;

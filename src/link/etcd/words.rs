@@ -1,4 +1,4 @@
-//! What etcd says, in core's words.
+//! Converts the answers of etcd to the types of `quorate-core`.
 
 use super::client;
 use quorate_core::federation::observed::{Alarm, AlarmKind, ListedMember, MemberList, Status, Version};
@@ -19,7 +19,7 @@ pub fn members<'a>(members: impl IntoIterator<Item = &'a client::Member>) -> Mem
     )
 }
 
-/// An alarm in etcd's words: `memberID:1 alarm:NOSPACE`, without the id if it is 0.
+/// An alarm in etcd's text form: `memberID:1 alarm:NOSPACE`, without the id if it is 0.
 fn alarm(text: &str) -> Option<Alarm> {
     let value = |name: &str| text.split_whitespace().find_map(|word| word.strip_prefix(name));
     let kind = if value("alarm:")? == "CORRUPT" { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
@@ -27,7 +27,7 @@ fn alarm(text: &str) -> Option<Alarm> {
     Some(Alarm { member: MemberId(member), kind })
 }
 
-/// A status, with the list that the member itself has, if it was asked for, and whether it takes requests.
+/// A status, with the member's own list if it was read, and whether the member is ready.
 pub fn status(status: &client::Status, list: Option<&client::MemberList>, ready: bool) -> Status {
     let alarms: Vec<Alarm> = status.errors.iter().filter_map(|text| alarm(text)).collect();
     Status {

@@ -1,4 +1,4 @@
-//! Any bytes for what is read before anybody is trusted: certificates, roots, join tokens and the cards of new sites: `make fuzz`.
+//! Fuzzes what is parsed before a peer is trusted: certificates, roots, join tokens, site cards (`make fuzz`).
 
 #![no_main]
 

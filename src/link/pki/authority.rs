@@ -1,4 +1,4 @@
-//! The roots of a site.
+//! The root certificates of a site.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,20 +12,20 @@ use crate::durable::{PRIVATE, PUBLIC, write_file};
 use crate::identity;
 use crate::tls::pem;
 
-/// How long a root is valid. Long, because its exchange needs every site; leaves are short instead.
+/// How long a root is valid. Long, because replacing it involves every site; leaves are short-lived instead.
 const LIFE: Duration = Duration::from_hours(10 * 365 * 24);
-/// Clocks of other machines may be behind ours by this much.
+/// Certificates are backdated by this much, because clocks of other machines may be behind.
 pub(super) const BACKDATE: Duration = Duration::from_hours(1);
 
-/// The three roots of a site. They are separate because each is trusted by other parties: agents by agents, etcd peers
-/// by etcd peers, users by the client port of their own site.
+/// The three roots of a site. They are separate because each is trusted by other parties: agents trust agents, etcd
+/// peers trust etcd peers, and users trust the client ports of their own site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Root {
-    /// Vouches for the agent and the member API of this site.
+    /// Signs for the agent and the member API of this site.
     Agent,
-    /// Vouches for the peer ports of this site's members.
+    /// Signs for the peer ports of this site's members.
     Peer,
-    /// Vouches for client ports and users at this site.
+    /// Signs for client ports and users at this site.
     Client,
 }
 
@@ -79,8 +79,8 @@ pub(super) fn load_key(pair: &Pair) -> Result<KeyPair, Error> {
         .map_err(|source| Error::Make { path: pair.key.clone(), source })
 }
 
-/// Makes a root unless there is one. The key is written first: after a crash between the two files the same key gets
-/// its certificate.
+/// Creates a root unless it exists. The key is written first: after a crash between the two files the same key gets its
+/// certificate.
 pub(super) fn create_if_missing(pair: &Pair, root: Root, site: &str, now: SystemTime) -> Result<(), Error> {
     if pair.cert.exists() {
         Authority::load(pair)?;

@@ -1,7 +1,7 @@
-//! Peers of an etcd that quorate did not create (ADR 4). Its CA vouches for both sides as long as it is adopted: our
-//! members show certificates of that CA, and believe it beside the roots of the sites.
+//! Certificates for the peers of an external etcd during its adoption (ADR 4). The CA of that etcd signs for both
+//! sides: quorate's members use certificates of that CA, and trust it in addition to the roots of the sites.
 //!
-//! Keys are made where they are used and stay there; a request carries the public half to the CA.
+//! Keys are generated where they are used and stay there; a request contains only the public key.
 
 use std::fs;
 use std::io;
@@ -23,7 +23,7 @@ use crate::durable::{PRIVATE, PUBLIC, write_file};
 use crate::identity;
 use crate::tls::{crypto, pem};
 
-/// The trust in the peers of one foreign etcd, as files of one federation; cheap to clone.
+/// The trust in the peers of one external etcd, as files of one federation; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ForeignPeers {
     pki: SitePki,
@@ -40,12 +40,12 @@ impl ForeignPeers {
         self.folder.join("peer-ca.crt")
     }
 
-    /// Whether a foreign CA is trusted now. Kept as a file, so that it holds before anything else is known.
+    /// Whether an external CA is trusted now. Stored as a file, so that it applies before any other state is known.
     pub fn active(&self) -> bool {
         self.root_path().exists()
     }
 
-    /// Begins to trust these roots, or none any more; whether that was a change.
+    /// Trusts these roots, or none any more; returns whether that was a change.
     pub fn trust(&self, roots: Option<&str>) -> Result<bool, Error> {
         let path = self.root_path();
         if let Some(text) = roots {
@@ -59,7 +59,7 @@ impl ForeignPeers {
         }
     }
 
-    /// All that our peer ports trust: the peer roots of `sites`, and the foreign ones while they are trusted.
+    /// All that the local peer ports trust: the peer roots of `sites`, and the external ones while they are trusted.
     pub fn peer_bundle<S: AsRef<str>>(&self, sites: &[S]) -> Result<String, Error> {
         let mut bundle = self.pki.trust().peer_bundle(sites)?;
         if self.active() {
@@ -68,7 +68,7 @@ impl ForeignPeers {
         Ok(bundle)
     }
 
-    /// A file with all that vouches for the peer ports of one site: its own root and the foreign ones.
+    /// A file with all roots for the peer ports of one site: its own root and the external ones.
     pub fn site_roots(&self, site: &str) -> Result<PathBuf, Error> {
         let bundle = self.peer_bundle(&[site])?;
         let path = self.folder.join(format!("roots-{site}.crt"));
@@ -76,12 +76,12 @@ impl ForeignPeers {
         Ok(path)
     }
 
-    /// The certificate with which the agent looks at peer ports.
+    /// The certificate with which the agent probes peer ports.
     pub fn probe_pair(&self) -> Pair {
         Pair::at(&self.folder, "probe")
     }
 
-    /// What to ask the CA for: none if the pair is good and not due. A key that is not certified yet is kept for it.
+    /// The request for the CA; none if the pair is valid and not due. A key without a certificate is kept for it.
     pub fn request(&self, leaf: &Leaf, pair: &Pair) -> Result<Option<String>, Error> {
         let now = Clock::wall();
         if self.usable(leaf, pair) && !super::needs_renewal(&pair.cert)? {
@@ -97,7 +97,7 @@ impl ForeignPeers {
             key
         };
         let params = leaf::params(leaf, &self.pki, now)?;
-        // Signatures differ each time: who signs by hand must find the request that lies there already.
+        // Signatures differ each time, so an existing request is kept: an operator may be signing it by hand.
         let kept = pair.cert.with_extension("csr");
         if let Ok(text) = fs::read_to_string(&kept)
             && let Ok(old) = CertificateSigningRequestParams::from_pem(&text)
@@ -111,7 +111,7 @@ impl ForeignPeers {
         Ok(Some(request))
     }
 
-    /// Whether the pair can be used now, due or not.
+    /// Whether the pair can be used now, even if it is due for renewal.
     pub fn usable(&self, leaf: &Leaf, pair: &Pair) -> bool {
         let good = || -> Result<(), Error> {
             let chain = pem::read(&pair.cert)?;
@@ -120,14 +120,14 @@ impl ForeignPeers {
         good().is_ok()
     }
 
-    /// Takes the certificate (chain) for the last request; what does not fit is refused and changes nothing.
+    /// Installs the certificate (chain) for the last request. One that does not match is refused and changes nothing.
     pub fn install(&self, leaf: &Leaf, pair: &Pair, chain: &str) -> Result<(), Error> {
         let next = next_key(pair);
         let key = load_key(&Pair { cert: pair.cert.clone(), key: next.clone() })?;
         fits(leaf, (&pair.cert, chain.as_bytes()), &key, &self.roots()?, Clock::wall())?;
         write_file(&pair.key, key.serialize_pem().as_bytes(), PRIVATE)?;
         write_file(&pair.cert, chain.as_bytes(), PUBLIC)?;
-        // Left behind it would only be asked about once more.
+        // If it stayed, another certificate would be requested for it.
         fs::remove_file(&next).map_err(|source| Error::Read(pem::Error::Io { path: next, source }))
     }
 
@@ -136,7 +136,7 @@ impl ForeignPeers {
         Ok(pem::roots(&path, &pem::read(&path)?)?)
     }
 
-    /// Certifies a request with the key of the foreign CA, for a leaf of `site`. The names come from the leaf, only the
+    /// Signs a request with the key of the external CA, for a leaf of `site`. The names come from the leaf, only the
     /// public key from the request.
     pub fn certify(&self, ca: &Pair, site: &str, leaf: &Leaf, request: &str) -> Result<String, Error> {
         let now = Clock::wall();
@@ -150,7 +150,7 @@ impl ForeignPeers {
         let mut chain = certificate.pem();
         let own = identity::parse(&authority.certificate)?;
         if own.subject() != own.issuer() {
-            // An intermediate: whoever knows only its root needs the way up.
+            // An intermediate CA: a peer that has only its root needs the chain.
             chain.push_str(&String::from_utf8_lossy(&pem::read(&ca.cert)?));
         }
         let der = pem::certificates(&ca.cert, chain.as_bytes())?;
@@ -163,7 +163,7 @@ fn next_key(pair: &Pair) -> PathBuf {
     pair.key.with_extension("key.next")
 }
 
-/// Whether a chain is good for a leaf: our key, a root that is trusted, its time, and for a server the host's name.
+/// Whether a chain fits a leaf: the right key, a trusted root, the validity period, and the right host names.
 fn fits(
     leaf: &Leaf,
     (path, text): (&Path, &[u8]),
@@ -176,7 +176,7 @@ fn fits(
     let first = chain.first().ok_or(identity::Error::Certificate)?;
     let found = identity::parse(first)?;
     if found.public_key().raw != key.subject_public_key_info() {
-        return Err(unfit("it is for another key than the one that was made for it"));
+        return Err(unfit("it belongs to another key than the one that was generated for it"));
     }
     vouched(leaf, path, &chain, roots, now)?;
     let names = found.subject_alternative_name().ok().flatten();
@@ -200,7 +200,7 @@ fn fits(
     }
 }
 
-/// Whether one of the roots vouches for a chain, for the side that the leaf is for.
+/// Whether one of the roots has signed a chain, for the side that the leaf is for.
 fn vouched(
     leaf: &Leaf,
     path: &Path,
@@ -210,7 +210,7 @@ fn vouched(
 ) -> Result<(), Error> {
     let unfit = |error: &dyn std::fmt::Display| Error::Unfit {
         path: path.to_owned(),
-        why: format!("the roots in spec.adopt.peerCA do not vouch for it ({error})"),
+        why: format!("it is not valid with the roots in spec.adopt.peerCA ({error})"),
     };
     let (first, rest) = chain.split_first().ok_or(identity::Error::Certificate)?;
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(clock::seconds(now)));

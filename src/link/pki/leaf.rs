@@ -1,4 +1,4 @@
-//! The leaves of a site: which names and usages each kind has (networking.md section 3, decisions.md section 3).
+//! The leaf certificates of a site: the names and usages of each kind (docs/design/networking.md).
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -19,7 +19,7 @@ use crate::tls::pem;
 /// How long a leaf is valid; it is renewed at two thirds.
 const LIFE: Duration = Duration::from_hours(90 * 24);
 
-/// Who may do everything in an etcd with users. etcd does not turn them on without this one, and does not let it go afterwards.
+/// The superuser of etcd. etcd needs it before authentication can be enabled, and does not delete it afterwards.
 pub const ETCD_ROOT: &str = "root";
 
 /// A certificate that a site needs.
@@ -27,8 +27,8 @@ pub const ETCD_ROOT: &str = "root";
 pub enum Leaf {
     /// The agent in the mesh: server and client.
     Agent,
-    /// The agent as a client of etcd: its user `root`, which is there whenever etcd has users. It has no URI name, so that it is good for
-    /// nothing in the mesh.
+    /// The agent as a client of etcd, with the user `root`, which exists whenever authentication is enabled. It has no
+    /// URI name, so that it is not valid in the mesh.
     AgentEtcdClient,
     /// The member API of one slot.
     MemberApi {
@@ -44,15 +44,15 @@ pub enum Leaf {
         /// The hosts of its peer URLs: one, and a second one while the URL changes.
         hosts: Vec<String>,
     },
-    /// What one member shows to the peer ports of others. Only a URI name: a DNS or IP name would make etcd compare
-    /// it with the source address, which breaks behind any address translation.
+    /// The client certificate of one member for the peer ports of others. Only a URI name: a DNS or IP name would make
+    /// etcd compare it with the source address, which breaks behind any address translation.
     PeerClient {
         /// The federation.
         uid: String,
         /// The slot.
         slot: String,
     },
-    /// What the agent shows to peer ports when it only looks.
+    /// The certificate with which the agent probes peer ports.
     Probe {
         /// The federation.
         uid: String,
@@ -110,7 +110,7 @@ impl Leaf {
         let mut sans = Vec::new();
         if let Some(identity) = identity {
             let uri = identity.uri(pki.trust_domain());
-            // What we could not read back we must not sign.
+            // An identity that cannot be parsed must not be signed.
             Identity::parse(&uri, pki.trust_domain())?;
             sans.push(SanType::URI(ia5(&uri, pki)?));
             names.push(uri);
@@ -134,7 +134,7 @@ impl Leaf {
     }
 }
 
-/// The common name that all peer certificates of a federation carry, and that `--peer-cert-allowed-cn` pins.
+/// The common name of all peer certificates of a federation, which `--peer-cert-allowed-cn` pins.
 pub fn peer_common_name(uid: &str) -> String {
     format!("etcd-peer.{}", uid.get(..8).unwrap_or(uid))
 }
@@ -143,7 +143,7 @@ fn ia5(text: &str, pki: &SitePki) -> Result<rcgen::string::Ia5String, Error> {
     text.try_into().map_err(|source| Error::Make { path: pki.folder().to_owned(), source })
 }
 
-/// What a certificate for a leaf says, whoever signs it.
+/// The content of a certificate for a leaf, whichever CA signs it.
 pub(super) fn params(leaf: &Leaf, pki: &SitePki, now: SystemTime) -> Result<CertificateParams, Error> {
     let content = leaf.content(pki)?;
     let mut params = CertificateParams::default();
@@ -162,7 +162,7 @@ pub(super) fn params(leaf: &Leaf, pki: &SitePki, now: SystemTime) -> Result<Cert
     Ok(params)
 }
 
-/// Signs and writes a leaf. The key goes first; a crash between the two files leaves a pair that `is_current` refuses.
+/// Signs and writes a leaf, the key first: a crash between the two files leaves a pair that `is_current` refuses.
 pub(super) fn issue(
     leaf: &Leaf,
     pair: &Pair,
@@ -180,7 +180,7 @@ pub(super) fn issue(
     Ok(())
 }
 
-/// Whether the pair on disk is the leaf that is asked for, signed by the present root, and not due.
+/// Whether the pair on disk is the requested leaf, signed by the current root, and not due for renewal.
 pub(super) fn is_current(
     leaf: &Leaf,
     pair: &Pair,
@@ -200,7 +200,7 @@ pub(super) fn is_current(
             && now < validity.renewal()
             && same_content(&found, &leaf.content(pki)?))
     };
-    // Whatever cannot be read is made anew.
+    // An unreadable pair is issued again.
     read().unwrap_or(false)
 }
 

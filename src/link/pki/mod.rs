@@ -1,7 +1,7 @@
 //! The certificates of a site: three roots, the leaves below them, and the roots of the other sites.
 //!
-//! Keys of roots stay in `<stateDir>/pki` (mode 0600) and never cross the border of a site; what is exchanged are root
-//! certificates. A root that exists is never written again.
+//! Root keys stay in `<stateDir>/pki` (mode 0600) and never leave their site; only root certificates are exchanged. An
+//! existing root is never overwritten.
 
 mod authority;
 mod foreign;
@@ -22,10 +22,10 @@ use crate::clock::Clock;
 use crate::identity::{self, Validity};
 use crate::{durable, tls::pem};
 
-/// Why certificates could not be made or read.
+/// Why certificates could not be created or read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A name that may not stand in a certificate.
+    /// A name that is not allowed in a certificate.
     #[error(transparent)]
     Name(#[from] identity::Error),
     /// A file could not be written.
@@ -39,12 +39,15 @@ pub enum Error {
     Make {
         /// Which one.
         path: PathBuf,
-        /// What rcgen said.
+        /// The error of rcgen.
         #[source]
         source: rcgen::Error,
     },
     /// A root without its key.
-    #[error("{} has no key beside it; restore the key, or move the root away and trust the new one everywhere", path.display())]
+    #[error(
+        "{} has no key beside it; restore the key, or move the root away and trust the new one at all sites",
+        path.display()
+    )]
     RootWithoutKey {
         /// The root certificate.
         path: PathBuf,
@@ -55,7 +58,7 @@ pub enum Error {
         /// The root certificate.
         path: PathBuf,
     },
-    /// A certificate of a foreign CA that is none for its leaf.
+    /// A certificate of an external CA that does not fit its leaf.
     #[error("{} cannot be used: {why}", path.display())]
     Unfit {
         /// The certificate.
@@ -70,7 +73,10 @@ pub enum Error {
         path: PathBuf,
     },
     /// Another root is trusted for that site already.
-    #[error("site {site} is already trusted with another {which} root; remove {} first if the site was made anew", path.display())]
+    #[error(
+        "site {site} is already trusted with another {which} root; if the site was reinstalled, remove {} first",
+        path.display()
+    )]
     OtherRoot {
         /// The other site.
         site: String,
@@ -97,7 +103,7 @@ impl Pair {
     }
 }
 
-/// What a site needs to make certificates.
+/// What a site needs to issue certificates.
 #[derive(Debug, Clone)]
 pub struct SitePki {
     folder: PathBuf,
@@ -106,15 +112,15 @@ pub struct SitePki {
 }
 
 impl SitePki {
-    /// Makes what is missing of `<state_dir>/pki`: three roots, the agent's leaf, the trust in ourselves. Running it
-    /// again changes nothing but a leaf that is due.
+    /// Creates what is missing in `<state_dir>/pki`: three roots, the leaf of the agent, and the trust in the local
+    /// site. Running it again changes nothing but a leaf that is due for renewal.
     pub fn init(state_dir: &Path, site: &str, trust_domain: &str) -> Result<Self, Error> {
         let pki = Self::new(state_dir, site, trust_domain)?;
         for root in Root::ALL {
             authority::create_if_missing(&pki.root_pair(root), root, site, Clock::wall())?;
         }
         pki.ensure(&Leaf::Agent, &pki.agent_pair())?;
-        // Roots that were replaced before anybody used them may have left their trust behind.
+        // Roots that were replaced before their first use may have left outdated trust.
         let (trust, own) = (pki.trust(), pki.roots()?);
         let believed = |known: SiteRoots| {
             known.agent.contains(own.agent.trim_end()) && known.peer.contains(own.peer.trim_end())
@@ -125,9 +131,9 @@ impl SitePki {
         Ok(pki)
     }
 
-    /// Takes the three roots of a site that somebody else has made, with their keys, from a folder with the same names as ours;
-    /// before [`SitePki::init`], which makes what is missing. Of each chain only the first certificate counts: that one is
-    /// what others are to trust, whoever stands above it.
+    /// Imports three existing roots with their keys, from a folder with the same file names. Call it before
+    /// [`SitePki::init`], which creates what is missing. Only the first certificate of each chain is used: other sites
+    /// are to trust exactly that one, whichever CA is above it.
     pub fn take_roots(state_dir: &Path, from: &Path) -> Result<(), Error> {
         const END: &str = "-----END CERTIFICATE-----";
         for root in Root::ALL {
@@ -142,7 +148,7 @@ impl SitePki {
         Ok(())
     }
 
-    /// Uses the roots that `init` made.
+    /// Opens the roots that `init` created.
     pub fn open(state_dir: &Path, site: &str, trust_domain: &str) -> Result<Self, Error> {
         let pki = Self::new(state_dir, site, trust_domain)?;
         for root in Root::ALL {
@@ -161,22 +167,22 @@ impl SitePki {
         Ok(Self { folder: state_dir.join("pki"), site: site.into(), trust_domain: trust_domain.into() })
     }
 
-    /// The same mesh as another site names itself in it: only for names, never for keys.
+    /// The same mesh with the name of another site: only for names, never for keys.
     fn of_site(&self, site: &str) -> Self {
         Self { site: site.to_owned(), ..self.clone() }
     }
 
-    /// The folder that holds it all.
+    /// The folder with all of these files.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Our site.
+    /// The local site.
     pub fn site(&self) -> &str {
         &self.site
     }
 
-    /// Our trust domain.
+    /// The trust domain.
     pub fn trust_domain(&self) -> &str {
         &self.trust_domain
     }
@@ -190,7 +196,7 @@ impl SitePki {
         Pair::at(&self.folder, root.file_name())
     }
 
-    /// Whether a file of the folder is a root or the key of one: what cannot be made again.
+    /// Whether a file in the folder is a root or the key of one, which cannot be created again.
     pub fn is_root(file: &str) -> bool {
         Root::ALL.iter().any(|root| {
             file.strip_prefix(root.file_name()).is_some_and(|ending| matches!(ending, ".crt" | ".key"))
@@ -202,12 +208,12 @@ impl SitePki {
         Pair::at(&self.folder, "agent")
     }
 
-    /// The roots of the other sites, and ours.
+    /// The roots of all sites, including the local one.
     pub fn trust(&self) -> TrustFolder {
         TrustFolder::new(self.folder.join("trust"))
     }
 
-    /// Our own roots as other sites need them.
+    /// The roots of the local site, as other sites need them.
     pub fn roots(&self) -> Result<SiteRoots, Error> {
         let text =
             |root| pem::read(&self.root_path(root)).map(|text| String::from_utf8_lossy(&text).into_owned());
@@ -215,8 +221,8 @@ impl SitePki {
         Ok(SiteRoots { agent: text(Root::Agent)?, peer: text(Root::Peer)?, client })
     }
 
-    /// Everything that etcd's client port trusts: the applications of this site and of `shared`, which are the sites of the
-    /// federation and no others, and the agents of `sites`.
+    /// Everything that etcd's client port trusts: the applications of this site and of `shared`, which are only the
+    /// sites of the federation, and the agents of `sites`.
     pub fn client_bundle<S: AsRef<str>, T: AsRef<str>>(
         &self,
         sites: &[S],
@@ -225,20 +231,21 @@ impl SitePki {
         Ok(self.client_roots(shared)? + &self.trust().agent_bundle(sites)?)
     }
 
-    /// Whom applications of this site believe to be a member: their `ca.crt`. The own root comes first, then those of all
-    /// sites of the mesh: an application reads this file once, and has to know the members of a site that joins later.
+    /// The roots with which applications of this site verify members: their `ca.crt`. The local root comes first, then
+    /// those of all sites of the mesh: an application reads this file once, and has to trust the members of a site that
+    /// joins later.
     pub fn server_bundle(&self) -> Result<String, Error> {
         self.client_roots(&self.trust().sites()?)
     }
 
-    /// The own client root and those of other sites.
+    /// The client roots of the local site and of other sites.
     fn client_roots<S: AsRef<str>>(&self, sites: &[S]) -> Result<String, Error> {
         let own = pem::read(&self.root_path(Root::Client))?;
         let others: Vec<&str> = sites.iter().map(AsRef::as_ref).filter(|site| *site != self.site).collect();
         Ok(format!("{}\n{}", String::from_utf8_lossy(&own).trim_end(), self.trust().client_bundle(&others)?))
     }
 
-    /// Makes the leaf anew if it is missing, damaged, due (two thirds of its life are over), or not what is asked for.
+    /// Issues the leaf again if it is missing, damaged, due (two thirds of its validity are over), or a different one.
     pub fn ensure(&self, leaf: &Leaf, pair: &Pair) -> Result<bool, Error> {
         let now = Clock::wall();
         let authority = Authority::load(&self.root_pair(leaf.root()))?;
@@ -249,13 +256,13 @@ impl SitePki {
         Ok(true)
     }
 
-    /// Makes the leaf anew as if it were `now`.
+    /// Issues the leaf as if it were `now`.
     pub fn issue_at(&self, leaf: &Leaf, pair: &Pair, now: SystemTime) -> Result<(), Error> {
         leaf::issue(leaf, pair, &Authority::load(&self.root_pair(leaf.root()))?, self, now)
     }
 }
 
-/// Whether two thirds of the life of the certificate in `path` are over.
+/// Whether two thirds of the validity period of the certificate in `path` are over.
 pub fn needs_renewal(path: &Path) -> Result<bool, Error> {
     Ok(validity(path)?.renewal() <= Clock::wall())
 }

@@ -198,7 +198,7 @@ fn trust_in_another_root_is_not_replaced_silently() {
     assert!(trust.peer_bundle(&["north"]).is_err());
 }
 
-/// An earlier version introduced sites without their client roots, and its `trust` folder has none.
+/// An earlier version exchanged no client roots, so its `trust` folder has none.
 #[test]
 fn a_client_root_comes_later_and_stays() {
     let [east, west, west2] = [0; 3].map(|_| tempfile::tempdir().unwrap());
@@ -219,7 +219,7 @@ fn a_client_root_comes_later_and_stays() {
     assert!(matches!(trust.add_client("west", &other), Err(Error::OtherRoot { which: "client", .. })));
 }
 
-/// A foreign CA certifies for keys that never leave their site, and only what was asked for.
+/// An external CA signs for keys that never leave their site, and only the requested names.
 #[test]
 fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
     let folder = tempfile::tempdir().unwrap();
@@ -248,7 +248,7 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
         assert_eq!(of_west.request(leaf, &pair).unwrap().as_ref(), Some(&request), "the same key until then");
         assert!(!pair.key.exists() && !pair.cert.exists());
         let chain = of_east.certify(&ca, "west", leaf, &request).unwrap();
-        // That of another site, or of a CA that is not trusted, is refused and changes nothing.
+        // A certificate of another site, or of a CA that is not trusted, is refused and changes nothing.
         let other = west.root_path(Root::Peer);
         let stranger = of_west.install(leaf, &pair, &fs::read_to_string(other).unwrap()).unwrap_err();
         assert!(matches!(stranger, Error::Unfit { .. }), "{stranger}");
@@ -260,7 +260,7 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
     let other = Leaf::PeerServer { uid: UID.into(), hosts: vec!["main-west-1.west.quorate.test".into()] };
     assert!(of_west.request(&other, &Pair::at(&at("west/leaves"), "server")).unwrap().is_some());
 
-    // Once it is over, the own root takes its place again.
+    // After the adoption the local root is used again.
     assert!(of_west.trust(None).unwrap() && !of_west.active());
     let pair = Pair::at(&at("west/leaves"), "server");
     assert!(west.ensure(&server, &pair).unwrap());

@@ -12,23 +12,23 @@ use crate::tls::pem;
 /// The root certificates of one site, PEM; several during a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SiteRoots {
-    /// Vouch for the agent of the site.
+    /// For the agent of the site.
     pub agent: String,
-    /// Vouch for the peer ports of the members at the site.
+    /// For the peer ports of the members at the site.
     pub peer: String,
-    /// Vouch for the client ports of the members at the site, and for its applications. Sites that were introduced by an
-    /// earlier version have none here; their agents send it.
+    /// For the client ports of the members at the site, and for its applications. Missing for sites that were added by
+    /// an earlier version, until their agents send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
 }
 
 impl SiteRoots {
-    /// Whether both may be roots of one site: nothing that both name differs.
+    /// Whether both can belong to one site: every root that both contain is equal.
     pub fn agrees(&self, other: &Self) -> bool {
         self.difference(other).is_none()
     }
 
-    /// The first root that both name differently.
+    /// The first root that both contain and that differs.
     fn difference(&self, other: &Self) -> Option<&'static str> {
         let client = self.client.as_ref().zip(other.client.as_ref());
         let all = [
@@ -123,13 +123,13 @@ impl TrustFolder {
         Ok(changed)
     }
 
-    /// Begins to trust a site. If the site is trusted with other roots, a person has to look at it first.
+    /// Trusts a site. Fails if the site is trusted with other roots, which an operator has to check first.
     pub fn add(&self, site: &str, roots: &SiteRoots) -> Result<bool, Error> {
         self.check_new(site, roots)?;
         self.write(site, roots)
     }
 
-    /// Whether `add` would work.
+    /// Whether `add` would succeed.
     pub(super) fn check_new(&self, site: &str, roots: &SiteRoots) -> Result<(), Error> {
         pem::roots(&self.agent_path(site), roots.agent.as_bytes())?;
         pem::roots(&self.peer_path(site), roots.peer.as_bytes())?;
@@ -145,7 +145,7 @@ impl TrustFolder {
         }
     }
 
-    /// Takes the client root that the agent of a trusted site has sent; false if it was known.
+    /// Adds the client root that the agent of a trusted site has sent; false if it was known.
     pub fn add_client(&self, site: &str, client: &str) -> Result<bool, Error> {
         let Some(known) = self.read(site)? else { return Ok(false) };
         self.add(site, &SiteRoots { client: Some(client.to_owned()), ..known })

@@ -1,9 +1,9 @@
-//! What the environment says of buckets.
+//! The configuration of buckets from environment variables.
 
 use std::ffi::{OsStr, OsString};
 
-/// With these the variables begin that the tools of the providers have. `object_store` knows their names without them as well, and what
-/// a machine calls `TIMEOUT` or `TOKEN` was never meant for a bucket: a secret of somebody else would be sent there.
+/// The prefixes of the variables of the providers' own tools. `object_store` also accepts names without a prefix, but
+/// variables like `TIMEOUT` or `TOKEN` may belong to another program, whose secret would be sent to the bucket.
 const MEANT: [&str; 3] = ["aws_", "google_", "azure_"];
 const CHECKSUM: &str = "aws_checksum_algorithm";
 
@@ -19,12 +19,12 @@ pub(super) fn options(variables: impl Iterator<Item = (OsString, OsString)>) -> 
         Some((name.into_string().ok()?.to_ascii_lowercase(), value.into_string().ok()?))
     };
     let mut options: Vec<_> = variables.filter(|(name, _)| is_meant(name)).filter_map(text).collect();
-    // A bucket with object lock takes nothing without a checksum. Who has a store that knows none sets the variable to nothing.
+    // A bucket with object lock requires a checksum. An empty variable disables it, for stores that support none.
     if !options.iter().any(|(name, _)| name == CHECKSUM) {
         options.push((CHECKSUM.to_owned(), "sha256".to_owned()));
     }
     options.retain(|(name, value)| name != CHECKSUM || !value.is_empty());
-    // For a whole request: four parts of 5 MiB at a time get through 1 Mbit/s.
+    // For a whole request: enough for four parallel parts of 5 MiB at 1 Mbit/s.
     options.push(("timeout".to_owned(), "3 minutes".to_owned()));
     options
 }

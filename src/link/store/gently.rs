@@ -1,5 +1,5 @@
-//! A large file on a disk that an etcd may write to as well. What is only flushed in the end goes to the disk all at once, and etcd waits
-//! behind it with every write.
+//! Writes a large file to a disk that an etcd may use too. Data that are only flushed at the end reach the disk all at
+//! once, and meanwhile every write of etcd waits.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 
-/// Bytes that the disk gets at once: a tenth of a second for a slow one.
+/// Bytes that are written at once: a tenth of a second for a slow disk.
 const AT_ONCE: usize = 4 << 20;
-/// As long as a part took, others have the disk for themselves; not longer than this.
+/// After each part the writer pauses for as long as the part took, but not longer than this.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module. The file has its name when it is finished; dropped before, it leaves nothing.
+/// See the module. The file gets its name when it is finished; dropped before, it is deleted.
 pub(super) struct Gently {
     staged: Staged,
     buffer: Vec<u8>,
@@ -26,12 +26,12 @@ struct Staged {
 
 impl Drop for Staged {
     fn drop(&mut self) {
-        // After the end it has another name.
+        // A finished file has another name already.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// What the store takes for unfinished, and does not list.
+/// A name that the store treats as an unfinished upload, and does not list.
 fn staged(place: &Path) -> PathBuf {
     let mut name = place.as_os_str().to_owned();
     name.push("#1");

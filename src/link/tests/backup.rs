@@ -1,4 +1,4 @@
-//! A backup that follows a living etcd: restored at any of its files, it has the data that etcd had then.
+//! A continuous backup of a live etcd: a restore at any of its files has the data that etcd had then.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -119,7 +119,7 @@ async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
         });
         let built = built.await.unwrap().unwrap();
         assert_eq!(built.revision, segment.last_rev);
-        // Where etcd was compacted between the cut and the question, it had no answer.
+        // If etcd was compacted between the end of the file and the request for a hash, there is none.
         if segment.hashkv.is_some() {
             assert_eq!(built.proven, Some(segment.last_rev), "seed {seed}");
             proven += 1;
@@ -128,7 +128,7 @@ async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
     assert!(proven > 5, "{proven} hashes");
 }
 
-/// Follows for some files.
+/// Runs a continuous backup for some files.
 async fn follow(etcd: &Etcd, place: &Path) -> Vec<Entry> {
     let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
     let store = Store::open(place.to_str().unwrap()).unwrap();
@@ -170,7 +170,7 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
                     .unwrap();
             let segment = Segment::open(bytes.as_slice()).unwrap();
             let sidecar = segment.sidecar().unwrap().unwrap();
-            // The others end at any moment.
+            // The other leases may expire at any time.
             let leases: Vec<_> =
                 sidecar.leases.iter().filter(|lease| lease.1 == 600).map(|lease| lease.0).collect();
             (written.footer.content, written.footer.rows, written.footer.last, leases, sidecar.rev)
@@ -191,7 +191,7 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
     }
 }
 
-/// It reads nothing for them, and what it tells is the hash of then.
+/// etcd reads no data for them, and returns the hash of that time.
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_remembers_the_hash_of_what_it_compacted() {
     for minor in ["3.5", "3.6", "3.7"] {
@@ -216,7 +216,7 @@ async fn etcd_remembers_the_hash_of_what_it_compacted() {
     }
 }
 
-/// Users are turned on while it goes on; then name and password are enough, and a new etcd process knows no token of the one before.
+/// With authentication a name and a password are enough. A token is not: a restarted etcd rejects it.
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
     for minor in ["3.5", "3.6", "3.7"] {
@@ -227,7 +227,7 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
         etcd.call("/v3/auth/user/add", r#"{"name":"root","password":"secret"}"#);
         etcd.call("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
         let user = Some(("root".to_owned(), "secret".to_owned()));
-        // Nobody has to authenticate yet.
+        // Authentication is not required yet.
         let open = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
         assert!(!open.auth_enabled().await.unwrap(), "{minor}");
         etcd.call("/v3/auth/enable", "{}");
@@ -247,7 +247,7 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
     }
 }
 
-/// At the revision of its last compaction, etcd tells a hash of rows that it has no more.
+/// For the revision of its last compaction, etcd returns a hash of rows that it no longer has.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have() {
     for minor in ["3.5", "3.6", "3.7"] {
@@ -288,7 +288,7 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
     }
 }
 
-/// What was written in the first format, `import`ed from a bucket whose HashKV is known, is read for ever.
+/// The first format stays readable permanently. The backup was `import`ed from a bucket whose HashKV is known.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_format_is_still_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-1");

@@ -1,4 +1,4 @@
-//! A snapshot read from etcd's own file while it writes: it has the data that etcd had at that moment.
+//! A snapshot read from etcd's database file while etcd writes: it has the data that etcd had at that moment.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -16,7 +16,7 @@ use quorate_snapshot::inspect::inspect;
 
 use etcd::Etcd;
 
-/// More than what is worth a look at the file: that is 64 MiB.
+/// Of 1 MB each: more than the 64 MiB from which on the file is read.
 const KEYS: usize = 90;
 
 fn put(etcd: &Etcd, number: usize, size: usize) {

@@ -1,4 +1,4 @@
-//! The etcd adapter against real etcds with TLS, made from our own certificates and our own command line.
+//! Tests the etcd adapter with real etcds and TLS, with the certificates and the command line that quorate generates.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test: the first surprise ends it")]
 
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ mod port;
 const LIMIT: Duration = Duration::from_secs(10);
 const UID: &str = "6f0c8d1e-0000-4000-8000-000000000001";
 
-/// A folder with the `etcd` of this minor, from the same place that everything here uses.
+/// A folder with the `etcd` of this minor, from the script that all tests use.
 fn etcd(minor: Minor) -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../e2e/stack/etcd.sh");
     let output = std::process::Command::new("bash").arg(script).arg(minor.to_string()).output().unwrap();
@@ -64,13 +64,13 @@ impl Site {
         pair
     }
 
-    /// What the agent uses on client ports.
+    /// The agent's certificate for client ports.
     fn client_tls(&self) -> EtcdTls {
         EtcdTls::load(self.pki.root_path(Root::Client), self.pair("agent-client", &Leaf::AgentEtcdClient))
             .unwrap()
     }
 
-    /// What the agent uses on peer ports.
+    /// The agent's certificate for peer ports.
     fn probe_tls(&self) -> EtcdTls {
         let leaf = Leaf::Probe { uid: UID.into() };
         EtcdTls::load(self.pki.trust().peer_path("east"), self.pair("probe", &leaf)).unwrap()
@@ -187,7 +187,7 @@ fn ids(list: &MemberList) -> Vec<(u64, bool)> {
     list.members.iter().map(|member| (member.id, member.is_learner)).collect()
 }
 
-/// Waits until etcd has done what it does by itself after a start, such as settling the cluster version.
+/// Waits until etcd has finished its start, which includes a decision on the cluster version.
 async fn settle(member: &mut Member, port: &PeerPort) {
     for _ in 0..100 {
         let decided = port.probe().await.is_ok_and(|probe| probe.cluster_version != "not_decided");
@@ -200,7 +200,7 @@ async fn settle(member: &mut Member, port: &PeerPort) {
     panic!("etcd does not settle: {}", member.tail());
 }
 
-/// One member of each minor: the command line is taken, and what reads and writes works.
+/// One member of each minor: etcd accepts the command line, and reads and writes work.
 async fn one_member(minor: Minor) {
     let site = Site::new(minor);
     let mut member = site.start("main-east-0", &peer_url(), Start::Seed).await;
@@ -233,7 +233,7 @@ async fn one_member(minor: Minor) {
     refused(client.count_at(second + 10).await, Refused::FutureRevision);
     refused(client.hash_kv(second + 10).await, Refused::FutureRevision);
 
-    // The peer port says the same as the client port.
+    // The peer port returns the same as the client port.
     let probe = port.probe().await.unwrap();
     assert_eq!(probe.cluster_id, status.header.cluster_id);
     assert_eq!(probe.members, client.member_list(true).await.unwrap().members);
@@ -255,7 +255,7 @@ async fn one_member(minor: Minor) {
     let error = port.hash_kv(second + 10, None, LIMIT).await.unwrap_err();
     assert!(matches!(error, peer_port::Error::FutureRevision), "{error}");
 
-    // A full database: writes are refused, membership is not.
+    // With a full database writes are refused, membership changes are not.
     assert_eq!(client.alarms().await.unwrap(), []);
     let mut full = Ok(0);
     for _ in 0..20 {
@@ -263,7 +263,7 @@ async fn one_member(minor: Minor) {
         if full.is_err() {
             break;
         }
-        // The size is that of the last commit to the file, ten times a second.
+        // etcd reports the size at the last commit to the file, which happens ten times a second.
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
     refused(full, Refused::NoSpace);
@@ -301,7 +301,7 @@ async fn etcd_members_come_and_go() {
     assert_eq!((added.name.as_str(), added.is_learner), ("", true));
     refusals(&a, b_id, &b_url).await;
 
-    // The list of the answer is what the joiner needs; it names itself.
+    // The joining member needs the returned list, and adds its own name.
     let members =
         vec![(a.name.clone(), a.peer_url.clone()), ("main-east-1-0a1b2c3d".to_owned(), b_url.clone())];
     let revision = a.client.put("a", "1").await.unwrap();
@@ -318,7 +318,7 @@ async fn etcd_members_come_and_go() {
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
     assert!(ids(&list).contains(&(b_id, false)));
-    // Only just connected: the normal refusal for five seconds after each change. A slow machine may be past them.
+    // etcd refuses additions for five seconds after each change. A slow machine may be past that.
     match a.client.member_add_learner(&peer_url()).await {
         Ok((id, _)) => assert_eq!(a.client.member_remove(id).await.unwrap().members.len(), 2),
         Err(error) => assert_eq!(error.refused(), Some(Refused::UnhealthyCluster), "{error}"),
@@ -333,8 +333,8 @@ async fn etcd_members_come_and_go() {
     Box::pin(without_quorum(&site, &a, &b, b_id)).await;
 }
 
-/// etcd asks the other member once, and it ignores that while it has a membership change still to apply: then there is no answer,
-/// and it takes another call.
+/// Moves leadership. etcd asks the other member once, which ignores that while it has a membership change to apply:
+/// then the call times out, and another one is needed.
 async fn hand_over(from: &Member, to: u64) {
     let hasty = from.client.with_deadline(Duration::from_secs(3));
     while let Err(error) = hasty.move_leader(to).await {
@@ -345,13 +345,13 @@ async fn hand_over(from: &Member, to: u64) {
 
 async fn refusals(a: &Member, b_id: u64, b_url: &str) {
     let a_id = a.client.status().await.unwrap().header.member_id;
-    // The id is made from the URLs and the second: at once it is the id that exists, later the URL.
+    // etcd derives the id from URLs and time in seconds: an immediate retry repeats the id, a later one the URL.
     let again = a.client.member_add_learner(b_url).await.unwrap_err().refused();
     assert!(matches!(again, Some(Refused::MemberIdExists | Refused::PeerUrlExists)), "{again:?}");
     tokio::time::sleep(Duration::from_millis(1100)).await;
     refused(a.client.member_add_learner(b_url).await, Refused::PeerUrlExists);
     refused(a.client.member_add_learner(&peer_url()).await, Refused::TooManyLearners);
-    // Never sent: etcd takes the second one for an update, and every other member ends.
+    // These URLs are never sent: etcd would accept the second one in an update, and every other member would exit.
     for url in ["ftp://localhost:1", "https://localhost:1/"] {
         for answer in [
             a.client.member_add_learner(url).await.map(drop),
@@ -387,7 +387,7 @@ async fn learner(site: &Site, a: &Member, b: &Member, b_id: u64, revision: i64) 
     assert_eq!(learners, [b_id]);
 }
 
-/// Local answers go on, everything else is unknown, never "refused".
+/// Local reads still work. The outcome of everything else is unknown, never "refused".
 async fn without_quorum(site: &Site, a: &Member, b: &Member, b_id: u64) {
     let hasty = a.client.with_deadline(Duration::from_secs(2));
     let list = hasty.member_list(false).await.unwrap();
@@ -420,7 +420,7 @@ async fn etcd_refuses_strangers() {
     let member = site.start("main-east-0", &peer_url(), Start::Seed).await;
     let stranger = Site::new(Minor::V3_6);
 
-    // Their client certificate on our ports, with our roots to trust.
+    // The client certificate of the other site on the ports of this one, with the roots of this one.
     let leaf = stranger.pair("agent-client", &Leaf::AgentEtcdClient);
     let tls = EtcdTls::load(site.pki.root_path(Root::Client), leaf).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
@@ -436,7 +436,7 @@ async fn etcd_refuses_strangers() {
     let error = member.port(tls).probe().await.unwrap_err();
     assert!(matches!(error, peer_port::Error::Connection(_)), "{error}");
 
-    // Their roots: we do not believe the member.
+    // The roots of the other site: the client does not trust the member.
     let leaf = site.pair("agent-client", &Leaf::AgentEtcdClient);
     let tls = EtcdTls::load(stranger.pki.root_path(Root::Client), leaf).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
@@ -448,7 +448,7 @@ async fn etcd_refuses_strangers() {
     let error = elsewhere.at(format!("127.0.0.1:{port}")).probe().await.unwrap_err();
     assert!(matches!(error, peer_port::Error::Dial(_)), "{error}");
 
-    // A user of the site's client CA comes in; TLS 1.2 does not, nor does anything without TLS.
+    // A user of the site's client CA is accepted; TLS 1.2 and connections without TLS are not.
     let user = site.pair("user", &Leaf::User { name: "alice".into() });
     let tls = EtcdTls::load(site.pki.root_path(Root::Client), user).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
@@ -471,7 +471,7 @@ async fn etcd_refuses_strangers() {
     }
 }
 
-/// What a client hears that offers nothing but TLS 1.2.
+/// The error of a client that offers only TLS 1.2.
 async fn tls12(address: &str, roots: &Path) -> String {
     let roots = quorate_link::tls::pem::roots(roots, &std::fs::read(roots).unwrap()).unwrap();
     let config = rustls::ClientConfig::builder_with_provider(crypto::provider())

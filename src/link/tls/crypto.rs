@@ -18,23 +18,23 @@ pub fn provider() -> Arc<CryptoProvider> {
     PROVIDER.get_or_init(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider())).clone()
 }
 
-/// The same towards an etcd that somebody else runs: builds that follow FIPS, and some versions of 3.5, know nothing newer than 1.2.
+/// The versions for an external etcd: FIPS builds, and some versions of 3.5, support nothing newer than 1.2.
 const FOREIGN: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13, &rustls::version::TLS12];
 
 /// Makes the provider the default of the process, for crates that ask for one; call it first in `main`.
 pub fn install() {
-    // An error only says that one is installed already.
+    // An error only means that one is installed already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
-/// Begins a client configuration.
+/// Starts a client configuration.
 pub fn client(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     speaking(VERSIONS, verifier)
 }
 
-/// Begins one for an etcd that quorate does not run.
+/// Starts a client configuration for an external etcd.
 pub fn foreign_client(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
@@ -51,7 +51,7 @@ fn speaking(
         .with_custom_certificate_verifier(verifier))
 }
 
-/// Begins a server configuration.
+/// Starts a server configuration.
 pub fn server(
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ConfigBuilder<ServerConfig, WantsServerCert>, rustls::Error> {
@@ -60,7 +60,7 @@ pub fn server(
         .with_client_cert_verifier(verifier))
 }
 
-/// Switches off everything that would let a client come back without showing its certificate.
+/// Disables everything that would let a client reconnect without presenting its certificate.
 pub fn without_resumption(config: &mut ServerConfig) {
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

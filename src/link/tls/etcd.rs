@@ -1,4 +1,4 @@
-//! TLS as the ports of an etcd have it: ordinary host names, one file of roots, one leaf.
+//! TLS for the ports of an etcd: ordinary host names, one file of roots, one leaf.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,19 +27,19 @@ struct Shared {
 
 #[derive(Debug)]
 enum Files {
-    /// Of an etcd that quorate runs: roots, and our leaf.
+    /// For an etcd that quorate runs: roots, and the client leaf.
     Own(PathBuf, Pair),
     Foreign(Foreign),
 }
 
 #[derive(Debug)]
 struct Last {
-    /// The hashes of the files: an agent has thousands of these, and many of the same files.
+    /// The hashes of the files: an agent has thousands of these values, many of them for the same files.
     read: Vec<Digest>,
     configs: Configs,
 }
 
-/// The same for the two protocols: etcd's gRPC port insists on the name of its protocol in the handshake.
+/// One configuration for each protocol: etcd's gRPC port requires the protocol name (ALPN) in the handshake.
 #[derive(Debug, Clone)]
 pub(crate) struct Configs {
     pub(crate) grpc: Arc<ClientConfig>,
@@ -47,12 +47,12 @@ pub(crate) struct Configs {
 }
 
 impl EtcdTls {
-    /// Loads the roots that may vouch for the server, and our client leaf.
+    /// Loads the roots for the server's certificate, and the client leaf.
     pub fn load(roots: PathBuf, leaf: Pair) -> Result<Self, Error> {
         Self::of(Files::Own(roots, leaf))
     }
 
-    /// The same for an etcd that quorate does not run.
+    /// The same for an external etcd.
     pub fn foreign(files: Foreign) -> Result<Self, Error> {
         Self::of(Files::Foreign(files))
     }
@@ -63,7 +63,7 @@ impl EtcdTls {
         Ok(Self { shared: Arc::new(Shared { files, last: Mutex::new(last) }) })
     }
 
-    /// The configurations for a new connection. Files that cannot be used leave the one before in use.
+    /// The configurations for a new connection. If files cannot be used, the previous ones stay in use.
     pub(crate) fn configs(&self) -> Configs {
         let Shared { files, last } = &*self.shared;
         let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,7 +78,7 @@ impl EtcdTls {
             Ok(None) => {}
             Ok(Some(fresh)) => *last = fresh,
             Err(error) => {
-                tracing::warn!(%error, "a certificate file for etcd cannot be used; the one before stays in use");
+                tracing::warn!(%error, "a certificate file for etcd cannot be used; the previous one stays in use");
             }
         }
         last.configs.clone()
@@ -127,7 +127,7 @@ fn own(roots: &Path, leaf: &Pair, [ca, cert, key]: [&[u8]; 3]) -> Result<ClientC
     Ok(crypto::client(verifier)?.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))))
 }
 
-/// A server that shows the leaf of an etcd's client port and admits whoever that port admits, over HTTP/1.1.
+/// A server with the leaf of an etcd's client port that accepts the same clients as that port, over HTTP/1.1.
 pub(crate) fn server(roots: &Path, leaf: &Pair) -> Result<Arc<ServerConfig>, Error> {
     let [ca, cert, key] = [pem::read(roots)?, pem::read(&leaf.cert)?, pem::read(&leaf.key)?];
     let trusted = Arc::new(pem::roots(roots, &ca)?);

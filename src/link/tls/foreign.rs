@@ -1,4 +1,4 @@
-//! TLS towards an etcd that quorate does not run, in every form that etcd's own tools take. Towards our own nothing of this counts.
+//! TLS to an external etcd, with all options of etcd's own tools. Not used for an etcd that quorate runs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use super::{crypto, pem};
 use crate::identity::Validity;
 use crate::pki::Pair;
 
-/// What somebody has for such an etcd.
+/// The TLS options for an external etcd.
 #[derive(Debug, Clone, Default)]
 pub struct Foreign {
-    /// Whom to trust for its certificate: roots, the certificate itself, or both. Without a file those of this host count.
+    /// Roots, the certificate of the server itself, or both. Without a file the roots of this host are used.
     pub roots: Option<PathBuf>,
-    /// Our certificate, if it wants one.
+    /// The client certificate, if the server requires one.
     pub leaf: Option<Pair>,
-    /// Takes any certificate of the server.
+    /// Accepts any certificate of the server.
     pub unverified: bool,
 }
 
@@ -50,19 +50,19 @@ impl Foreign {
     }
 }
 
-/// Whom the programs of this host trust. What cannot be read there is no reason to refuse the rest.
+/// The roots that the programs of this host trust. Unreadable ones are skipped.
 fn host_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     roots
 }
 
-/// Judges the server as etcd's tools do.
+/// Verifies the server as etcd's tools do.
 #[derive(Debug)]
 struct Judge {
-    /// Certificates that were given themselves: one that signed itself and serves as root, server and client is common.
+    /// Certificates that are trusted directly: often one self-signed certificate serves as root, server and client.
     named: Vec<CertificateDer<'static>>,
-    /// None where there is no root at all.
+    /// None if there is no root.
     below: Option<Arc<WebPkiServerVerifier>>,
     unverified: bool,
 }

@@ -1,7 +1,8 @@
-//! TLS: one provider, TLS 1.3 only where both sides are ours, certificates that are reloaded while connections are open, and trust per site.
+//! TLS: one provider, TLS 1.3 only except to an external etcd, certificates that are reloaded at run time, trust per
+//! site.
 //!
-//! The root of a site vouches for identities of that site only. Session resumption is switched off everywhere: a
-//! resumed session would skip the check of a certificate that has since expired or lost its root.
+//! The root of a site is trusted for identities of that site only. Session resumption is disabled everywhere: a resumed
+//! session would skip the check of a certificate that has since expired or lost its root.
 
 pub mod crypto;
 pub mod etcd;

@@ -19,7 +19,7 @@ pub enum Error {
     Io {
         /// Which file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -28,7 +28,7 @@ pub enum Error {
     Content {
         /// Which file.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected content.
         what: &'static str,
         /// What is wrong with it.
         reason: String,
@@ -68,14 +68,14 @@ pub fn roots(path: &Path, text: &[u8]) -> Result<RootCertStore, Error> {
     Ok(store)
 }
 
-/// Everything in `text`, at least one, as people keep it for an etcd of their own: roots, and certificates that are trusted themselves.
+/// All certificates in `text`, at least one, for an external etcd: roots, and certificates that are trusted directly.
 pub(super) fn anchors(
     path: &Path,
     text: &[u8],
 ) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Error> {
     let (mut store, all) = (RootCertStore::empty(), certificates(path, text)?);
     for certificate in &all {
-        // A leaf vouches for itself, and for nobody else.
+        // A leaf is trusted itself, but signs for no other certificate.
         if crate::identity::parse(certificate).is_ok_and(|parsed| parsed.is_ca()) {
             store.add(certificate.clone()).map_err(|error| content(path, "root", &error))?;
         }
@@ -83,8 +83,8 @@ pub(super) fn anchors(
     Ok((store, all))
 }
 
-/// A certificate chain with its key, for a server that judges it. Only a key of another certificate is refused: `openssl x509 -req`
-/// makes certificates of version 1, which etcd takes and rustls cannot read.
+/// A certificate chain with its key, for an external server. Only a key of another certificate is refused: `openssl
+/// x509 -req` creates certificates of version 1, which etcd accepts and rustls cannot parse.
 pub(super) fn foreign_key(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<CertifiedKey, Error> {
     let chain = certificates(cert.0, cert.1)?;
     let bad = |error: &dyn std::fmt::Display| content(key.0, "key for its certificate", error);

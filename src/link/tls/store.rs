@@ -1,7 +1,8 @@
-//! Our leaf and the roots of all sites, as they are on disk now.
+//! The local leaf and the roots of all sites, as they are on disk now.
 //!
-//! Files are looked at every few seconds. A new file that cannot be used changes nothing: the old certificate or root
-//! stays in use and the problem is reported until the file is good again. A folder that is gone ends the trust.
+//! Files are checked every few seconds. A new file that cannot be used changes nothing: the old certificate or root
+//! stays in use and the problem is reported until the file is valid again. A site whose folder is deleted is no longer
+//! trusted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +29,7 @@ pub enum Error {
     /// A file is missing or holds something else.
     #[error(transparent)]
     File(#[from] pem::Error),
-    /// The certificate says nothing that we understand.
+    /// The certificate has no identity or validity that can be read.
     #[error("cannot use the certificate {}", path.display())]
     Identity {
         /// Which file.
@@ -37,7 +38,7 @@ pub enum Error {
         #[source]
         source: identity::Error,
     },
-    /// Roots that no verifier takes.
+    /// Roots that the verifier rejects.
     #[error("cannot use the roots in {}", path.display())]
     Roots {
         /// Which file.
@@ -49,7 +50,7 @@ pub enum Error {
     /// The names of the sites cannot be listed.
     #[error("cannot list the trusted sites")]
     List(#[source] Box<crate::pki::Error>),
-    /// rustls does not take the configuration.
+    /// rustls rejects the configuration.
     #[error("cannot set up TLS")]
     Tls(#[from] rustls::Error),
 }
@@ -73,13 +74,13 @@ pub enum Trust {
 pub struct Source {
     /// Identities of other trust domains are refused.
     pub trust_domain: String,
-    /// Our own leaf.
+    /// The local leaf.
     pub leaf: Pair,
-    /// Whom we believe.
+    /// The trusted roots.
     pub trust: Trust,
 }
 
-/// Certificates and roots that follow their files; cheap to clone.
+/// Certificates and roots that are reloaded when their files change; cheap to clone.
 #[derive(Clone)]
 pub struct TlsStore {
     shared: Arc<Shared>,
@@ -105,7 +106,7 @@ struct Leaf {
     validity: Validity,
 }
 
-/// The root of one site, ready to judge clients and servers.
+/// The root of one site, ready to verify clients and servers.
 pub(super) struct SiteTrust {
     text: Vec<u8>,
     pub(super) roots: RootCertStore,
@@ -113,7 +114,7 @@ pub(super) struct SiteTrust {
     not_after: SystemTime,
 }
 
-/// When a certificate ends.
+/// When a certificate expires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
     /// `leaf`, or `root of <site>`.
@@ -123,7 +124,7 @@ pub struct Expiry {
 }
 
 impl TlsStore {
-    /// Loads everything. Our own leaf must be good; a bad root of one site is only reported.
+    /// Loads everything. The local leaf must be valid; an invalid root of one site is only reported.
     pub fn load(source: Source) -> Result<Self, Error> {
         let leaf = Arc::new(load_leaf(&source)?);
         let (sites, problems) = load_sites(&source.trust, &BTreeMap::new())?;
@@ -131,7 +132,7 @@ impl TlsStore {
         Ok(Self { shared: Arc::new(Shared { source, loaded: ArcSwap::from_pointee(loaded) }) })
     }
 
-    /// Looks at the files now; true if something in use changed.
+    /// Checks the files now; true if something in use changed.
     pub fn reload(&self) -> bool {
         let old = self.shared.loaded.load_full();
         let source = &self.shared.source;
@@ -152,7 +153,7 @@ impl TlsStore {
         };
         let changed = !Arc::ptr_eq(&leaf, &old.leaf) || !same_sites(&sites, &old.sites);
         for problem in problems.iter().filter(|problem| !old.problems.contains(problem)) {
-            tracing::warn!(problem, "a certificate file cannot be used; the one before stays in use");
+            tracing::warn!(problem, "a certificate file is not used; an earlier version of it stays in use");
         }
         if changed {
             tracing::info!(sites = ?sites.keys().collect::<Vec<_>>(), "certificates reloaded");
@@ -164,7 +165,7 @@ impl TlsStore {
         changed
     }
 
-    /// Looks at the files every `period` until the end.
+    /// Checks the files every `period` until shutdown.
     pub async fn follow(self, period: Duration, drain: Drain) {
         loop {
             tokio::select! {
@@ -175,7 +176,7 @@ impl TlsStore {
         }
     }
 
-    /// What is wrong with the files, empty if nothing is.
+    /// The problems with the files; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         self.shared.loaded.load().problems.clone()
     }
@@ -185,12 +186,12 @@ impl TlsStore {
         self.shared.loaded.load().generation
     }
 
-    /// Who we are.
+    /// The identity of the local leaf.
     pub fn identity(&self) -> Identity {
         self.shared.loaded.load().leaf.identity.clone()
     }
 
-    /// Our trust domain.
+    /// The trust domain.
     pub fn trust_domain(&self) -> &str {
         &self.shared.source.trust_domain
     }
@@ -200,7 +201,7 @@ impl TlsStore {
         self.shared.loaded.load().sites.contains_key(site)
     }
 
-    /// When our leaf and the roots end, for the metric and the alarm.
+    /// When the local leaf and the roots expire, for the metric and the alert.
     pub fn expiries(&self) -> Vec<Expiry> {
         let loaded = self.shared.loaded.load();
         let leaf = Expiry { what: "leaf".into(), not_after: loaded.leaf.validity.not_after };
@@ -301,7 +302,7 @@ fn load_site(path: &Path, old: Option<&Arc<SiteTrust>>) -> Result<Arc<SiteTrust>
     for certificate in pem::certificates(path, &text)? {
         let validity =
             Validity::of(&certificate).map_err(|source| Error::Identity { path: path.to_owned(), source })?;
-        // While two roots overlap, the younger one counts.
+        // While two roots overlap, the one that expires later counts.
         not_after = not_after.max(validity.not_after);
     }
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), crypto::provider())

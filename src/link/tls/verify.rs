@@ -1,7 +1,7 @@
-//! Who may connect, and whom we believe to have reached.
+//! Verifies the certificates of clients and servers.
 //!
-//! The site is taken from the URI name of the certificate, the chain is checked against the root of *that* site alone,
-//! the usage has to be there, and the identity has to be one that is expected here.
+//! The site is taken from the URI name of the certificate, and the chain is checked against the root of *that* site
+//! alone. The certificate must have the right usage, and its identity must be expected here.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,40 +22,40 @@ use super::store::{Error as StoreError, TlsStore};
 use crate::clock::Clock;
 use crate::identity::{self, Identity};
 
-/// Why a certificate is refused; the text stands in the log of the side that refuses.
+/// Why a certificate is refused; the text appears in the log of the side that refuses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The certificate names nobody.
+    /// The certificate has no valid identity.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// We have no root of that site.
+    /// There is no root of that site.
     #[error("site {0} is not trusted here; run `quorate mesh invite` or add its roots to the trust folder")]
     UnknownSite(String),
-    /// Not signed by the site's root, expired, or not good for another reason.
+    /// Not signed by the site's root, expired, or invalid for another reason.
     #[error(
-        "the certificate of the {found} is not good below the root that is trusted here for site {site}: {why}; if the \
-         site was made anew, accept its new roots (`quorate mesh accept`)"
+        "the certificate of the {found} is not valid with the root that is trusted here for site {site}: {why}; if the \
+         site was reinstalled, accept its new roots (`quorate mesh accept`)"
     )]
     NotGood {
-        /// Who the certificate names.
+        /// The identity in the certificate.
         found: String,
-        /// Whose root was asked.
+        /// The site whose root was used.
         site: String,
-        /// What TLS said.
+        /// The TLS error.
         why: String,
     },
-    /// Somebody else was expected.
+    /// Another identity was expected.
     #[error("expected the {expected}, found the {found}")]
     Other {
-        /// Who may speak here.
+        /// The identity that is expected here.
         expected: String,
-        /// Who the certificate names.
+        /// The identity in the certificate.
         found: String,
     },
-    /// The certificate was made for something else.
+    /// The certificate was issued for another usage.
     #[error("the certificate of the {found} is not made for a TLS {side}")]
     Usage {
-        /// Who the certificate names.
+        /// The identity in the certificate.
         found: String,
         /// client or server.
         side: &'static str,
@@ -74,7 +74,7 @@ impl From<Refusal> for rustls::Error {
     }
 }
 
-/// What TLS said, in words: our own refusals come wrapped in several layers.
+/// The text of a TLS error: a [`Refusal`] is wrapped in several layers.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(refusal)))) => {
@@ -85,12 +85,12 @@ pub(crate) fn reason(error: &std::io::Error) -> String {
     }
 }
 
-/// Which clients a server admits.
+/// Which clients a server accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admit {
     /// The agent of any site that is trusted: the mesh.
     AnyAgent,
-    /// One identity: the member API admits the agent of its own site.
+    /// One identity: the member API accepts the agent of its own site.
     Only(Identity),
 }
 
@@ -107,7 +107,7 @@ impl Admit {
 }
 
 impl TlsStore {
-    /// A server that shows our leaf and admits only `admit`. It follows the files; it need not be made again.
+    /// A server with the local leaf that accepts only `admit`. It uses reloaded files without being created again.
     pub fn server(&self, admit: Admit) -> Result<Arc<ServerConfig>, StoreError> {
         let verifier = ClientVerifier { store: self.clone(), admit };
         let mut config = crypto::server(Arc::new(verifier))?.with_cert_resolver(Arc::new(self.clone()));
@@ -116,7 +116,7 @@ impl TlsStore {
         Ok(Arc::new(config))
     }
 
-    /// Whether a client that showed `chain` would be admitted now. A connection outlives the look at its certificate.
+    /// Whether a client with this `chain` would be accepted now. A connection outlives the check of its certificate.
     pub(crate) fn still_admits(
         &self,
         admit: &Admit,
@@ -128,14 +128,14 @@ impl TlsStore {
         verifier.verify_client_cert(leaf, rest, now).map(drop)
     }
 
-    /// A client that shows our leaf and believes only `expected`. It follows the files; it need not be made again.
+    /// A client with the local leaf that trusts only `expected`. It uses reloaded files without being created again.
     pub fn client(&self, expected: Identity) -> Result<Arc<ClientConfig>, StoreError> {
         let verifier = ServerVerifier { store: self.clone(), expected };
         let mut config =
             crypto::client(Arc::new(verifier))?.with_client_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = Resumption::disabled();
-        // The name would only tell an observer whom we call: it decides nothing.
+        // The name decides nothing, and would only reveal the destination to an observer.
         config.enable_sni = false;
         Ok(Arc::new(config))
     }
@@ -165,7 +165,7 @@ impl fmt::Debug for ServerVerifier {
 
 impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // None: which root counts depends on the site in the certificate.
+        // None: which root is used depends on the site in the certificate.
         &[]
     }
 
@@ -264,7 +264,7 @@ pub(crate) enum Side {
     Server,
 }
 
-/// webpki takes a certificate without any usage for one that may be used for everything; we do not.
+/// webpki accepts a certificate without any usage for every purpose; quorate does not.
 pub(crate) fn require_usage(der: &[u8], found: &Identity, side: Side) -> Result<(), Refusal> {
     let certificate = identity::parse(der)?;
     let usage = certificate.extended_key_usage().ok().flatten();

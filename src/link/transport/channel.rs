@@ -1,7 +1,7 @@
-//! A way to one server for gRPC: one HTTP/2 connection, made at the first call and again after a loss.
+//! A gRPC channel to one server: one HTTP/2 connection, opened at the first call and again after a loss.
 //!
-//! tonic's own channel does the same with tasks and queues around each connection, which take most of its room. An agent has
-//! thousands of them, and most say nothing for a long time.
+//! tonic's own channel does the same with tasks and queues around each connection, which take most of its memory. An
+//! agent has thousands of them, and most are idle for a long time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,14 +29,14 @@ use tower_service::Service;
 use super::DialError;
 use super::exchange::exchange;
 
-/// How often an HTTP/2 ping is sent while there are calls. A gRPC server closes connections that bring them sooner than every five
-/// seconds, or without any call.
+/// The interval of HTTP/2 pings while there are calls. A gRPC server closes connections that send pings more often than
+/// every five seconds, or without any call.
 const PING: Duration = Duration::from_secs(6);
 /// How long its answer may take before the connection counts as lost.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a server may send before it is read: of one answer, and of all. The limits of HTTP/2 itself are too low for snapshots
-/// from afar.
+/// How much a server may send before it is read: for one answer, and for all. The defaults of HTTP/2 are too low for
+/// snapshots over long distances.
 const WINDOW: u32 = 2 * 1024 * 1024;
 const WINDOW_ALL: u32 = 5 * 1024 * 1024;
 
@@ -52,7 +52,7 @@ pub struct Channel {
     shared: Arc<Shared>,
 }
 
-/// Whether there are calls on a connection, or were since somebody looked.
+/// Whether there are calls on a connection, or were since the last check.
 #[derive(Default)]
 struct Calls {
     open: AtomicUsize,
@@ -95,7 +95,7 @@ impl Channel {
 }
 
 impl Shared {
-    /// The open connection, or a new one. Who comes meanwhile waits for the same one.
+    /// The open connection, or a new one. Concurrent callers wait for the same one.
     async fn connection(&self) -> Result<SendRequest<Bytes>, BoxError> {
         let mut open = self.open.lock().await;
         if let Some(sender) = open.as_mut()
@@ -107,7 +107,7 @@ impl Shared {
         let stream = (self.dial)().await.map_err(|error| ConnectError(error.into()))?;
         let (sender, connection) = client::Builder::new()
             .enable_push(false)
-            // Answers repeat few headers: not worth a table for each connection.
+            // Answers repeat few headers, so a table for each connection is not worth its memory.
             .header_table_size(0)
             .initial_window_size(WINDOW)
             .initial_connection_window_size(WINDOW_ALL)
@@ -117,11 +117,11 @@ impl Shared {
         Ok(open.insert(sender).clone())
     }
 
-    /// A request as the server wants it; tonic names only the method.
+    /// Adds the authority to a request; tonic sets only the method.
     fn addressed(&self, mut request: Request<Body>) -> Result<Request<Body>, BoxError> {
         let path = request.uri().path_and_query().cloned();
         *request.uri_mut() = Uri::builder()
-            // TLS is below HTTP here, as etcd's own clients have it.
+            // The scheme is `http` although TLS is below it, as in etcd's own clients.
             .scheme(Scheme::HTTP)
             .authority(self.authority.clone())
             .path_and_query(path.unwrap_or_else(|| PathAndQuery::from_static("/")))
@@ -130,7 +130,7 @@ impl Shared {
     }
 }
 
-/// Moves the bytes until the last sender is gone or the server does not answer a ping. What goes wrong is told by the calls.
+/// Drives the connection until the last sender is dropped or a ping is not answered. The calls return the errors.
 async fn keep(mut connection: Box<Connection<Stream, Bytes>>, calls: Arc<Calls>) {
     let pings = connection.ping_pong();
     let answers = async {

@@ -1,4 +1,4 @@
-//! A port for the clients of an etcd beside etcd's own: it shows the same certificate and admits the same clients.
+//! A port for the clients of an etcd beside etcd's own: with the same certificate, for the same clients.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::pki::Pair;
 use crate::tls::etcd;
 use crate::tls::verify::reason;
 
-/// Connections at the same time; whoever comes after them is sent away.
+/// Concurrent connections; further ones are closed.
 const MOST: usize = 64;
-/// How long a handshake may take, and the head of a request.
+/// The time limit for a handshake, and for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Serves `router` over HTTP/1.1 to whoever shows a certificate below `roots`, until the end.
+/// Serves `router` over HTTP/1.1 to clients with a certificate below `roots`, until shutdown.
 pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, router: Router, drain: Drain) {
     let files = Arc::new((leaf, roots));
     let places = Arc::new(Semaphore::new(MOST));

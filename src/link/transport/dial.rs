@@ -21,7 +21,7 @@ use crate::tls::verify::reason;
 /// How long TCP and TLS may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why no connection came about. Nothing was sent to the service behind it.
+/// Why a connection failed. Nothing was sent to the service behind it.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// Not an address.
@@ -33,30 +33,30 @@ pub enum DialError {
     /// No TCP connection.
     #[error("cannot connect to {address}")]
     Tcp {
-        /// Where to.
+        /// The address.
         address: String,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
     /// No TLS session.
     #[error("no TLS session with {address}: {reason}")]
     Tls {
-        /// Where to.
+        /// The address.
         address: String,
-        /// What TLS said.
+        /// The TLS error.
         reason: String,
     },
     /// It took too long.
     #[error("{address} did not finish a connection within {CONNECT_TIMEOUT:?}")]
     Timeout {
-        /// Where to.
+        /// The address.
         address: String,
     },
     /// The certificates cannot be used.
     #[error("cannot set up TLS for {address}")]
     Setup {
-        /// Where to.
+        /// The address.
         address: String,
         /// What is wrong.
         #[source]
@@ -64,15 +64,15 @@ pub enum DialError {
     },
 }
 
-/// A channel to `address` (host:port) that believes only `expected`. It connects at the first call, connects again
-/// after a loss, and notices a silent loss within ten seconds.
+/// A channel to `address` (host:port) that trusts only `expected`. It connects at the first call and again after a
+/// loss. During a call it detects a silent loss within eleven seconds.
 pub fn connect(address: &str, store: &TlsStore, expected: Identity) -> Result<Channel, DialError> {
     let config =
         store.client(expected).map_err(|source| DialError::Setup { address: address.to_owned(), source })?;
     channel(address, address, Arc::new(move || config.clone()))
 }
 
-/// Gives the TLS configuration for a new connection.
+/// Returns the TLS configuration for a new connection.
 pub(crate) type Config = Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
 
 /// A channel for the authority `name` (host:port) that dials `address`.
@@ -89,7 +89,7 @@ pub(crate) fn channel(name: &str, address: &str, config: Config) -> Result<Chann
     Ok(Channel::new(authority, Box::new(dial)))
 }
 
-/// A channel without TLS: for an etcd that has none. quorate itself never runs one.
+/// A channel without TLS, for an external etcd that has none. quorate itself never runs one.
 pub(crate) fn plain(address: &str) -> Result<Channel, DialError> {
     let authority: Authority =
         address.parse().map_err(|_| DialError::Address { address: address.to_owned() })?;

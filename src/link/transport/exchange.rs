@@ -1,4 +1,4 @@
-//! One request and its answer on an HTTP/2 connection, as bodies that tonic understands.
+//! One request and its answer on an HTTP/2 connection, with the body types of tonic.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -28,7 +28,7 @@ pub(super) async fn exchange(
     let (answer, stream) = sender.send_request(Request::from_parts(head, ()), empty).map_err(lost)?;
     if !empty {
         let mut sending = Box::pin(send(body, stream));
-        // Most bodies are one message, which is on its way now. Others go on beside the answer, and end with the stream.
+        // Most bodies are one message, which is sent by now. Others continue in parallel, and end with the stream.
         if futures::poll!(&mut sending).is_pending() {
             TokioExecutor::new().execute(sending);
         }
@@ -37,7 +37,7 @@ pub(super) async fn exchange(
     Ok(answer.map(|stream| Body::new(Answer { stream, trailers: false, _call: call })))
 }
 
-/// What a broken stream means. Whether the server has acted on the request is not known.
+/// The status for a broken stream. Whether the server has acted on the request is not known.
 fn lost(error: h2::Error) -> Status {
     if error.is_io() {
         Status::unavailable(format!("the connection broke: {error}"))
@@ -50,7 +50,7 @@ async fn send(mut body: Body, mut stream: SendStream<Bytes>) {
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
-            // Nobody wants the rest.
+            // The server does not need the rest.
             _ = poll_fn(|cx| stream.poll_reset(cx)) => return,
         };
         let end = frame.is_none() || body.is_end_stream();
@@ -65,7 +65,7 @@ async fn send(mut body: Body, mut stream: SendStream<Bytes>) {
     }
 }
 
-/// Sends what the server has room for, and waits for more room; false if the stream is over.
+/// Sends as much as the server accepts, and waits until it accepts more; false if the stream has ended.
 async fn push(mut data: Bytes, end: bool, stream: &mut SendStream<Bytes>) -> bool {
     while !data.is_empty() {
         stream.reserve_capacity(data.len());
@@ -90,7 +90,7 @@ async fn push(mut data: Bytes, end: bool, stream: &mut SendStream<Bytes>) -> boo
 /// The body of an answer.
 struct Answer {
     stream: RecvStream,
-    /// Only they are left.
+    /// Whether only the trailers are left.
     trailers: bool,
     _call: Call,
 }
@@ -106,7 +106,7 @@ impl HttpBody for Answer {
         if !self.trailers {
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    // Whoever reads slowly is sent no more than the window. An error here says only that the stream is over.
+                    // A slow reader receives no more than the window. An error only means that the stream has ended.
                     let _ = self.stream.flow_control().release_capacity(data.len());
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }

@@ -1,4 +1,4 @@
-//! The server loop: one task per connection, so that a slow or hostile client costs nobody else anything.
+//! The server loop: one task per connection, so that a slow or hostile client does not affect others.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ use crate::tls::store::Error as StoreError;
 use crate::tls::verify::reason;
 use crate::tls::{Admit, TlsStore};
 
-/// How much a listener takes on.
+/// The limits of a listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// Connections of one source address, handshakes included.
@@ -35,7 +35,7 @@ pub struct Limits {
     pub handshake: Duration,
     /// Requests at once on one connection.
     pub streams: u32,
-    /// How long requests in flight may go on once the end has begun.
+    /// How long running requests may continue when a connection is being closed.
     pub grace: Duration,
 }
 
@@ -51,18 +51,18 @@ impl Default for Limits {
     }
 }
 
-/// Who sent a request: the certificate of its connection says so. In the extensions of each request.
+/// The sender of a request, from the certificate of its connection. In the extensions of each request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
-    /// Who the certificate names.
+    /// The identity in the certificate.
     pub identity: Identity,
-    /// Where the connection comes from; with address translation not where the peer is.
+    /// The source of the connection; behind address translation not the address of the peer.
     pub source: SocketAddr,
-    /// When the certificate ends.
+    /// When the certificate expires.
     pub not_after: SystemTime,
 }
 
-/// What became of the connections of a listener.
+/// The connections of a listener, by outcome.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Handshakes that succeeded.
@@ -73,9 +73,9 @@ pub struct Counters {
     pub limited: AtomicU64,
 }
 
-/// Serves `router` over TLS to whom `admit` names, until the end; HTTP/2 only. Every request carries a
-/// [`PeerIdentity`]. A connection ends when the certificate that opened it would no longer be admitted: expired, or no
-/// longer below a root that is trusted.
+/// Serves `router` over TLS to the clients that `admit` names, until shutdown; HTTP/2 only. Every request carries a
+/// [`PeerIdentity`]. A connection is closed when its certificate would no longer be accepted: expired, or no longer
+/// below a trusted root.
 pub async fn serve(
     listener: TcpListener,
     store: TlsStore,
@@ -201,15 +201,15 @@ impl Server {
             }
             () = self.drain.signalled() => {}
             error = self.revoked(&chain, generation) => {
-                tracing::info!(peer = %peer.identity, %error, "closing: its certificate is no longer good");
+                tracing::info!(peer = %peer.identity, %error, "closing: its certificate is no longer valid");
             }
         }
         connection.as_mut().graceful_shutdown();
-        // What is not done by then is cut off.
+        // Requests that are not complete by then are aborted.
         let _ = tokio::time::timeout(self.limits.grace, connection).await;
     }
 
-    /// Waits until the certificate would be refused; looks closely only after a change of files or at its end.
+    /// Waits until the certificate would be refused. Verifies it only after a change of files or at its expiry.
     async fn revoked(&self, chain: &Chain, mut generation: u64) -> rustls::Error {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -225,7 +225,7 @@ impl Server {
     }
 }
 
-/// What a client showed.
+/// The certificate chain of a client.
 struct Chain {
     certificates: Vec<CertificateDer<'static>>,
     not_after: SystemTime,
@@ -239,7 +239,7 @@ fn peer(stream: &TlsStream<TcpStream>, trust_domain: &str) -> Result<(Identity, 
     Ok((identity, Chain { certificates, not_after }))
 }
 
-/// One of the places that a listener has; given back when dropped.
+/// A slot for one connection of a listener; released when dropped.
 struct Place {
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
     source: IpAddr,

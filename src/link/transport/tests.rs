@@ -24,7 +24,7 @@ use crate::pki::{Leaf, Pair};
 use crate::testing::{DOMAIN, Site, UID};
 use crate::tls::{Admit, Source, TlsStore, Trust, crypto, pem};
 
-/// Answers with the identity that it sees; a name of "slow" takes a while.
+/// Answers with the identity of the caller; for the version "slow" after a while.
 struct Stub;
 
 #[tonic::async_trait]
@@ -161,7 +161,7 @@ async fn a_client_believes_only_whom_it_expects() {
     assert!(text(&error).contains("site east is not trusted here"), "{}", text(&error));
 }
 
-/// A store that shows a leaf of `site` and believes the root of `trusted`.
+/// A store with a leaf of `site` that trusts the roots of `trusted`.
 fn store_with(site: &Site, leaf: &Leaf, age_days: u64, trusted: &Site) -> TlsStore {
     let pair = Pair::at(&site.folder().join(format!("{age_days}")), "leaf");
     site.pki.issue_at(leaf, &pair, Clock::wall() - Duration::from_hours(age_days * 24)).unwrap();
@@ -369,7 +369,7 @@ async fn a_new_leaf_and_new_trust_are_used_without_a_restart() {
     assert_ne!(shown().await, before);
     client.hello(HelloRequest::default()).await.unwrap();
 
-    // The site was made anew, with another root: the connection of the old one ends.
+    // The site was reinstalled with another root: the connection of the old one is closed.
     east.trust(&Site::new("west"));
     assert!(east_store.reload());
     tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -378,7 +378,7 @@ async fn a_new_leaf_and_new_trust_are_used_without_a_restart() {
     assert!(east_store.reload());
     client.hello(HelloRequest::default()).await.unwrap();
 
-    // The trust ends: the open connection too.
+    // The site is no longer trusted: its open connection is closed too.
     std::fs::remove_dir_all(east.pki.trust().path().join("west")).unwrap();
     assert!(east_store.reload());
     tokio::time::sleep(Duration::from_millis(1500)).await;

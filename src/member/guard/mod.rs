@@ -1,6 +1,7 @@
-//! The guard before every start: gathers the evidence of rule I5 and asks `quorate-core` what it means.
+//! The guard before every start: collects the evidence for rule I5, and `quorate-core` decides.
 //!
-//! No decision is made here. What cannot be read for lack of rights, files or memory is no evidence: the start waits.
+//! This module decides nothing itself. A file that cannot be read for lack of permissions, file handles or memory is no
+//! evidence: the start is retried later.
 
 use std::fs;
 use std::io;
@@ -17,22 +18,22 @@ use quorate_snapshot::wal;
 use crate::archive;
 use crate::volume::Volume;
 
-/// Why there is no evidence.
+/// Why the evidence cannot be collected.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A document beside the directory, or the mark outside.
+    /// A file beside the directory, or the mark outside the volume, cannot be read.
     #[error(transparent)]
     Document(#[from] durable::Error),
-    /// The directory cannot be looked at.
-    #[error("cannot look into {}", path.display())]
+    /// The directory cannot be read.
+    #[error("cannot read {}", path.display())]
     Look {
-        /// Where.
+        /// The directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The log cannot be read, for a reason outside of it.
+    /// The log cannot be read because of an I/O error, not because of its content.
     #[error("cannot read the write-ahead log")]
     Log(#[source] wal::Error),
     /// The directory of an interrupted first start could not be moved away.
@@ -40,16 +41,16 @@ pub enum Error {
     Archive(#[from] archive::Error),
 }
 
-/// How far agents have seen an incarnation.
+/// The high-water mark that agents report for an incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vouched {
     /// The incarnation.
     pub incarnation: IncarnationId,
-    /// How far: a directory that is behind is an old copy (rule I5).
+    /// The mark. A directory that is behind it is an old copy (rule I5).
     pub mark: Mark,
 }
 
-/// What stands beside and in a data directory.
+/// The state of a data directory and of the files beside it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Findings {
     /// `incarnation.json`.
@@ -58,23 +59,24 @@ pub struct Findings {
     pub outside: Option<OutsideMark>,
     /// The directory.
     pub dir: DirFacts,
-    /// `desired.json`, if the record that is written before it is there.
+    /// `desired.json`; ignored if `incarnation.json`, which is written before it, is missing.
     pub grant: Option<Grant>,
-    /// The incarnation is barred.
+    /// Whether the incarnation is fenced.
     pub fenced: bool,
-    /// What agents have seen of this incarnation, if they were asked.
+    /// The mark that agents report for this incarnation, if they were asked.
     pub seen: Option<Vouched>,
 }
 
 impl Findings {
-    /// Looks at everything. Reads the whole log: do not call it on a thread that others wait for.
+    /// Collects everything. It reads the whole log: do not call it on a thread that must not block.
     pub fn gather(volume: &Volume, vouched: Option<Vouched>) -> Result<Self, Error> {
         let incarnation = volume.incarnation()?;
-        // A grant without the record that was written before it: the volume is not the one that it was. Such a grant
-        // binds nothing, or the removal of one small file would make a new cluster out of an old permission.
+        // The record is written before the grant, so a grant without a record shows that files of the volume are
+        // missing. Such a grant is ignored: otherwise the loss of one small file would turn an old permission into a
+        // new cluster.
         let grant = volume.grant()?.filter(|_| incarnation.is_some());
         let dir = look(volume)?;
-        // What was removed and archived is over; its grant is spent and the slot is free.
+        // A removed and archived incarnation has ended; its grant is used up and the slot is free.
         let spent = incarnation.as_ref().is_some_and(|i| i.state == IncarnationState::Removed)
             && dir == DirFacts::Empty;
         let grant =
@@ -92,7 +94,7 @@ impl Findings {
         })
     }
 
-    /// What core permits.
+    /// The decision of `quorate-core`.
     pub fn decide(&self) -> Start {
         let Self { incarnation, outside, dir, grant, fenced, seen } = self;
         identity::decide(Evidence {
@@ -106,7 +108,7 @@ impl Findings {
     }
 }
 
-/// What is in the data directory.
+/// Reads the data directory.
 pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
     match wal::read(&volume.wal()) {
         Ok(Some(facts)) => Ok(DirFacts::Present {
@@ -122,7 +124,7 @@ pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirFacts::Empty),
                 Err(source) => return Err(Error::Look { path: data, source }),
             };
-            // etcd would take over a database that lies there without a log.
+            // etcd would use a database that it finds without a log.
             match entries.next() {
                 None => Ok(DirFacts::Empty),
                 Some(Ok(entry)) => Ok(DirFacts::Unreadable(format!(
@@ -140,7 +142,7 @@ pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
 /// How etcd may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
-    /// With `--initial-cluster-state new`; only ever for a seed that was not yet recorded as such.
+    /// With `--initial-cluster-state new`; only for a seed that is not recorded yet.
     New,
     /// With `existing` on an empty directory.
     Join,
@@ -148,7 +150,7 @@ pub enum How {
     Resume,
 }
 
-/// A permitted start: what was decided, with the record as [`Permit::begin`] makes it durable.
+/// A permitted start: the decision, and the record that [`Permit::begin`] persists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
     /// What is permitted.
@@ -160,12 +162,13 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// A seed whose ids are not written down yet: no client may reach it (safety.md 7.5).
+    /// Whether this is a seed whose ids are not recorded yet: no client may reach it (docs/design/agreement.md).
     pub const fn private(&self) -> bool {
         self.incarnation.seed && self.incarnation.cluster.is_none()
     }
 
-    /// Makes `Started` durable: the last thing before etcd is started. From then on an empty directory is a lost one.
+    /// Persists the state `Started`, as the last step before etcd is started. From then on an empty directory means
+    /// data loss.
     pub fn begin(&self, volume: &Volume) -> Result<(), Error> {
         volume.write_incarnation(&self.incarnation)?;
         Ok(())
@@ -177,13 +180,13 @@ impl Permit {
 pub enum Verdict {
     /// etcd may start.
     Start(Box<Permit>),
-    /// Not now.
+    /// etcd has to wait.
     Await(quorate_core::reason::Reason),
-    /// Never.
+    /// This incarnation must never start again.
     Refuse(quorate_core::reason::Reason),
 }
 
-/// Runs the guard, and makes durable that a start is refused for ever (`Lost`).
+/// Runs the guard. A refusal is permanent and is persisted as `Lost`.
 pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Verdict), Error> {
     let mut findings = Findings::gather(volume, vouched)?;
     let start = findings.decide();
@@ -208,7 +211,7 @@ pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Ver
         return Ok((findings, Verdict::Await(quorate_core::reason::Code::AwaitingGrant.into())));
     };
     if how == How::New && grant.kind != GrantKind::Seed {
-        // Core asks for `new` again after an interrupted seed; without the seed's own grant it is not rendered.
+        // After an interrupted seed core returns `New` again, which is valid only with the seed's own grant.
         return Ok((findings, Verdict::Await(quorate_core::reason::Code::AwaitingGrant.into())));
     }
     let known = findings.incarnation.clone().filter(|incarnation| incarnation.id == grant.incarnation);
@@ -217,7 +220,7 @@ pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Ver
     Ok((findings, Verdict::Start(Box::new(Permit { how, incarnation, grant }))))
 }
 
-/// The record of an incarnation that was granted and not started.
+/// The record of an incarnation that was granted but not started yet.
 pub fn planned(grant: &Grant) -> Incarnation {
     Incarnation {
         slot: grant.slot.clone(),
@@ -233,7 +236,7 @@ pub fn planned(grant: &Grant) -> Incarnation {
     }
 }
 
-/// `Lost` is for ever, also when the right directory comes back later: the agents may have replaced the member since.
+/// `Lost` is permanent, even if the right directory is restored later: the agents may have replaced the member since.
 fn lost(volume: &Volume, findings: &mut Findings) -> Result<(), Error> {
     if let Some(incarnation) = &mut findings.incarnation
         && incarnation.state < IncarnationState::Removing

@@ -67,7 +67,7 @@ impl Site {
         check(&self.volume, None).unwrap().1
     }
 
-    /// Permitted, and begun.
+    /// Expects that the start is permitted, and begins it.
     fn start(&self) -> Permit {
         let Verdict::Start(permit) = self.check() else { panic!("not permitted") };
         permit.begin(&self.volume).unwrap();
@@ -78,7 +78,7 @@ impl Site {
         self.volume.incarnation().unwrap().unwrap().state
     }
 
-    /// Refused, for ever: whatever comes later.
+    /// Expects a permanent refusal, even if the right directory comes back.
     fn assert_lost(&self) {
         let Verdict::Refuse(reason) = self.check() else { panic!("not refused") };
         assert_eq!(reason.code, Code::DataLost);
@@ -185,14 +185,14 @@ fn a_seed_is_new_once_and_started_is_durable_first() {
     assert_eq!(site.state(), IncarnationState::Planned);
     assert_eq!(site.start().how, How::New);
     assert_eq!(site.state(), IncarnationState::Started);
-    // Interrupted before the first write: nothing was served, so again.
+    // Interrupted before the first write: nothing was served, so it may start with `new` again.
     assert_eq!(site.start().how, How::New);
-    // Interrupted after it: its log is continued.
+    // Interrupted after the first write: etcd continues with its log.
     site.log(CLUSTER, MEMBER, 2, 4);
     assert!(awaits(&site.check(), Code::HighWaterMissing));
     site.outside(IncarnationState::Started, 0, 0);
     assert_eq!(site.start().how, How::Resume);
-    // Seeded: never new again.
+    // Recorded as seeded: it never starts with `new` again.
     site.record(|record| {
         record.cluster = Some(CLUSTER);
         record.member = Some(MEMBER);
@@ -227,7 +227,7 @@ fn a_joiner_starts_once_on_an_empty_directory() {
     assert_eq!(site.state(), IncarnationState::Added);
     let permit = site.start();
     assert_eq!((permit.how, permit.incarnation.member), (How::Join, Some(MEMBER)));
-    // Its id may have voted: an empty directory is a lost one from now on.
+    // Its id may have voted: from now on an empty directory means data loss.
     site.assert_lost();
 }
 
@@ -305,14 +305,14 @@ fn a_database_without_a_log_is_not_taken_over() {
 
 #[test]
 fn documents_that_are_gone_or_damaged_start_nothing() {
-    // The record is gone, the grant is there: it binds nothing any more.
+    // Without its record a grant is ignored.
     let site = Site::started(GrantKind::Seed);
     fs::remove_file(site.volume.root().join("incarnation.json")).unwrap();
     assert!(awaits(&site.check(), Code::AwaitingGrant));
     site.log(CLUSTER, MEMBER, 9, 900);
     assert!(awaits(&site.check(), Code::DataLost));
 
-    // The grant is gone.
+    // The grant is missing.
     let site = Site::started(GrantKind::Join);
     site.log(CLUSTER, MEMBER, 9, 900);
     fs::remove_file(site.volume.root().join("desired.json")).unwrap();

@@ -2,12 +2,12 @@
 
 /// The first wait.
 const FIRST_MS: u64 = 200;
-/// The longest wait: long enough to spare a broken machine, short enough that nobody waits for us after a repair.
+/// The longest wait: long enough to limit the load on a broken machine, short enough for a quick start after a repair.
 const LONGEST_MS: u64 = 10_000;
-/// A process that lived this long counts as a good start.
+/// A process that ran for this long counts as a successful start.
 const GOOD_MS: u64 = 30_000;
 
-/// Doubles with each short life.
+/// Exponential back-off: doubles with each process that ends early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backoff {
     next_ms: u64,
@@ -20,7 +20,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The wait after a process that lived for `lived_ms`.
+    /// The wait after a process that ran for `lived_ms`.
     pub fn after(&mut self, lived_ms: u64) -> u64 {
         if lived_ms >= GOOD_MS {
             self.reset();
@@ -30,7 +30,7 @@ impl Backoff {
         now
     }
 
-    /// A person or an agent asked for the next start.
+    /// The operator or an agent requested the next start.
     pub fn reset(&mut self) {
         self.next_ms = FIRST_MS;
     }

@@ -14,28 +14,28 @@ use rustix::process::{Pid, Signal};
 use super::helper::SUBCOMMAND;
 use crate::itself;
 
-/// How long etcd may take to end after SIGTERM: enough to hand leadership over and close the database.
+/// How long etcd may take to exit after SIGTERM: enough to transfer leadership and close the database.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long etcd may take to read a database of some GiB and replay the entries after it.
 const READING: Duration = Duration::from_mins(10);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Why an etcd did not get as far as it was to.
+/// Why etcd did not reach the expected state.
 #[derive(Debug, thiserror::Error)]
 pub enum Stuck {
-    /// It ended by itself.
-    #[error("etcd ended ({0}); its log says why")]
+    /// It exited.
+    #[error("etcd exited ({0}); see its log")]
     Ended(ExitStatus),
     /// It took too long.
-    #[error("etcd took more than {READING:?}")]
+    #[error("etcd was not ready after {READING:?}")]
     Late,
-    /// Nobody knows what became of it.
+    /// Its exit status cannot be read.
     #[error("cannot wait for etcd")]
     Wait(#[from] io::Error),
 }
 
-/// A process that ends at the latest when this is dropped.
+/// An etcd process. It is killed when this value is dropped.
 #[derive(Debug)]
 pub struct Child {
     child: tokio::process::Child,
@@ -43,24 +43,25 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts etcd through the helper. Call it on the main thread: the death signal follows the calling thread.
+    /// Starts etcd through the helper. Call it on the main thread: the parent-death signal is bound to the calling
+    /// thread.
     pub fn spawn(etcd: &Path, args: &[String], log: File) -> io::Result<Self> {
         let errors = log.try_clone()?;
         let child = itself::command()?
             .args([SUBCOMMAND, "--", &std::process::id().to_string()])
             .arg(etcd)
             .args(args)
-            // What is set for us is not meant for etcd, which would take ETCD_* as flags.
+            // etcd would read variables ETCD_* as flags.
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("ETCD_")))
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)
-            // A Ctrl-C in a terminal is for the supervisor, which stops etcd in order.
+            // Ctrl-C in a terminal must reach only the supervisor, which stops etcd gracefully.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        let pid = child.id().ok_or_else(|| io::Error::other("etcd ended at once"))?;
+        let pid = child.id().ok_or_else(|| io::Error::other("etcd exited immediately"))?;
         Ok(Self { child, pid })
     }
 
@@ -69,12 +70,12 @@ impl Child {
         self.pid
     }
 
-    /// Waits for its end; may be dropped and called again.
+    /// Waits for its exit; may be dropped and called again.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
 
-    /// Waits until it answers what is awaited.
+    /// Waits until etcd reports a status that satisfies `is`.
     pub async fn until(
         &mut self,
         client: &EtcdClient,
@@ -95,9 +96,9 @@ impl Child {
         Err(Stuck::Late)
     }
 
-    /// Ends it: SIGTERM, patience, SIGKILL.
+    /// Stops it: SIGTERM, and SIGKILL if it does not exit in time.
     pub async fn stop(mut self) -> io::Result<ExitStatus> {
-        // Not waited for yet, so the pid is still its own.
+        // The exit status was not read yet, so no other process can have this pid.
         if let Some(pid) = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             rustix::process::kill_process(pid, Signal::TERM)?;
         }
@@ -107,7 +108,7 @@ impl Child {
         }
     }
 
-    /// Ends it at once.
+    /// Kills it immediately.
     pub async fn kill(mut self) -> io::Result<ExitStatus> {
         self.child.start_kill()?;
         self.child.wait().await

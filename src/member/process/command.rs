@@ -1,4 +1,4 @@
-//! Which etcd is started, and with which arguments.
+//! Which etcd binary is started, and with which arguments.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,26 +17,26 @@ use crate::options::Options;
 use crate::root;
 use crate::volume::Volume;
 
-/// Why there is no command line.
+/// Why no command line can be built.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no free loopback port.
     #[error("cannot find a free loopback port for the first start of a seed")]
     PrivatePort(#[source] std::io::Error),
-    /// No such etcd on this machine.
+    /// This version of etcd is not installed.
     #[error("no etcd {version} in {}; install it there, or name another folder in etcdDir", folder.display())]
     NoBinary {
-        /// What was asked for.
+        /// The requested version.
         version: String,
-        /// Where it was looked for.
+        /// The folder that was searched.
         folder: PathBuf,
     },
-    /// The program does not say its version.
+    /// The program does not report its version.
     #[error("{} does not run", path.display())]
     Version {
         /// The program.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
@@ -45,28 +45,28 @@ pub enum Error {
     OtherVersion {
         /// The program.
         path: PathBuf,
-        /// What it says.
+        /// The version that it reports.
         found: String,
-        /// What was asked for.
+        /// The requested version.
         wanted: String,
     },
-    /// The program lacks fixes.
+    /// The version lacks required fixes.
     #[error("{} is etcd {found}, which is too old; install {oldest} or a later patch of it", path.display())]
     TooOld {
         /// The program.
         path: PathBuf,
-        /// What it says.
+        /// The version that it reports.
         found: String,
-        /// The oldest that is good enough.
+        /// The oldest supported patch release.
         oldest: String,
     },
-    /// The arguments cannot be made.
+    /// The arguments cannot be rendered.
     #[error(transparent)]
     Flags(#[from] flags::Error),
 }
 
 impl Error {
-    /// What it says of the host of a site.
+    /// The reason that the status shows for the host of this site.
     pub fn trouble(&self) -> Reason {
         match self {
             Self::NoBinary { version, folder } => {
@@ -102,7 +102,8 @@ pub async fn find(folder: &Path, version: &str) -> Result<(PathBuf, Minor), Erro
         return Err(Error::OtherVersion { path, found, wanted: version.to_owned() });
     }
     let oldest = wanted.oldest_patch();
-    // Behind the patch there may be a word, as in 3.6.0-rc.1: such an etcd is older than the patch itself.
+    // A pre-release such as 3.6.0-rc.1 is older than the patch itself. Its patch does not parse as a number, so it is
+    // refused.
     let number = found.splitn(3, '.').nth(2).and_then(|patch| patch.parse::<u32>().ok());
     if number.is_none_or(|number| number < oldest) {
         return Err(Error::TooOld { path, found, oldest: format!("{wanted}.{oldest}") });
@@ -110,7 +111,7 @@ pub async fn find(folder: &Path, version: &str) -> Result<(PathBuf, Minor), Erro
     Ok((path, wanted))
 }
 
-/// The ports that this start binds must be free: etcd itself would only end with a line in its log.
+/// Checks that the ports of this start are free: etcd itself would only exit with a line in its log.
 pub fn ports_free(options: &Options, permit: &Permit) -> Result<(), Reason> {
     let ports = options.ports;
     let client = (!permit.private()).then_some(ports.client);
@@ -126,7 +127,7 @@ fn peer_ports(options: &Options, permit: &Permit) -> Vec<u16> {
     }
 }
 
-/// A joiner has to find every other member by name: etcd would look for half a minute and end.
+/// Checks that a joiner can resolve the names of all other members: etcd would retry for half a minute and exit.
 pub async fn names_known(permit: &Permit) -> Result<(), Reason> {
     let others =
         permit.grant.initial_cluster.iter().map(|(_, url)| url).filter(|url| **url != permit.grant.peer_url);
@@ -160,8 +161,8 @@ pub fn arguments(
             let members = grant.initial_cluster.iter().map(|(name, url)| (name.to_string(), url.to_string()));
             Start::Join { members: members.collect() }
         }
-        // Without the list: were the directory gone since the guard looked, etcd would stop instead of beginning anew
-        // under an id that may have voted.
+        // Without the member list: if the directory disappeared after the guard had checked it, etcd exits instead of
+        // starting with empty data under an id that may have voted.
         How::Resume => Start::Resume,
     };
     let flags = Flags {
@@ -196,13 +197,13 @@ pub fn arguments(
     Ok(flags.render()?)
 }
 
-/// The size of the database that it starts with.
+/// The size of the existing database.
 fn database(volume: &Volume) -> Option<u64> {
     std::fs::metadata(volume.data().join("member/snap/db")).ok().map(|file| file.len())
 }
 
-/// A client address that nobody knows, for a seed that is not recorded yet (safety.md 7.5): what a client wrote into it
-/// could be thrown away by a higher ballot.
+/// A random loopback URL for a seed that is not recorded yet (docs/design/agreement.md): a higher ballot could discard
+/// the seed, and with it everything that clients had written.
 fn private_client_url() -> Result<String, Error> {
     let address = std::net::TcpListener::bind(("127.0.0.1", 0)).and_then(|free| free.local_addr());
     Ok(format!("https://{}", address.map_err(Error::PrivatePort)?))

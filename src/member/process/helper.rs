@@ -1,9 +1,10 @@
-//! `quorate __etcd -- <pid of the supervisor> <etcd> <arguments>`: becomes etcd, and dies with its supervisor.
+//! `quorate __etcd -- <pid of the supervisor> <etcd> <arguments>`: replaces itself with etcd, which is killed when its
+//! supervisor dies.
 //!
-//! An etcd without its supervisor has no guard, and the next supervisor would find its ports and its directory in use.
-//! The death signal is set in the child itself, between fork and exec, without any unsafe code: that is why there is a
-//! program of its own in between. The signal follows the *thread* that forked, so the supervisor spawns from its main
-//! thread (a current-thread runtime), which lives as long as the process.
+//! Without its supervisor etcd would have no guard, and the next supervisor would find its ports and its directory in
+//! use. The parent-death signal must be set in the child, between fork and exec. This intermediate program does so
+//! without unsafe code. The signal is bound to the *thread* that forked, so the supervisor spawns etcd from its main
+//! thread (a current-thread runtime), which exists as long as the process.
 
 use std::ffi::OsString;
 use std::io;
@@ -15,7 +16,7 @@ use rustix::process::{Pid, Signal};
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "__etcd";
 
-/// Becomes etcd; `args` are those behind `__etcd`. Returns only if that failed.
+/// Replaces this process with etcd; `args` are the arguments after `__etcd`. Returns only if that failed.
 pub fn exec_etcd(args: impl IntoIterator<Item = OsString>) -> io::Error {
     match prepare(args) {
         Ok(mut command) => command.exec(),
@@ -30,7 +31,7 @@ fn prepare(args: impl IntoIterator<Item = OsString>) -> io::Result<Command> {
     let supervisor = supervisor.ok_or_else(usage)?;
     let etcd = args.next().ok_or_else(usage)?;
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The supervisor may have died before the line above; then nobody would ever send the signal.
+    // The supervisor may have died before the line above; then the signal would never be sent.
     if rustix::process::getppid() != Some(supervisor) {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the supervisor is gone"));
     }
@@ -52,7 +53,7 @@ mod tests {
         // Our own pid is not that of our parent.
         let own = std::process::id().to_string();
         assert_eq!(call(&["--", &own, "/bin/true"]), io::ErrorKind::NotFound);
-        // Not for the rest of the tests.
+        // Resets the signal for the other tests.
         rustix::process::set_parent_process_death_signal(None).unwrap();
     }
 }

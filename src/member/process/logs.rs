@@ -1,6 +1,6 @@
-//! What etcd prints: it writes into a file by itself, and the last lines are kept in memory.
+//! etcd's log output. etcd writes it into a file directly, and the last lines are kept in memory.
 //!
-//! No pipe: an etcd whose supervisor hangs must not hang with it. The lines in memory survive a wiped volume.
+//! There is no pipe, since it would block etcd when the supervisor hangs. The lines in memory survive a wiped volume.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -8,13 +8,13 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
-/// Lines in memory.
+/// Number of lines in memory.
 pub const LINES: usize = 500;
 /// Longer lines are cut.
 const LINE: usize = 4096;
-/// A larger file becomes `etcd.log.1` at the next start, and is emptied if it grows on.
+/// A larger file is renamed to `etcd.log.1` at the next start, and truncated if etcd exceeds the limit while it runs.
 const FILE: u64 = 16 * 1024 * 1024;
-/// Read at most this much at once; what lies before it is skipped.
+/// The most that is read at once; older output is skipped.
 const CHUNK: u64 = 256 * 1024;
 
 /// The log file with its last lines.
@@ -25,7 +25,7 @@ pub struct Logs {
     offset: u64,
     partial: Vec<u8>,
     lines: VecDeque<String>,
-    /// How many of them the process wrote that the file was opened for last.
+    /// How many of them the latest process wrote.
     fresh: usize,
 }
 
@@ -35,7 +35,7 @@ impl Logs {
         Self { path, file: None, offset: 0, partial: Vec::new(), lines: VecDeque::new(), fresh: 0 }
     }
 
-    /// Opens the file for the next process; only what comes from now on is followed.
+    /// Opens the file for the next process; only output from now on is read.
     pub fn open(&mut self) -> io::Result<File> {
         self.poll();
         if fs::metadata(&self.path).is_ok_and(|meta| meta.len() > FILE) {
@@ -50,9 +50,9 @@ impl Logs {
         Ok(child)
     }
 
-    /// Takes over what was written since the last look. A file that cannot be read changes nothing.
+    /// Reads the output since the last call. A file that cannot be read changes nothing.
     pub fn poll(&mut self) {
-        // Best effort: these lines are for people.
+        // Best effort: these lines are only for diagnosis.
         let _ = self.read();
     }
 
@@ -71,7 +71,7 @@ impl Logs {
         let count = file.take(CHUNK).read_to_end(&mut text)?;
         self.offset += count as u64;
         if length > FILE {
-            // etcd appends, so that it goes on at the new end.
+            // etcd appends, so it continues at the new end.
             file.set_len(0)?;
             self.offset = 0;
         }
@@ -100,12 +100,12 @@ impl Logs {
         self.lines.iter().skip(self.lines.len().saturating_sub(count)).cloned().collect()
     }
 
-    /// The last lines of the process that the file was opened for last.
+    /// The last lines of the latest process.
     pub fn of_this_process(&self) -> Vec<String> {
         self.last(self.fresh)
     }
 
-    /// The very last line.
+    /// The last line.
     pub fn last_words(&self) -> Option<String> {
         self.lines.back().cloned()
     }
@@ -139,7 +139,7 @@ mod tests {
         }
         logs.poll();
         assert_eq!(logs.last(usize::MAX).len(), LINES);
-        // A wiped volume: what was read stays.
+        // The volume is wiped: the lines in memory remain.
         fs::remove_file(&path).unwrap();
         logs.poll();
         assert_eq!(logs.last_words().unwrap(), "1999");

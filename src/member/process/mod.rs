@@ -1,6 +1,6 @@
-//! The etcd process: its command line, its start and stop, what it prints, and whether it answers.
+//! The etcd process: command line, start and stop, log output, and health probes.
 //!
-//! Whether it may start is the guard's word ([`crate::guard`]); an exit code decides nothing.
+//! [`crate::guard`] decides whether it may start; exit codes have no influence on that.
 
 pub mod backoff;
 pub mod child;

@@ -1,4 +1,4 @@
-//! Whether etcd answers: a look at its health and metrics port, which is plain HTTP inside this host or pod.
+//! Probes of etcd's health and metrics port, which serves plain HTTP inside this host or pod.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,16 +8,16 @@ use quorate_core::joiner;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// How long one look may take.
+/// Timeout of one probe.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// More than etcd's metrics have.
+/// Largest accepted response; etcd's metrics are smaller.
 const LIMIT: u64 = 4 * 1024 * 1024;
 
-/// The body of a good answer.
+/// Returns the body of a response with status 200.
 pub async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     let look = async {
         let mut stream = TcpStream::connect(address).await?;
-        // HTTP/1.0: the answer ends with the connection and comes in one piece.
+        // With HTTP/1.0 the response ends with the connection and is not chunked.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
@@ -32,7 +32,7 @@ pub async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     }
 }
 
-/// What etcd says of itself in its metrics; enough to see whether a look at its log is worth it.
+/// Progress of etcd according to its metrics: shows whether reading its log is worthwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Committed index.
@@ -49,7 +49,7 @@ pub fn progress(metrics: &str) -> Option<Progress> {
     })
 }
 
-/// What `/metrics` says of a joiner: how far its data are. None if nothing is said of them yet.
+/// How much data a joiner has, according to `/metrics`. `None` if the metrics do not contain it yet.
 pub fn joining(metrics: &str) -> Option<joiner::Look> {
     Some(joiner::Look {
         open: false,
@@ -60,7 +60,7 @@ pub fn joining(metrics: &str) -> Option<joiner::Look> {
     })
 }
 
-/// The sum of all values of one metric; none if there is none.
+/// The sum of all values of one metric; `None` if the metric is missing.
 fn sum(metrics: &str, name: &str) -> Option<u64> {
     let value = |line: &str| {
         let rest = line.strip_prefix(name)?;

@@ -1,7 +1,7 @@
 //! The one task that owns the volume and the process.
 //!
-//! Everything that changes something comes here, one at a time: what the agent asks for, the end of etcd, and the tick
-//! that looks whether the data directory is still there. The guard runs before every start.
+//! All changes are made here, one at a time: requests of the agent, the exit of etcd, and the periodic check that the
+//! data directory still exists. The guard runs before every start.
 
 mod requests;
 mod watch;
@@ -46,42 +46,42 @@ use crate::{api, http, remote, rescue, restore};
 pub(crate) use requests::{Answer, Refusal, Request};
 use watch::Seen;
 
-/// How often the data directory is looked at: an etcd goes on for a while without it, and acknowledges writes that no
-/// disk holds.
+/// How often the data directory is checked: without it etcd keeps running for a while and acknowledges writes that are
+/// on no disk.
 const TICK: Duration = Duration::from_secs(1);
-/// How often certificates are looked at.
+/// How often the certificate files are checked for changes.
 const RELOAD: Duration = Duration::from_secs(5);
-/// An etcd that answers for so long is not hindered any more.
+/// An etcd that answers and has run for this long no longer counts as blocked.
 const WELL_MS: u64 = 5_000;
-/// How long a joiner waits for the names of the others.
+/// How long a joiner waits until the names of the other members resolve.
 const NAMELESS_MS: u64 = 60_000;
-/// How long agents have for their answer (rule I5): etcd must come back without any agent, too.
+/// How long to wait for the answer of the agents (rule I5): etcd must also start without any agent.
 const ASK_MS: u64 = 2_000;
-/// Requests that wait for their turn.
+/// Capacity of the queues of requests and observations.
 const QUEUE: usize = 64;
 
-/// Why a supervisor cannot work.
+/// Why a supervisor cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another one works on the volume.
+    /// Another supervisor uses the volume.
     #[error(transparent)]
     Lock(#[from] lock::Error),
     /// The volume cannot be used.
     #[error(transparent)]
     Volume(#[from] durable::Error),
     /// The certificates of the member API cannot be used.
-    #[error("the member API has no certificates; the agent makes them")]
+    #[error("cannot load the certificates of the member API; the agent creates them")]
     Tls(#[from] store::Error),
     /// A port cannot be bound.
     #[error("cannot listen on {address}; stop what uses it, or change the ports of the site")]
     Listen {
         /// The address.
         address: std::net::SocketAddr,
-        /// What the operating system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The death signal of etcd would follow a thread that may end.
+    /// etcd's parent-death signal would be bound to a thread that may end.
     #[error("the supervisor needs a current-thread runtime on the main thread")]
     Runtime,
 }
@@ -91,8 +91,8 @@ pub enum Error {
 pub struct Service;
 
 impl Service {
-    /// Works until `drain` begins, then stops etcd and returns. Call it in `block_on` of a current-thread runtime on
-    /// the main thread: etcd's death signal follows the thread that starts it.
+    /// Runs until `drain` begins, then stops etcd and returns. Call it in `block_on` of a current-thread runtime on the
+    /// main thread: etcd's parent-death signal is bound to the thread that starts it.
     pub async fn run(options: Options, clients: HandOver, drain: Drain) -> Result<(), Error> {
         let flavor = tokio::runtime::Handle::current().runtime_flavor();
         // The main thread is the one whose id is that of the process.
@@ -125,7 +125,7 @@ impl Service {
         if let Some(listener) = remote_listener {
             let etcd = options.address(options.ports.client);
             let (report, release) = (report.clone(), release.subscribe());
-            // The other half is for those that are underway then.
+            // The other half of the time is for requests that are pending then.
             drain.spawn(remote::serve(listener, etcd, report, release, (drain.clone(), clients.after / 2)));
         }
         drain.spawn(tls.clone().follow(RELOAD, drain.child()));
@@ -148,11 +148,11 @@ impl Service {
     }
 }
 
-/// What the process does.
+/// The state of the etcd process.
 enum Phase {
-    /// Nothing; `await_mark` if a mark from outside would change that.
+    /// Not running. With `await_mark` it starts once the mark from outside the volume is there.
     Idle { await_mark: bool },
-    /// Starts when the time has come.
+    /// Starts at this time.
     Waiting { until_ms: u64 },
     /// etcd runs.
     Running(Box<Running>),
@@ -166,11 +166,11 @@ struct Running {
     answers: bool,
     /// What it was started with.
     options: EtcdOptions,
-    /// A seed that clients cannot reach yet; once its ids are written down it is started again in the open.
+    /// A seed that clients cannot reach yet. Once its ids are recorded, it is restarted on its regular client port.
     private: bool,
     /// A joiner that has not opened its client port yet.
     joiner: Option<Joiner>,
-    /// They end with the process that they follow.
+    /// The tasks that probe the process; they are aborted with it.
     _watchers: Vec<AbortOnDropHandle<Option<()>>>,
     watermark: Watermark,
 }
@@ -191,7 +191,7 @@ struct Supervisor {
     clock: Clock,
     drain: Drain,
     queue: mpsc::Receiver<Request>,
-    /// What the watcher of the running process saw, with the number of its start.
+    /// Observations of the running process, with the number of its start.
     seen: (mpsc::Sender<watch::Numbered>, mpsc::Receiver<watch::Numbered>),
     logs: Logs,
     backoff: Backoff,
@@ -199,17 +199,17 @@ struct Supervisor {
     process: Process,
     incarnation: Option<Incarnation>,
     dir: Option<DirFacts>,
-    /// The data in the archive that go furthest.
+    /// The most recent data in the archive.
     left: Option<Left>,
     starts: u64,
     last_words: Option<String>,
-    /// What on this host keeps etcd from running.
+    /// The fault of this host that prevents etcd from running.
     hindered: Option<Reason>,
-    /// Since when a joiner does not find the name of another member.
+    /// Since when a joiner cannot resolve the name of another member.
     nameless_since_ms: Option<u64>,
-    /// Agents are asked how far they have seen the incarnation that is about to start again.
+    /// Whether agents are being asked for their mark of the incarnation that is about to restart.
     asking: bool,
-    /// What they answered, this time or before.
+    /// Their answer, now or at an earlier start.
     vouched: Option<guard::Vouched>,
     report: channel::Sender<MemberReport>,
 }
@@ -271,12 +271,13 @@ impl Supervisor {
         self.publish();
     }
 
-    /// Lets whoever leads clients here lead them elsewhere before etcd ends. `/readyz` is closed already.
+    /// Keeps etcd running for a while, so that Services and load balancers can direct its clients to other members. The
+    /// port of `/readyz` is closed already.
     async fn hand_over(&mut self) {
         let Phase::Running(running) = &mut self.phase else { return };
         if running.answers && !self.clients.after.is_zero() {
-            tracing::info!(after = ?self.clients.after, "etcd is stopped once its clients are led elsewhere");
-            // An etcd that ends meanwhile has no clients any more.
+            tracing::info!(after = ?self.clients.after, "giving clients time to move to other members");
+            // If etcd exits in the meantime, there are no clients left to wait for.
             let _ = tokio::time::timeout(self.clients.after, running.child.wait()).await;
         }
     }
@@ -304,8 +305,8 @@ impl Supervisor {
         }
     }
 
-    /// Before etcd runs again on a directory that it had before, agents are asked once how far they have seen it: all that
-    /// lies on this host may be an old copy, the marks beside it too (rule I5). No agent has to answer.
+    /// Before etcd restarts on an existing directory, agents are asked once for their high-water mark: everything on
+    /// this host may be an old copy, including the marks (rule I5). The start does not depend on an answer.
     async fn start_or_ask(&mut self) {
         match self.volume.incarnation() {
             Ok(Some(incarnation)) if incarnation.state.may_have_run() && !self.asking => {
@@ -317,7 +318,7 @@ impl Supervisor {
         }
     }
 
-    /// Agents have seen an incarnation so far. Only ever more is believed.
+    /// Processes a mark that agents report for an incarnation. The mark never decreases.
     pub(super) async fn vouch(&mut self, seen: guard::Vouched) {
         let before = self.vouched.filter(|before| before.incarnation == seen.incarnation);
         let mark = before.map_or(seen.mark, |before| before.mark.max(seen.mark));
@@ -327,13 +328,13 @@ impl Supervisor {
         }
     }
 
-    /// Runs the guard and, if it permits, etcd.
+    /// Runs the guard and, if it permits the start, etcd.
     async fn start(&mut self) {
         self.asking = false;
         let (volume, vouched) = (self.volume.clone(), self.vouched);
-        // Before the guard: a directory that is exchanged after it looked is noticed by the tick.
+        // Read before the guard runs: if the directory is replaced afterwards, the next tick detects it.
         let looked_at = log_folder(&self.volume);
-        // Reads the whole log: not on the thread that answers the agent.
+        // The guard reads the whole log, which would block the thread that answers the agent.
         let checked = tokio::task::spawn_blocking(move || guard::check(&volume, vouched)).await;
         let (findings, verdict) = match checked {
             Ok(Ok(checked)) => checked,
@@ -365,8 +366,8 @@ impl Supervisor {
         if permit.how == How::New
             && let Some(origin) = permit.grant.restore.clone()
         {
-            // etcd never starts on an empty directory then (safety.md 7.5). That this life has begun is written first: a directory without
-            // that would be somebody else's.
+            // With restored data etcd never starts on an empty directory (docs/design/agreement.md). The start is
+            // recorded first: without that record the guard would refuse the restored directory.
             if let Err(error) = permit.begin(&self.volume) {
                 return self.retry(trouble(&error));
             }
@@ -385,7 +386,7 @@ impl Supervisor {
         }
     }
 
-    /// Makes the data with which a seed begins.
+    /// Creates the initial data of a seed.
     async fn begun(&mut self, permit: &guard::Permit, origin: &Origin) -> Result<(), Reason> {
         let folder = match origin {
             Origin::Backup(place) => return restore::restored(&self.volume, &permit.grant, place).await,
@@ -396,7 +397,7 @@ impl Supervisor {
         })?;
         let rescued = rescue::replayed(&self.options, &self.volume, permit, folder, log).await?;
         let done = restore::restored(&self.volume, &permit.grant, &rescued.database()).await;
-        // Whatever became of it: the archive still has what it was made of.
+        // The copy is removed in any case: the archive still contains the original.
         rescued.clear();
         done
     }
@@ -412,7 +413,7 @@ impl Supervisor {
         let log = self.logs.open().map_err(|error| {
             host::refused(format_args!("cannot open {}", self.volume.etcd_log().display()), &error)
         })?;
-        // Last, so that a missing program or file does not spend the one start of a joiner.
+        // This comes last, so that a missing program or file does not use up the only start of a joiner.
         permit.begin(&self.volume).map_err(|error| trouble(&error))?;
         self.incarnation = Some(permit.incarnation.clone());
         let child = Child::spawn(&etcd, &args, log)
@@ -443,8 +444,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Holds a joiner back that does not find the others, and says whom. Not for ever: the name of a member that is gone
-    /// for good may be gone too, and must not keep its successor out.
+    /// Delays a joiner that cannot resolve the names of the other members, and reports which one. The delay is limited:
+    /// the name of a permanently lost member may be gone too, and must not block its replacement.
     async fn names_known(&mut self, permit: &guard::Permit) -> Result<(), Reason> {
         let now_ms = self.clock.now_ms();
         let known = if permit.how == How::Join { command::names_known(permit).await } else { Ok(()) };
@@ -456,7 +457,7 @@ impl Supervisor {
         if now_ms.saturating_sub(since_ms) < NAMELESS_MS {
             return Err(trouble);
         }
-        tracing::warn!("etcd is started all the same: {trouble}");
+        tracing::warn!("starting etcd although the name of another member does not resolve: {trouble}");
         Ok(())
     }
 
@@ -464,18 +465,18 @@ impl Supervisor {
         AbortOnDropHandle::new(self.drain.spawn_until(work))
     }
 
-    /// Where clients will find etcd; none if that cannot be looked at, which only costs time.
+    /// A probe of etcd's client port. `None` if it cannot be created; then a joiner may only take longer to serve.
     fn client_port(&self) -> Option<ClientPort> {
         let Options { certificates, client_urls, ports, .. } = &*self.options;
         let tls = EtcdTls::load(certificates.client_roots.clone(), certificates.client())
-            .inspect_err(|error| tracing::warn!(error = chain(error), "the client port cannot be looked at"));
+            .inspect_err(|error| tracing::warn!(error = chain(error), "cannot probe etcd's client port"));
         let url = client_urls.first()?;
         ClientPort::new(url, self.options.address(ports.client), tls.ok()?)
-            .inspect_err(|error| tracing::warn!(error = chain(error), "the client port cannot be looked at"))
+            .inspect_err(|error| tracing::warn!(error = chain(error), "cannot probe etcd's client port"))
             .ok()
     }
 
-    /// Not started, for a reason that may pass.
+    /// Schedules another attempt after a failure that may be temporary.
     fn retry(&mut self, trouble: Reason) {
         let trouble = trouble.site(&self.options.slot.site);
         if self.hindered.as_ref() != Some(&trouble) {
@@ -489,7 +490,8 @@ impl Supervisor {
         self.phase = Phase::Waiting { until_ms };
     }
 
-    /// etcd ended by itself. Its exit code says nothing that could be relied on; the guard looks before the next start.
+    /// Handles an unexpected exit of etcd. The exit code is not reliable; the guard checks the data before the next
+    /// start.
     fn ended(&mut self, status: &io::Result<std::process::ExitStatus>) {
         let Phase::Running(running) = &self.phase else {
             return;
@@ -500,10 +502,10 @@ impl Supervisor {
         self.last_words = self.logs.last_words();
         let told = self.logs.of_this_process().join("\n");
         let place = self.options.volume.display().to_string();
-        // On a full disk there may be no room for the words.
+        // On a full disk the log may not contain the cause.
         let trouble = host::full(&self.options.volume).or_else(|| host::last_words(&told, &place));
         self.hindered = trouble.map(|trouble| trouble.site(&self.options.slot.site));
-        tracing::warn!(?status, last_words = self.last_words, wait_ms = wait, "etcd ended");
+        tracing::warn!(?status, last_words = self.last_words, wait_ms = wait, "etcd exited");
         self.process = Process::Exited;
         self.phase = Phase::Waiting { until_ms: now_ms + wait };
     }
@@ -529,7 +531,7 @@ impl Supervisor {
         self.logs.poll();
         match &mut self.phase {
             Phase::Running(running) => {
-                // An etcd on a full disk starts and answers, and ends with the next write.
+                // An etcd on a full disk starts and answers, but exits at the next write.
                 let lived_ms = self.clock.now_ms().saturating_sub(running.since_ms);
                 if running.answers && lived_ms >= WELL_MS {
                     self.hindered = None;
@@ -537,12 +539,12 @@ impl Supervisor {
                 let log = log_folder(&self.volume);
                 match (running.log, log) {
                     (None, Some(_)) => running.log = log,
-                    // An etcd that answers has a log, also if it vanished before the first look.
+                    // An etcd that answers must have a log, so it disappeared before the first check.
                     (None, None) if running.answers => return self.vanished().await,
                     (Some(before), now) if now != Some(before) => return self.vanished().await,
                     _ => {}
                 }
-                // A seed is not seeded until this is written down; nothing may delay it for long.
+                // The bootstrap is not complete until the ids are recorded, so they are read as soon as possible.
                 if running.answers && self.ids_unknown() {
                     self.read_log();
                 }
@@ -556,16 +558,16 @@ impl Supervisor {
         }
     }
 
-    /// Whether the mark from outside is there now. One that cannot be read is not.
+    /// Whether the mark from outside the volume is there now. An unreadable one does not count.
     fn mark_came(&self) -> bool {
         matches!(self.volume.outside(), Ok(Some(mark)) if self.is_here(mark.incarnation))
     }
 
-    /// The log is gone or another one lies there: whatever this etcd acknowledges from now on is on no disk.
+    /// The log is missing or was replaced: writes that this etcd acknowledges from now on are on no disk.
     async fn vanished(&mut self) {
         tracing::error!(log = %self.volume.wal().display(), "the write-ahead log is gone or replaced; killing etcd");
         if let Some(child) = self.take_child() {
-            // It would only wait for the disk.
+            // A graceful stop would only wait for the disk.
             let status = child.kill().await;
             tracing::info!(?status, "etcd killed");
         }
@@ -581,7 +583,7 @@ impl Supervisor {
                 running.answers = answers;
                 if answers {
                     running.log = running.log.or_else(|| log_folder(&self.volume));
-                    // "Running" tells the agent that clients are served.
+                    // `Running` means for the agent that clients are served.
                     self.process = if running.private { Process::Starting } else { Process::Running };
                     if self.ids_unknown() {
                         self.read_log();
@@ -596,27 +598,27 @@ impl Supervisor {
                     Some(joiner::Verdict::Restart) => self.start_joiner_again().await,
                 }
             }
-            // Every look reads the whole log, so it is taken only if it could lead to a write.
+            // This reads the whole log, so it is done only if it could lead to a write.
             Seen::Moved if running.watermark.due(self.clock.now_ms()) => self.read_log(),
             Seen::Moved => {}
             Seen::Log(facts) => self.record(&facts),
         }
     }
 
-    /// The joiner has its data, and its own proposal is not coming back (see [`Joiner`]).
+    /// The joiner has its data, but it will not receive its own raft proposal (see [`Joiner`]).
     async fn start_joiner_again(&mut self) {
         tracing::info!(
-            "the joiner has its snapshot and does not open its client port; it is started again on its data"
+            "the joiner has its snapshot but does not open its client port; restarting it on its data"
         );
         self.halt().await;
         self.start().await;
     }
 
-    /// A seed whose ids are written down now comes into the open.
+    /// Restarts a seed on its regular client port once its ids are recorded.
     async fn open_seed(&mut self) {
         let private = matches!(&self.phase, Phase::Running(running) if running.private);
         if private && !self.ids_unknown() {
-            tracing::info!("the seed is recorded; it is started again where clients reach it");
+            tracing::info!("the seed is recorded; restarting it on its regular client port");
             self.halt().await;
             self.start().await;
         }
@@ -633,7 +635,7 @@ impl Supervisor {
         self.drain.spawn_until(watch::read_log(volume, start, sender));
     }
 
-    /// Writes what the log says into the record: the ids of a seed, and the high-water mark.
+    /// Updates the record from the log: the ids of a seed, and the high-water mark.
     fn record(&mut self, facts: &wal::WalFacts) {
         let Phase::Running(running) = &mut self.phase else {
             return;
@@ -642,7 +644,7 @@ impl Supervisor {
             return;
         };
         let mut next = incarnation.clone();
-        // From now on `new` is never rendered again for this incarnation.
+        // From now on this incarnation is never started with `--initial-cluster-state new` again.
         next.cluster.get_or_insert(ClusterId(facts.cluster_id));
         next.member.get_or_insert(MemberId(facts.member_id));
         if let Some(mark) = running.watermark.observe(watch::mark(facts), self.clock.now_ms()) {
@@ -692,7 +694,7 @@ impl Supervisor {
     }
 }
 
-/// Device and inode of the folder of the log, if there is a segment in it.
+/// Device and inode of the folder of the log, if it contains a WAL segment.
 fn log_folder(volume: &Volume) -> Option<(u64, u64)> {
     let folder = volume.wal();
     let meta = std::fs::metadata(&folder).ok()?;
@@ -701,7 +703,7 @@ fn log_folder(volume: &Volume) -> Option<(u64, u64)> {
     there.then(|| (meta.dev(), meta.ino()))
 }
 
-/// What an error says of the host.
+/// The reason that the status shows for an error on this host.
 fn trouble(error: &(dyn std::error::Error + 'static)) -> Reason {
     host::trouble(error).unwrap_or_else(|| Reason::new(Code::HostFault).place(chain(error)))
 }

@@ -1,4 +1,4 @@
-//! What the agent asks for. Whatever is promised is on disk before the answer.
+//! Handles the requests of the agent. Everything is on disk before it is acknowledged.
 
 use std::sync::Arc;
 
@@ -17,41 +17,41 @@ use crate::{archive, guard};
 /// The answer to a request.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 
-/// A request, with where its answer goes.
+/// A request, with the channel for its answer.
 #[derive(Debug)]
 pub(crate) enum Request {
     /// Permission for one incarnation to run.
     Grant(Box<Grant>, Answer<MemberReport>),
-    /// How far agents have seen an incarnation.
+    /// The high-water mark that agents report for an incarnation.
     Vouch(guard::Vouched, Answer<MemberReport>),
     /// Stop etcd; archive the directory if a name is given.
     Stop { incarnation: IncarnationId, archive: Option<String>, answer: Answer<MemberReport> },
-    /// Bar an incarnation for ever.
+    /// Fence an incarnation permanently.
     Fence { fenced: Fenced, answer: Answer<MemberReport> },
     /// Read the data directory.
     ReadDir(Answer<MemberReport>),
-    /// The last lines that etcd wrote.
+    /// Return the last lines of etcd's log.
     Logs(usize, Answer<Vec<String>>),
 }
 
-/// Why a request was not done.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// The cluster is born: its seed is not given up for another ballot.
-    #[error("incarnation {0} is a seed that is recorded; it is not given up")]
+    /// The cluster is bootstrapped: its seed is not discarded for another ballot.
+    #[error("incarnation {0} is a recorded seed and cannot be discarded")]
     Seeded(IncarnationId),
-    /// The grant is not taken.
+    /// The grant is refused.
     #[error(transparent)]
     Grant(#[from] grant::Refusal),
-    /// Another incarnation is meant than the one that is here.
+    /// The request is for another incarnation than the one on this volume.
     #[error("incarnation {asked} is not here, {here} is; ask again for that one")]
     OtherIncarnation {
-        /// The one that was named.
+        /// The one in the request.
         asked: IncarnationId,
-        /// The one in the record, or a word for none.
+        /// The one in the record, or `none`.
         here: String,
     },
-    /// The grant is kept, and the start is tried again.
+    /// The grant is stored, and the start is retried.
     #[error("the grant is stored, but etcd could not be started yet: {0}")]
     NotStarted(String),
     /// The directory is in use.
@@ -70,7 +70,7 @@ pub(crate) enum Refusal {
 
 impl Supervisor {
     pub(super) async fn request(&mut self, request: Request) {
-        // Whoever asked may have gone; what was done stays done.
+        // The caller may have disconnected; what was done remains in effect.
         match request {
             Request::Grant(grant, answer) => {
                 let done = self.grant(*grant).await;
@@ -111,7 +111,7 @@ impl Supervisor {
         let old = self.volume.grant()?;
         let fenced = self.volume.fenced()?.iter().any(|fenced| fenced.incarnation == id);
         let same = record.as_ref().is_some_and(|record| record.id == id);
-        // For a new incarnation the directory is empty, or it is refused: only then it is looked at.
+        // A new incarnation requires an empty directory; for a known one the directory need not be read.
         let dir = if same { DirFacts::Empty } else { self.look().await? };
         let present = Present { incarnation: record.as_ref(), grant: old.as_ref(), dir: &dir, fenced };
         let accepted = grant::accept(&self.options, present, grant)?;
@@ -120,12 +120,13 @@ impl Supervisor {
             self.incarnation = Some(incarnation.clone());
         }
         self.volume.write_grant(&accepted.grant)?;
-        tracing::info!(incarnation = %id, kind = ?accepted.grant.kind, "grant taken");
+        tracing::info!(incarnation = %id, kind = ?accepted.grant.kind, "grant accepted");
         match &self.phase {
             Phase::Running(running) if running.options == accepted.grant.settings => {}
-            // Planned by the agent (networking.md 9). The grant is on disk: whoever starts etcd from here on uses it.
+            // The agent has planned this restart (docs/design/rules.md). The grant is on disk, so every later start
+            // uses it.
             Phase::Running(_) => {
-                tracing::info!(incarnation = %id, "etcd is started again with other settings");
+                tracing::info!(incarnation = %id, "restarting etcd with changed settings");
                 self.process = Process::Starting;
                 self.publish();
                 self.halt().await;
@@ -136,7 +137,8 @@ impl Supervisor {
                 self.start().await;
             }
         }
-        // The agent tells the outside that it started, and the guard takes that for proof; so it has to be true.
+        // The agent records outside the volume that the incarnation has started, and the guard relies on that record.
+        // So success is reported only after a start.
         match &self.incarnation {
             Some(record) if record.state < IncarnationState::Started => {
                 Err(Refusal::NotStarted(self.last_words.clone().unwrap_or_default()))
@@ -145,9 +147,9 @@ impl Supervisor {
         }
     }
 
-    /// The agent may have written another peer URL since this supervisor was started. Everything else is as it was: other
-    /// ports or certificates are for the next supervisor. A file that cannot be read changes nothing, and a grant for
-    /// another URL is refused with both URLs in the answer.
+    /// Applies a changed peer URL: the agent may have written it since this supervisor started. All other changes, such
+    /// as other ports or certificates, take effect with the next supervisor. A file that cannot be read changes
+    /// nothing; then a grant for another URL is refused with both URLs in the answer.
     fn follow_address(&mut self) {
         let Ok(now) = Options::load(&self.volume.root().join(FILE)) else { return };
         if (&now.federation, now.uid, &now.slot)
@@ -156,7 +158,7 @@ impl Supervisor {
         {
             return;
         }
-        tracing::info!(from = %self.options.peer_url, to = %now.peer_url, "the slot has another peer URL");
+        tracing::info!(from = %self.options.peer_url, to = %now.peer_url, "the peer URL of the slot has changed");
         let mut options = Options::clone(&self.options);
         options.peer_url = now.peer_url;
         options.ports.peer = now.ports.peer;
@@ -165,7 +167,7 @@ impl Supervisor {
 
     async fn stop(&mut self, id: IncarnationId, archived: Option<&str>) -> Result<(), Refusal> {
         let here = self.volume.incarnation()?;
-        // A directory without any record may be archived under the name that the agent knows it by.
+        // A directory without a record may be archived under the incarnation that the agent names.
         let meant = match &here {
             Some(here) => here.id == id,
             None => archived.is_some(),
@@ -176,7 +178,7 @@ impl Supervisor {
         }
         if let Some(reason) = archived {
             archive::check_reason(reason)?;
-            // Once its ids are written down clients may have written into it: such a seed is never given up.
+            // Once its ids are recorded, clients may have written to it: such a seed is never discarded.
             if reason == "unseeded" && here.as_ref().is_some_and(|here| here.cluster.is_some()) {
                 return Err(Refusal::Seeded(id));
             }
@@ -193,14 +195,14 @@ impl Supervisor {
             DirFacts::Empty | DirFacts::Unreadable(_) => None,
         };
         let member = here.as_ref().and_then(|here| here.member).or(in_dir);
-        // First the promise that it never runs again, then the move: a crash between them leaves a directory that is
-        // refused, and the agent asks again.
+        // The state `Removed` is persisted before the move. After a crash between them the guard refuses the directory,
+        // and the agent repeats the request.
         if let Some(mut record) = here {
             record.state = IncarnationState::Removed;
             self.volume.write_incarnation(&record)?;
             self.incarnation = Some(record);
         }
-        // Neither an old copy nor an interrupted seed is anything to begin with after a disaster.
+        // Only the data of removed members are useful for recovery, not old copies and interrupted seeds.
         if reason == "removed" {
             self.note_end().await?;
         }
@@ -212,7 +214,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Writes beside the data how far their log goes. One that cannot be read goes nowhere.
+    /// Records the last log entry beside the data. Without a readable log nothing is recorded.
     async fn note_end(&self) -> Result<(), Refusal> {
         let log = self.volume.wal();
         let facts = tokio::task::spawn_blocking(move || wal::read(&log).ok().flatten()).await.ok().flatten();
@@ -229,7 +231,7 @@ impl Supervisor {
 
     async fn fence(&mut self, fenced: Fenced) -> Result<(), Refusal> {
         let id = fenced.incarnation;
-        tracing::warn!(incarnation = %id, reason = fenced.reason, "fenced");
+        tracing::warn!(incarnation = %id, reason = fenced.reason, "incarnation fenced");
         self.volume.fence(fenced)?;
         if self.is_here(id) {
             if let Some(record) = &mut self.incarnation
@@ -253,7 +255,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Looks at the data directory without holding up the thread that answers.
+    /// Reads the data directory without blocking the thread that answers requests.
     async fn look(&self) -> Result<DirFacts, Refusal> {
         let volume = self.volume.clone();
         match tokio::task::spawn_blocking(move || guard::look(&volume)).await {

@@ -1,4 +1,4 @@
-//! Looks at a running etcd from the side: does it answer, does its log move on?
+//! Observes the running etcd: whether it answers, and whether its log has new entries.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,32 +13,32 @@ use tokio::sync::mpsc;
 use crate::process::probe;
 use crate::volume::Volume;
 
-/// Until it answers for the first time, and when it does not answer.
+/// Interval between probes while etcd does not answer.
 const SOON: Duration = Duration::from_millis(100);
-/// While it answers.
+/// Interval between probes while it answers.
 const LATER: Duration = Duration::from_secs(2);
-/// How long a client port that is open may take for a handshake.
+/// Timeout of the TLS handshake with an open client port.
 const HANDSHAKE: Duration = Duration::from_millis(400);
-/// One look in so many is at the progress: every ten seconds.
+/// Every fifth probe also reads the progress: every ten seconds.
 const PROGRESS: u32 = 5;
 
-/// What was seen.
+/// An observation.
 #[derive(Debug)]
 pub(super) enum Seen {
     /// etcd answers, or does not.
     Answers(bool),
-    /// How far a joiner is that has not opened its client port before.
+    /// The progress of a joiner whose client port was not open before.
     Joining(joiner::Look),
-    /// Its log went on since the last look.
+    /// Its committed index or its leader has changed since the last reading.
     Moved,
-    /// What its log says.
+    /// The facts in its log.
     Log(WalFacts),
 }
 
-/// What was seen, with the number of the start that it is about.
+/// An observation, with the number of the start that it belongs to.
 pub(super) type Numbered = (u64, Seen);
 
-/// Follows one process until it is told to stop.
+/// Probes one process until the task is aborted.
 pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Numbered>) {
     let mut answered = false;
     let mut before = None;
@@ -52,7 +52,7 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
                 return;
             }
         }
-        // The second look comes soon: it proves what the first one saw of a new term.
+        // The second reading follows soon: it confirms a new term that the first one has found.
         if answers && (round == 1 || round.is_multiple_of(PROGRESS)) {
             let progress = probe::get(address, "/metrics").await.ok().and_then(|text| probe::progress(&text));
             if progress != before {
@@ -67,7 +67,7 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
     }
 }
 
-/// Follows a joiner until its client port is open.
+/// Probes a joiner until its client port is open.
 pub(super) async fn follow_joiner(
     port: ClientPort,
     metrics: SocketAddr,
@@ -90,22 +90,22 @@ pub(super) async fn follow_joiner(
     }
 }
 
-/// Reads the log of the running etcd; a torn end is normal then.
+/// Reads the log of the running etcd, whose last record may be incomplete.
 pub(super) async fn read_log(volume: Volume, start: u64, to: mpsc::Sender<Numbered>) {
     let read = tokio::task::spawn_blocking(move || wal::read(&volume.wal())).await;
     match read {
         Ok(Ok(Some(facts))) => {
-            // A closed channel is the end of the supervisor.
+            // The channel is closed only when the supervisor stops.
             let _ = to.send((start, Seen::Log(facts))).await;
         }
         Ok(Ok(None)) => {}
-        // For example a segment that etcd released while we read; the next look is soon.
+        // For example a WAL segment that etcd deleted during the read. The next attempt follows soon.
         Ok(Err(error)) => tracing::debug!(%error, "cannot read the log of the running etcd"),
-        Err(error) => tracing::debug!(%error, "the look at the log did not end"),
+        Err(error) => tracing::debug!(%error, "the task that reads the log failed"),
     }
 }
 
-/// How far a log proves its member to be: as Status has it, the committed index.
+/// The high-water mark that a log proves: like Status it contains the committed index.
 pub(super) fn mark(facts: &WalFacts) -> Mark {
     Mark { term: Term(facts.term), index: Index(facts.commit) }
 }

@@ -1,4 +1,4 @@
-//! How etcd-backup-restore compresses (backup.md 5).
+//! The compression formats of etcd-backup-restore (docs/design/backup.md).
 
 use std::io::{self, BufRead, Read};
 
@@ -6,21 +6,21 @@ use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use weezl::decode::Decoder;
 use weezl::{BitOrder, LzwStatus};
 
-/// A way to compress.
+/// A compression format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     None,
     /// gzip.
     Gzip,
     /// zlib.
     Zlib,
-    /// LZW as Go has it; not that of Unix `compress`, though the files are named like its.
+    /// LZW as in Go's standard library. It differs from Unix `compress`, although the files have the same suffix.
     Lzw,
 }
 
 impl Codec {
-    /// By the end of a file's name.
+    /// Detects the format from the suffix of a file name.
     pub fn of_suffix(suffix: &str) -> Option<Self> {
         match suffix {
             "" => Some(Self::None),

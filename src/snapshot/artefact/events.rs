@@ -1,4 +1,4 @@
-//! The changes that etcd-backup-restore keeps: events as JSON, with a seal behind it.
+//! Reads incremental backups of etcd-backup-restore: events as JSON, followed by a seal.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -40,7 +40,7 @@ struct KeyValue {
     lease: i64,
 }
 
-/// Lets bytes through and hashes them.
+/// Passes bytes on and hashes them.
 struct Hashed<R> {
     reader: R,
     seal: Rc<RefCell<Seal>>,
@@ -54,7 +54,7 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// Tells the rows that etcd keeps of these events. The seal is seen only at the end: then all rows were told.
+/// Passes the rows that etcd stores for these events to `row`. The seal is verified at the end, after all rows.
 pub(super) fn rows(reader: impl Read, row: Row<'_>) -> Result<(), Error> {
     let seal = Rc::new(RefCell::new(Seal::default()));
     let mut reader = BufReader::new(Hashed { reader, seal: Rc::clone(&seal) });
@@ -69,7 +69,7 @@ pub(super) fn rows(reader: impl Read, row: Row<'_>) -> Result<(), Error> {
             None => Error::Damaged("its events cannot be read"),
         });
     }
-    // What lies behind the list is the seal.
+    // The seal follows the list.
     io::copy(&mut reader, &mut io::sink()).map_err(unwrapped)?;
     drop(reader);
     let seal = Rc::into_inner(seal).map(RefCell::into_inner).unwrap_or_default();
@@ -78,7 +78,7 @@ pub(super) fn rows(reader: impl Read, row: Row<'_>) -> Result<(), Error> {
 
 struct Events<'a> {
     row: Row<'a>,
-    /// The revision and ordinal of the last event.
+    /// The revision of the last event, and its position in that revision.
     last: (u64, u64),
     refused: Option<Error>,
 }

@@ -1,4 +1,4 @@
-//! One file of a backup, whoever wrote it: a full snapshot, or the changes after one.
+//! A backup file of quorate or of another tool: a full snapshot or an incremental backup.
 
 mod codec;
 mod events;
@@ -21,49 +21,49 @@ use crate::inspect::SECTOR;
 use crate::seal::{SEAL, Seal};
 use crate::segment::{Kind, Segment, Sidecar};
 
-/// How a segment of ours begins.
+/// The first bytes of a backup file of quorate.
 const SEGMENT: [u8; 4] = [0x5a, 0x2a, 0x4d, 0x18];
 
-/// Read at once.
+/// Bytes to read at once.
 const CHUNK: usize = 1 << 20;
 
-/// What lies beside the database in a data directory: logs, raft snapshots, and databases that a follower got from its leader.
+/// Other files in a data directory: logs, raft snapshots, and databases that a follower received from its leader.
 const BESIDE: [&str; 3] = [".wal", ".snap", ".snap.db"];
 
-/// Whether a file is there because of a database, and is none by itself.
+/// Whether a file accompanies a database and is not one itself.
 pub fn beside(name: &str) -> bool {
     BESIDE.iter().any(|end| name.ends_with(end))
 }
 
-/// Bytes of a file, from wherever they come.
+/// The bytes of a local or remote file.
 pub type Bytes = Arc<dyn Source + Send + Sync>;
 
-/// Hears of rows: the key and the value as the bucket has them.
+/// Receives rows: the key and the value as stored in the bucket.
 pub type Row<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
 
-/// One file of a backup.
+/// A backup file.
 pub struct Artefact {
-    /// How people know it.
+    /// Its name in messages.
     pub name: String,
     bytes: Bytes,
     form: Form,
 }
 
 enum Form {
-    /// A database as it is, perhaps with its seal.
+    /// A plain database, with or without a seal.
     Database,
-    /// One of ours.
+    /// A backup file of quorate.
     Segment(Box<Segment<Bytes>>),
-    /// A sealed database of etcd-backup-restore, compressed.
+    /// A compressed database of etcd-backup-restore, with a seal.
     Full(Codec),
-    /// Events of etcd-backup-restore, compressed.
+    /// Compressed events of etcd-backup-restore.
     Events(Codec),
-    /// A database that somebody packed, perhaps with other things.
+    /// A compressed or archived database, possibly with other files.
     Packed,
 }
 
 impl Artefact {
-    /// Looks at the first bytes to see what it is.
+    /// Detects the format from the first bytes.
     pub fn open(name: impl Into<String>, bytes: Bytes) -> Result<Self, Error> {
         let name = name.into();
         let head = packed::head(&*bytes)?;
@@ -76,18 +76,18 @@ impl Artefact {
         Ok(Self { name, bytes, form })
     }
 
-    /// A file of etcd-backup-restore: its name says what it is.
+    /// A file of etcd-backup-restore, whose name states the format.
     pub fn foreign(name: &Name, bytes: Bytes) -> Self {
         let form = if name.full { Form::Full(name.codec) } else { Form::Events(name.codec) };
         Self { name: name.text.clone(), bytes, form }
     }
 
-    /// The file itself if it is a bare database, which can be read where it lies.
+    /// The file itself if it is a plain database, which can be read in place.
     pub fn database(&self) -> Option<&Bytes> {
         matches!(self.form, Form::Database).then_some(&self.bytes)
     }
 
-    /// Its parts, if it is one of ours.
+    /// The parts of a backup file of quorate.
     pub fn segment(&self) -> Option<&Segment<Bytes>> {
         match &self.form {
             Form::Segment(segment) => Some(segment),
@@ -95,11 +95,11 @@ impl Artefact {
         }
     }
 
-    /// Writes the database into an empty file, without its seal, which has to fit. Gives whether it had one.
+    /// Writes the database into an empty file, without its seal. Verifies the seal, and returns whether there was one.
     pub fn copy(&self, file: &File) -> Result<bool, Error> {
         let (mut size, mut seal) = (0, Seal::default());
         if let Some(segment) = self.segment().filter(|segment| segment.header().kind == Kind::Full) {
-            // Whoever wrote it looked at the seal, and it has a checksum of its own.
+            // The seal was verified when this file was written, and the file has a checksum of its own.
             let put = |part: &Vec<u8>| {
                 file.write_all_at(part, size)?;
                 size += part.len() as u64;
@@ -129,7 +129,7 @@ impl Artefact {
         Ok(true)
     }
 
-    /// Gives the database and its seal, part by part.
+    /// Passes on the database and its seal, part by part.
     fn content(&self, give: Give<'_, Vec<u8>, Error>) -> Result<(), Error> {
         let whole = Stream { bytes: &*self.bytes, offset: 0, end: self.bytes.size()? };
         let mut content: Box<dyn Read + '_> = match &self.form {
@@ -139,13 +139,13 @@ impl Artefact {
                 return packed::unpack(&*self.bytes, &mut |content| packed::parts(content, give));
             }
             Form::Segment(_) | Form::Events(_) => {
-                return Err(Error::Damaged("it holds changes; a full snapshot was expected"));
+                return Err(Error::Damaged("it contains only changes; a full snapshot was expected"));
             }
         };
         packed::parts(&mut content, give)
     }
 
-    /// Tells each change as a row of the keyspace, in order.
+    /// Passes each change to `row` as a row of the keyspace, in order.
     pub fn rows(&self, row: Row<'_>) -> Result<(), Error> {
         match &self.form {
             Form::Segment(segment) if segment.header().kind == Kind::Delta => segment.rows(row),
@@ -157,18 +157,18 @@ impl Artefact {
         }
     }
 
-    /// What was taken beside the changes.
+    /// What was backed up in addition to the keyspace.
     pub fn sidecar(&self) -> Result<Option<Sidecar>, Error> {
         self.segment().map_or(Ok(None), Segment::sidecar)
     }
 }
 
-/// Our own errors pass through readers that know only those of the operating system.
+/// Unwraps an error of this crate that passed through a reader as an `io::Error`.
 fn unwrapped(error: io::Error) -> Error {
     error.downcast().unwrap_or_else(Error::from)
 }
 
-/// Reads from the begin to the end.
+/// Reads a file from beginning to end.
 struct Stream<'a> {
     bytes: &'a dyn Source,
     offset: u64,

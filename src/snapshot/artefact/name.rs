@@ -1,26 +1,26 @@
-//! Names of files in a bucket of etcd-backup-restore (backup.md 5).
+//! Names of files in a bucket of etcd-backup-restore (docs/design/backup.md).
 
 use super::Codec;
 
-/// What a name says.
+/// The parts of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// The name itself.
+    /// The whole name.
     pub text: String,
-    /// A whole database, or else events.
+    /// A whole database; otherwise events.
     pub full: bool,
     /// The first revision of events; 0 for a database.
     pub first: u64,
-    /// The last revision. A database may hold more.
+    /// The last revision. A database may contain more.
     pub last: u64,
-    /// When it was made, in seconds since 1970.
+    /// Time of creation in seconds since 1970.
     pub created: u64,
-    /// How it is compressed.
+    /// Its compression.
     pub codec: Codec,
 }
 
 impl Name {
-    /// Reads a name; `None` for whatever else lies in such a bucket.
+    /// Parses a name; `None` for other files in such a bucket.
     pub fn parse(text: &str) -> Option<Self> {
         let name = text.strip_suffix(".final").unwrap_or(text);
         let mut parts = name.split('-');

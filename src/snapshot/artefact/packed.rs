@@ -1,4 +1,4 @@
-//! What people and platforms do with a snapshot: they pack it, alone or with other things.
+//! Unpacks snapshots that were compressed or put into an archive with other files.
 
 use std::io::{self, BufReader, Chain, Cursor, Read, Seek, SeekFrom};
 
@@ -8,26 +8,26 @@ use super::{CHUNK, Stream, beside, unwrapped};
 use crate::Error;
 use crate::bolt::Source;
 
-/// So much says what something is: tar has its name at byte 257.
+/// Number of bytes that identify a format: tar has its name at byte 257.
 const HEAD: usize = 512;
 
-/// Packed so often in itself is nobody's snapshot.
+/// How deep packed files may be nested. No real snapshot needs more.
 const DEPTH: u32 = 4;
 
-/// What the first bytes of something say.
+/// A format, detected from the first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A database of etcd, or a segment of ours: whoever reads it sees whether it is whole.
+    /// A database of etcd or a backup file of quorate. Its integrity is checked when it is read.
     Known,
     Gzip,
     Zstd,
     Tar,
     Zip,
-    /// Something else; what, and which command helps.
+    /// Another format: what it is, and which command helps.
     Other(&'static str),
 }
 
-/// What is packed in a way that is not unpacked here, or is no snapshot at all, by its first bytes.
+/// Formats that are not unpacked here, or that contain no snapshot, by their first bytes.
 const OTHERS: [(&[u8], &str); 13] = [
     (b"\xfd7zXZ\0", "it is packed with xz: `xz -dk FILE` unpacks it"),
     (b"BZh", "it is packed with bzip2: `bzip2 -dk FILE` unpacks it"),
@@ -45,7 +45,7 @@ const OTHERS: [(&[u8], &str); 13] = [
 ];
 
 impl Kind {
-    /// What is in a file; `head` are its first bytes, as many as there are up to [`HEAD`].
+    /// Detects the format. `head` contains the first bytes of the file, up to [`HEAD`].
     pub(super) fn of(head: &[u8]) -> Self {
         match head {
             [] => return Self::Other("it is empty"),
@@ -64,7 +64,7 @@ impl Kind {
         if head.iter().all(|byte| *byte == 0) {
             return Self::Other("it begins with zeros only: an incomplete or damaged copy");
         }
-        // A page of a database has zeros in its first bytes.
+        // The first bytes of a database page include zeros.
         if std::str::from_utf8(head.get(..head.len().min(64)).unwrap_or_default())
             .is_ok_and(|text| !text.contains('\0'))
         {
@@ -82,10 +82,10 @@ pub(super) fn head(bytes: &dyn Source) -> Result<Vec<u8>, Error> {
     Ok(head)
 }
 
-/// Hears of what was unpacked.
+/// Receives the unpacked content.
 type Give<'a> = &'a mut dyn FnMut(&mut dyn Read) -> Result<(), Error>;
 
-/// Gives the one snapshot that is packed in a file.
+/// Passes on the one snapshot that is packed in a file.
 pub(super) fn unpack(bytes: &dyn Source, give: Give<'_>) -> Result<(), Error> {
     let mut found = Found { give, snapshots: 0, others: Vec::new() };
     let whole = Stream { bytes, offset: 0, end: bytes.size()? };
@@ -113,7 +113,7 @@ pub(super) fn unpack(bytes: &dyn Source, give: Give<'_>) -> Result<(), Error> {
 struct Found<'a> {
     give: Give<'a>,
     snapshots: usize,
-    /// Some names of what else there is.
+    /// The names of some other files.
     others: Vec<String>,
 }
 
@@ -156,7 +156,7 @@ impl Found<'_> {
                 }
                 (self.give)(&mut { whole })
             }
-            // Packed by itself.
+            // The file itself, not an entry of an archive.
             Kind::Other(what) if name.is_empty() => Err(Error::Other(what.to_owned())),
             _ => {
                 if self.others.len() < 5 {
@@ -168,7 +168,7 @@ impl Found<'_> {
     }
 }
 
-/// A packed file that ends too early or has other bytes than it should.
+/// An error for a packed file that is truncated or changed.
 fn unreadable(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::InvalidData
@@ -194,7 +194,7 @@ impl Seek for Stream<'_> {
     }
 }
 
-/// Reads all of it in parts.
+/// Reads the whole content in parts.
 pub(super) fn parts(
     content: &mut dyn Read,
     give: crate::ahead::Give<'_, Vec<u8>, Error>,

@@ -1,7 +1,7 @@
-//! Changing a database that nobody has open: new pages at its end, and then meta pages that lead to them.
+//! Changes a database that no process has open: appends new pages, and then writes meta pages that refer to them.
 //!
-//! Old pages to which nothing leads any more need no list of free pages: etcd opens its database in a way that finds them.
-//! Until [`Edit::commit`] nothing of it counts. Whoever needs the result to survive a loss of power syncs the file afterwards.
+//! Replaced pages are not added to a list of free pages: etcd opens its database in a mode that finds them. The changes
+//! take effect with [`Edit::commit`]. To survive a loss of power, the caller must sync the file afterwards.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,7 +12,7 @@ use super::leaves::Leaves;
 use super::node::{Behind, Pages, Tree};
 use super::{Db, Error, Meta};
 
-/// The meta pages come first.
+/// Number of meta pages at the beginning.
 const METAS: u64 = 2;
 
 /// Rows of a small bucket.
@@ -23,11 +23,11 @@ pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 pub struct Edit<W> {
     meta: Meta,
     pages: Pages<W>,
-    /// As the top level has them: the first page and a sequence, and perhaps a page.
+    /// The values of the top level: the first page and a sequence, and for a small bucket its page.
     buckets: Rows,
 }
 
-/// A bucket whose end is being written.
+/// The end of a bucket, to which rows are added.
 #[derive(Debug, Default)]
 pub struct Tail {
     tree: Tree,
@@ -35,12 +35,12 @@ pub struct Tail {
 }
 
 impl<'a> Edit<BufWriter<Behind<'a>>> {
-    /// An empty database in an empty file.
+    /// Creates an empty database in an empty file.
     pub fn create(file: &'a File, page_size: u32) -> Self {
         Self::stream(Behind::new(file, METAS * u64::from(page_size)), page_size)
     }
 
-    /// A database that is there.
+    /// Opens an existing database.
     pub fn open(file: &'a File) -> Result<Self, Error> {
         let db = Db::open(file, file.metadata()?.len())?;
         let meta = *db.meta();
@@ -49,7 +49,7 @@ impl<'a> Edit<BufWriter<Behind<'a>>> {
         Ok(Self { meta, pages: Pages::new(end, meta.page_size as usize, meta.high_water), buckets })
     }
 
-    /// The end of a bucket, after the rows that it has.
+    /// Opens the end of a bucket, after its existing rows.
     pub fn tail(&mut self, name: &[u8]) -> Result<Tail, Error> {
         let Some(value) = self.buckets.get(name) else { return Ok(Tail::default()) };
         let sequence = value.get(8..).and_then(|rest| rest.first_chunk()).copied().unwrap_or_default();
@@ -57,7 +57,7 @@ impl<'a> Edit<BufWriter<Behind<'a>>> {
         Ok(Tail { tree: Tree::reopen(&path, &mut self.pages)?, sequence })
     }
 
-    /// Makes it count, and cuts off what lies behind.
+    /// Writes the meta pages, which makes the changes effective, and cuts the file off after the last page.
     pub fn commit(self) -> io::Result<()> {
         let (meta, out) = self.finish()?;
         let file = out.get_ref().file;
@@ -67,7 +67,7 @@ impl<'a> Edit<BufWriter<Behind<'a>>> {
 }
 
 impl Edit<Sink> {
-    /// What [`Edit::stream`] would write, without its bytes: only [`Edit::finish`] is of interest.
+    /// Counts the pages that [`Edit::stream`] would write. Only the result of [`Edit::finish`] matters.
     pub fn plan(page_size: u32) -> Self {
         Self::new(Pages::counted(io::sink(), page_size as usize, METAS))
     }
@@ -79,7 +79,7 @@ impl Edit<Sink> {
 }
 
 impl<W: Write> Edit<W> {
-    /// A new database of which only what follows the meta pages is written: these say how it ends, and so nobody knows them yet.
+    /// Starts a new database without its meta pages: they state where it ends, which is not known yet.
     pub fn stream(out: W, page_size: u32) -> Self {
         Self::new(Pages::new(out, page_size as usize, METAS))
     }
@@ -90,24 +90,24 @@ impl<W: Write> Edit<W> {
         Self { meta, pages, buckets: Rows::new() }
     }
 
-    /// Adds a row, which has to come after all others of the bucket.
+    /// Adds a row, which must come after all others of the bucket.
     pub fn push(&mut self, tail: &mut Tail, key: &[u8], value: &[u8]) -> io::Result<()> {
         tail.tree.row(&mut self.pages, false, key, value)
     }
 
-    /// Ends a leaf before the next row, which might still fit into it: see [`Leaves::begins`].
+    /// Ends a leaf before the next row, even if that one still fits: see [`Leaves::begins`].
     pub fn cut(&mut self, tail: &mut Tail) -> io::Result<()> {
         tail.tree.cut(&mut self.pages, 0)
     }
 
-    /// Makes the bucket what was written.
+    /// Completes a bucket, which replaces its previous content.
     pub fn close(&mut self, name: &[u8], tail: Tail) -> io::Result<()> {
         let root = tail.tree.finish(&mut self.pages)?;
         self.buckets.insert(name.to_vec(), [root.to_le_bytes(), tail.sequence].concat());
         Ok(())
     }
 
-    /// Gives a bucket other rows.
+    /// Replaces the rows of a bucket.
     pub fn replace(&mut self, name: &[u8], rows: &Rows) -> io::Result<()> {
         let mut tail = Tail::default();
         for (key, value) in rows {
@@ -116,7 +116,7 @@ impl<W: Write> Edit<W> {
         self.close(name, tail)
     }
 
-    /// Writes the rest, and says what the meta pages have to say.
+    /// Writes the remaining pages. Returns the content of the meta pages.
     pub fn finish(mut self) -> io::Result<(Meta, W)> {
         let mut top = Tree::default();
         for (name, value) in &self.buckets {

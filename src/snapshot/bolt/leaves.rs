@@ -1,37 +1,37 @@
-//! The leaves of a bucket that is about to be written, planned from its last row back.
+//! Plans the leaves of a bucket before it is written, starting at its last row.
 
 use super::meta::HEADER;
 use super::page::ELEMENT;
 
-/// Leaves that are as full as they can be, the last one first.
+/// Leaves that are as full as possible, the last one first.
 #[derive(Debug)]
 pub struct Leaves {
     page_size: usize,
     full: Vec<Leaf>,
 }
 
-/// There are many: each takes 8 bytes.
+/// There are many leaves, so each takes only 8 bytes.
 #[derive(Debug)]
 struct Leaf {
-    /// Bytes that it needs, which may be more than a page.
+    /// Its size in bytes, which may exceed a page.
     size: u32,
     rows: u16,
-    /// Bytes of its first key.
+    /// Length of its first key in bytes.
     key: u16,
 }
 
 impl Leaves {
-    /// None yet.
+    /// An empty plan.
     pub const fn new(page_size: u32) -> Self {
         Self { page_size: page_size as usize, full: Vec::new() }
     }
 
-    /// Begins anew.
+    /// Discards the plan.
     pub fn clear(&mut self) {
         self.full.clear();
     }
 
-    /// Plans the row before all others. What is too large for a page is told by whoever writes it.
+    /// Adds a row before all others. A row that is too large for a page is reported when it is written.
     pub fn row(&mut self, key: &[u8], value: &[u8]) {
         let more = ELEMENT + key.len() + value.len();
         let size = |size: usize| u32::try_from(size).unwrap_or(u32::MAX);
@@ -44,12 +44,12 @@ impl Leaves {
         }
     }
 
-    /// The length of the first key of each leaf and all that it needs, in order.
+    /// The length of the first key and the total size of each leaf, in order.
     pub(super) fn each(&self) -> impl Iterator<Item = (usize, usize)> {
         self.full.iter().rev().map(|leaf| (leaf.key.into(), leaf.size as usize))
     }
 
-    /// Whether each row, in order, begins a leaf.
+    /// Whether each row, in order, is the first of a leaf.
     pub fn begins(&self) -> impl Iterator<Item = bool> {
         self.full.iter().rev().flat_map(|leaf| (0..leaf.rows).map(|row| row == 0))
     }

@@ -1,37 +1,37 @@
-//! The two meta pages: which tree is the current one.
+//! The two meta pages, which lead to the current tree.
 
 use super::{Error, Source, u32_at, u64_at};
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
-/// The kind of page.
+/// The page type.
 const META: u16 = 4;
-/// Instead of the page of a list: whoever opens the file looks for free pages.
+/// Replaces the page of the free list: a process that opens the file then searches for free pages.
 const NO_FREELIST: u64 = u64::MAX;
-/// The fields before the checksum.
+/// Length of the fields before the checksum.
 const SUMMED: usize = 56;
-/// A meta with its checksum, after the header of its page.
+/// Length of a meta with its checksum, after the page header.
 const LENGTH: usize = 64;
-/// The header of each page.
+/// Length of a page header.
 pub(super) const HEADER: usize = 16;
-/// The size of pages is that of the host that made the file.
+/// Possible page sizes. A file has that of the host that created it.
 const PAGE_SIZES: [u32; 5] = [4096, 8192, 16_384, 32_768, 65_536];
 
-/// What a whole meta page says.
+/// The content of a valid meta page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meta {
-    /// Bytes of a page.
+    /// Page size in bytes.
     pub page_size: u32,
-    /// The page at which the buckets begin.
+    /// The root page of the top level, which contains the buckets.
     pub root: u64,
     /// The first page number that was never used.
     pub high_water: u64,
-    /// The transaction that wrote it; the higher of two is the current one.
+    /// The transaction that wrote it. The meta page with the higher one is current.
     pub txid: u64,
 }
 
 impl Meta {
-    /// The size of pages, by the first bytes of a file; 0 if they are no meta page.
+    /// The page size according to the first bytes of a file; 0 if they are not a meta page.
     pub fn page_size_of(head: &[u8]) -> u32 {
         head.get(HEADER..).and_then(Self::parse).map_or(0, |meta| meta.page_size)
     }
@@ -49,40 +49,40 @@ impl Meta {
         })
     }
 
-    /// The newer one of the two, whatever comes after them.
+    /// The more recent valid meta page. The pages after them are not checked.
     pub fn current(source: &(impl Source + ?Sized)) -> Option<Self> {
         Self::both(source).max_by_key(|meta| meta.txid)
     }
 
-    /// Both, as far as they are whole.
+    /// The valid ones of both meta pages.
     pub fn both(source: &(impl Source + ?Sized)) -> impl Iterator<Item = Self> {
         let at = |page: u32| {
             let mut bytes = [0; LENGTH];
             let offset = u64::from(page) + HEADER as u64;
-            // Too short for a second one: the first one counts.
+            // A source that is too short for the second page only has the first.
             source.read_at(&mut bytes, offset).ok().and_then(|()| Self::parse(&bytes))
         };
         let first = at(0);
-        // Where the second one lies, only the first one knows; if that is torn, every size is tried.
+        // Only the first page states where the second one is. If the first is torn, every page size is tried.
         let sizes = first.map_or_else(|| PAGE_SIZES.to_vec(), |first| vec![first.page_size]);
         let second = sizes.into_iter().find_map(|size| at(size).filter(|meta| meta.page_size == size));
         first.into_iter().chain(second)
     }
 
-    /// The current one of a file with so many bytes of pages.
+    /// The current meta page of a database of `length` bytes.
     pub(super) fn find(source: &impl Source, length: u64) -> Result<Self, Error> {
-        let meta = Self::current(source).ok_or(Error::NoDatabase("it has no whole meta page"))?;
+        let meta = Self::current(source).ok_or(Error::NoDatabase("it has no valid meta page"))?;
         let end = meta.high_water.checked_mul(meta.page_size.into());
         if end.is_none_or(|end| end > length) {
-            return Err(Error::NoDatabase("it is shorter than its meta page says: it was cut off"));
+            return Err(Error::NoDatabase("it is shorter than its meta page states: it was cut off"));
         }
         Ok(meta)
     }
 }
 
 impl Meta {
-    /// Both pages. The second one is a transaction older but leads to the same tree, as in what etcd itself sends: what was there
-    /// before must not come back if the first one is torn one day.
+    /// Returns both pages. The second one is one transaction older but leads to the same tree, as in a snapshot from
+    /// etcd. If the first one is torn later, previous data must not reappear.
     pub(crate) fn pages(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(2 * self.page_size as usize);
         for page in 0..2_u64 {

@@ -1,8 +1,8 @@
-//! bbolt's file, in which etcd keeps its data (backup.md 1.2).
+//! Reads and writes bbolt's file format, in which etcd stores its data (docs/design/etcd.md).
 //!
-//! The reader believes nothing: each offset, length, count and page number is checked before it is used, no page is read twice,
-//! and memory does not grow with the file. It reads with `pread`; a mapped file would count as memory, and a truncated one would
-//! end the process.
+//! No file is trusted: each offset, length, count and page number is checked before it is used, no page is read twice,
+//! and memory does not grow with the file. Files are read with `pread`: a mapped file would count as memory, and a
+//! truncated one would end the process.
 
 mod edit;
 mod leaves;
@@ -24,16 +24,16 @@ pub use tree::{Bucket, Db};
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refuses.
+    /// The operating system returned an error.
     #[error("it cannot be read")]
     Io(#[from] io::Error),
-    /// Neither of the two meta pages is whole.
-    #[error("it is no database of etcd: {0}")]
+    /// Neither of the two meta pages is valid.
+    #[error("it is not an etcd database: {0}")]
     NoDatabase(&'static str),
-    /// A page says what cannot be.
+    /// A page contains something impossible.
     #[error("page {page} is damaged: {damage}")]
     Damaged {
-        /// Which one.
+        /// The page number.
         page: u64,
         /// What is wrong with it.
         damage: Damage,
@@ -43,43 +43,43 @@ pub enum Error {
 /// What is wrong with a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Its number is beyond the end, or the page is cut off.
+    /// Its number is beyond the end of the file, or it is cut off.
     #[error("it lies beyond the end")]
     Beyond,
-    /// Another page is written there.
-    #[error("it says that it is another page")]
+    /// Its header has another page number.
+    #[error("its header has another page number")]
     OtherId,
     /// It is neither a branch nor a leaf.
     #[error("it is neither a branch nor a leaf")]
     Kind,
-    /// Two places of the tree lead to it.
+    /// Two references lead to it.
     #[error("two places lead to it")]
     Twice,
-    /// An element lies outside.
+    /// An element is outside of the page.
     #[error("an element lies outside of it")]
     Element,
-    /// It has no element.
+    /// It has no elements.
     #[error("it is empty")]
     Empty,
     /// Its keys do not ascend.
     #[error("its keys do not ascend")]
     Order,
-    /// The branch above names another first key.
-    #[error("it begins with another key than the branch above it says")]
+    /// Its first key differs from the one in the branch above.
+    #[error("its first key differs from the one in the branch above it")]
     FirstKey,
-    /// No tree of etcd is so deep.
+    /// The tree is deeper than any tree of etcd.
     #[error("the tree is too deep")]
     Depth,
     /// A bucket or a row is not what etcd writes.
-    #[error("it holds what etcd does not write: {0}")]
+    #[error("it contains data that etcd does not write: {0}")]
     Content(&'static str),
 }
 
-/// Where the bytes come from. Several threads may read at once.
+/// A source of bytes. Several threads may read at the same time.
 pub trait Source: Sync {
-    /// Fills the buffer from an offset; too few bytes are an error.
+    /// Fills the buffer from an offset. Too few bytes are an error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// How many bytes there are.
+    /// Size in bytes.
     fn size(&self) -> io::Result<u64>;
 }
 

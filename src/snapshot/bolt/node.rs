@@ -1,7 +1,7 @@
-//! Pages that are being written, and the tree above them.
+//! Writes pages and the tree above them.
 //!
-//! Rows come in order, and so the pages of a tree follow one another in the file: the disk sees one stream, and no page is
-//! touched twice.
+//! Rows arrive in order, so the pages of a tree follow one another in the file. The disk gets one sequential stream,
+//! and no page is written twice.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Sink, Write};
@@ -10,25 +10,25 @@ use std::os::unix::fs::FileExt as _;
 use super::meta::HEADER;
 use super::page::{BRANCH, ELEMENT, LEAF, Page};
 
-/// Written at once.
+/// Bytes to write at once.
 const CHUNK: usize = 1 << 20;
 
-/// Pages that follow one another.
+/// Consecutive pages.
 #[derive(Debug)]
 pub(super) struct Pages<W> {
     pub(super) out: W,
     pub(super) size: usize,
-    /// The number of the next one.
+    /// The number of the next page.
     pub(super) next: u64,
-    /// They are only counted.
+    /// Pages are only counted, not written.
     counted: bool,
-    /// The begin of a page, before its keys and values.
+    /// The beginning of a page, before its keys and values.
     head: Vec<u8>,
-    /// Nothing but zeros, to fill a page.
+    /// Zeros that fill a page.
     rest: Vec<u8>,
 }
 
-/// A file from some place on.
+/// Writes to a file from an offset on.
 #[derive(Debug)]
 pub struct Behind<'a> {
     pub(super) file: &'a File,
@@ -57,9 +57,9 @@ impl Write for Behind<'_> {
 #[derive(Debug, Default)]
 struct Node {
     elements: Vec<Element>,
-    /// Keys and values; only keys if the pages are only counted.
+    /// Keys and values; only keys if pages are just counted.
     data: Vec<u8>,
-    /// Bytes of keys and values.
+    /// Size of all keys and values in bytes.
     length: usize,
 }
 
@@ -83,7 +83,7 @@ impl<W: Write> Pages<W> {
         Self { out, size, next, counted: false, head: Vec::new(), rest: vec![0; size] }
     }
 
-    /// Pages that are counted and not written.
+    /// Counts pages without writing them.
     pub(super) const fn counted(out: W, size: usize, next: u64) -> Self {
         Self { out, size, next, counted: true, head: Vec::new(), rest: Vec::new() }
     }
@@ -104,7 +104,7 @@ impl<W: Write> Pages<W> {
         out.extend(if leaf { LEAF } else { BRANCH }.to_le_bytes());
         out.extend(count.to_le_bytes());
         out.extend(number(pages - 1)?.to_le_bytes());
-        // Places count from the element that names them.
+        // Offsets are relative to the element that contains them.
         let mut place = node.elements.len() * ELEMENT;
         for Element { word, key, value } in &node.elements {
             if leaf {
@@ -151,7 +151,7 @@ impl Node {
         self.data.get(..length).unwrap_or_default().to_vec()
     }
 
-    /// Takes the last child of a branch away.
+    /// Removes the last child of a branch.
     fn without_last(&mut self) -> Option<(Element, Vec<u8>)> {
         let last = self.elements.pop()?;
         let key = self.data.split_off(self.data.len() - last.key);
@@ -161,7 +161,8 @@ impl Node {
 }
 
 impl Tree {
-    /// The tree that ends with these pages, root first. They are written anew; what lies left of them stays.
+    /// Opens a tree at its right edge, given the last page of each level, the root first. These pages are written
+    /// again; all others stay.
     pub(super) fn reopen(path: &[Page], pages: &mut Pages<impl Write>) -> io::Result<Self> {
         let mut tree = Self { levels: path.iter().map(|_| Node::default()).collect() };
         for (level, page) in path.iter().rev().enumerate().rev() {
@@ -202,7 +203,7 @@ impl Tree {
             self.levels.resize_with(level + 1, Node::default);
         }
         let leaf = level == 0;
-        // A branch is written without its last child, and one with a single child would be no branch.
+        // A branch is written without its last child, and must keep at least two children.
         let least = if leaf { 1 } else { 3 };
         let full = |node: &Node| {
             node.elements.len() >= least && node.size() + ELEMENT + key.len() + value.len() > pages.size
@@ -216,14 +217,14 @@ impl Tree {
         Ok(())
     }
 
-    /// Counts a leaf with rows that come later: the length of its first key, and all that it needs.
+    /// Counts a planned leaf, given the length of its first key and its total size.
     pub(super) fn leaf(&mut self, pages: &mut Pages<Sink>, key: usize, size: usize) -> io::Result<()> {
         self.cut(pages, 0)?;
         if self.levels.is_empty() {
             self.levels.push(Node::default());
         }
         if let Some(node) = self.levels.first_mut() {
-            // As one row that is as long as all of them.
+            // A single element stands for all rows.
             node.elements.push(Element { word: 0, key, value: 0 });
             node.data.resize(key, 0);
             node.length = size - HEADER - ELEMENT;
@@ -231,7 +232,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes the last page of a level, and begins the next one.
+    /// Writes the last page of a level and starts the next one.
     pub(super) fn cut(&mut self, pages: &mut Pages<impl Write>, level: usize) -> io::Result<()> {
         let some = self.levels.get_mut(level).filter(|node| !node.elements.is_empty());
         let (leaf, Some(node)) = (level == 0, some) else { return Ok(()) };
@@ -244,11 +245,11 @@ impl Tree {
         self.push(pages, level + 1, id, &first, &[])
     }
 
-    /// Writes what is left, and gives the root.
+    /// Writes the remaining pages. Returns the root.
     pub(super) fn finish(mut self, pages: &mut Pages<impl Write>) -> io::Result<u64> {
         let mut level = 0;
         loop {
-            // Without any row it is one empty leaf.
+            // A tree without rows is one empty leaf.
             let (empty, top) = (Node::default(), level + 1 >= self.levels.len());
             let node = self.levels.get(level).unwrap_or(&empty);
             if let ([only], true) = (node.elements.as_slice(), top && level > 0) {

@@ -5,16 +5,16 @@ use super::{Damage, Error, Meta, Source, u16_at, u32_at, u64_at};
 
 pub(super) const BRANCH: u16 = 1;
 pub(super) const LEAF: u16 = 2;
-/// The length of an element, of both kinds.
+/// Size of an element of a branch or a leaf.
 pub(super) const ELEMENT: usize = 16;
 
-/// A page with those that belong to it.
+/// A page with its overflow pages.
 #[derive(Debug)]
 pub(super) struct Page<B = Vec<u8>> {
     pub(super) leaf: bool,
-    /// How many elements it has.
+    /// Number of elements.
     pub(super) count: usize,
-    /// How many more pages it takes.
+    /// Number of overflow pages.
     pub(super) overflow: u64,
     bytes: B,
 }
@@ -27,13 +27,13 @@ pub(super) struct Leaf<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// Whether a tree may have this page: the first two are the metas.
+/// Whether a tree may refer to this page: the first two are the meta pages.
 pub(super) const fn exists(meta: &Meta, id: u64) -> bool {
     id >= 2 && id < meta.high_water
 }
 
-/// Reads pages that exist to a place in the buffer, and gives where they end there. The buffer only grows: making room that was there
-/// before takes longer than some reads.
+/// Reads existing pages into the buffer from a position on. Returns the position after them. The buffer never shrinks:
+/// filling it with zeros again takes longer than some reads.
 pub(super) fn load(
     source: &impl Source,
     meta: &Meta,
@@ -51,13 +51,13 @@ pub(super) fn load(
     Ok(end)
 }
 
-/// How many pages belong together, by the begin of the first one.
+/// The number of pages that belong together, according to the header of the first one.
 pub(super) fn together(bytes: &[u8], meta: &Meta, id: u64) -> Result<u64, Error> {
     if u64_at(bytes, 0) != Some(id) {
         return Err(Damage::OtherId.at(id));
     }
     let overflow = Page::parse(bytes).map_err(|damage| damage.at(id))?.overflow;
-    // No more than the file has.
+    // Not more than the file has.
     if overflow < meta.high_water - id { Ok(overflow + 1) } else { Err(Damage::Beyond.at(id)) }
 }
 
@@ -78,7 +78,7 @@ impl Page {
 }
 
 impl<B: AsRef<[u8]>> Page<B> {
-    /// A page in memory: a small bucket lies in the leaf that names it.
+    /// Parses a page in memory. The page of a small bucket is part of the leaf that contains the bucket.
     pub(super) fn parse(bytes: B) -> Result<Self, Damage> {
         let head = bytes.as_ref();
         let head = || Some((u16_at(head, 8)?, u16_at(head, 10)?, u32_at(head, 12)?));
@@ -107,7 +107,7 @@ impl<B: AsRef<[u8]>> Page<B> {
         Some(Leaf { bucket: flags == 1, key, value })
     }
 
-    /// Places count from the element that names them.
+    /// Offsets are relative to the element that contains them.
     fn slice(&self, element: usize, place: u32, length: u32) -> Option<&[u8]> {
         let begin = element.checked_add(place as usize)?;
         self.bytes.as_ref().get(begin..begin.checked_add(length as usize)?)

@@ -1,4 +1,4 @@
-//! A file made by hand, and what can be wrong with it.
+//! A database built by hand, and how damage in it is reported.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn page(id: u64, flags: u16, count: u16, body: &[u8]) -> Vec<u8> {
     page
 }
 
-/// A leaf; of each element: whether it is a bucket, its key and its value.
+/// A leaf with these elements: whether it is a bucket, the key and the value.
 fn leaf(id: u64, elements: &[(bool, &[u8], &[u8])]) -> Vec<u8> {
     let (mut heads, mut data) = (Vec::new(), Vec::new());
     for (number, (bucket, key, value)) in elements.iter().enumerate() {

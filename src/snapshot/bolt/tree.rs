@@ -1,4 +1,4 @@
-//! The trees of a file: the buckets, and the rows of each in order.
+//! Reads the trees of a file: the buckets, and the rows of each in order.
 
 use std::mem;
 use std::ops::Range;
@@ -7,13 +7,13 @@ use super::page::{Page, exists, load, together};
 use super::{Damage, Error, Meta, Source, u64_at};
 use crate::ahead::{Give, ahead};
 
-/// Deeper than the tree of any file that a disk can hold.
+/// Maximum depth, which no file that fits on a disk reaches.
 const DEPTH: usize = 32;
-/// Where the page of a small bucket begins in its value.
+/// Offset of the page of a small bucket in its value.
 const INLINE: usize = 16;
-/// Bytes of leaves that are read before they are looked at.
+/// Bytes of leaves to read before they are processed.
 const AHEAD: usize = 1 << 20;
-/// Pages that lie no further apart are read at once: what lies between them are most often the later parts of large values.
+/// Pages within this distance are read at once: between them are mostly overflow pages of large values.
 const NEAR: u64 = 16;
 
 /// A database that is not changed while it is read.
@@ -28,18 +28,18 @@ pub struct Db<S> {
 pub struct Bucket {
     /// Its name.
     pub name: Vec<u8>,
-    /// As the leaf above has it: the first page and a sequence, and the rows themselves if they are few.
+    /// Its value in the leaf above: the first page and a sequence, and for a small bucket the rows themselves.
     pub(super) value: Vec<u8>,
 }
 
-/// Leaves that are looked at together.
+/// Leaves that are processed together.
 #[derive(Debug, Default)]
 struct Leaves {
-    /// More than what is in it now, if it was used before.
+    /// A reused buffer, which may be longer than its content.
     bytes: Vec<u8>,
-    /// How much is in it now.
+    /// Length of the content.
     filled: usize,
-    /// The number of each, and where it lies in the bytes.
+    /// The page number of each leaf, and its range in `bytes`.
     places: Vec<(u64, Range<usize>)>,
 }
 
@@ -48,27 +48,28 @@ struct Walk<'a, S> {
     db: &'a Db<S>,
     /// From the last row to the first one.
     back: bool,
-    /// Pages with nothing but rows before this key are left out, on the way forward.
+    /// On the way forward, pages that only have rows before this key are skipped.
     from: &'a [u8],
-    /// Pages that it has read, one bit for each.
+    /// Pages that were read, one bit for each.
     seen: Vec<u64>,
 }
 
-/// Looks at the rows of one tree.
+/// Passes on the rows of one tree and checks their order.
 struct InOrder {
     back: bool,
-    /// The key before.
+    /// The previous key.
     last: Option<Vec<u8>>,
 }
 
 impl<S: Source> Db<S> {
-    /// Opens what `length` bytes at the begin of the source hold: a snapshot ends with a checksum that is none of bbolt's.
+    /// Opens the database in the first `length` bytes of the source: the checksum after it in a snapshot is not part of
+    /// bbolt's format.
     pub fn open(source: S, length: u64) -> Result<Self, Error> {
         let meta = Meta::find(&source, length)?;
         Ok(Self { source, meta })
     }
 
-    /// The same with a meta page that is known.
+    /// Opens a database whose meta page is known.
     pub(super) const fn at(source: S, meta: Meta) -> Self {
         Self { source, meta }
     }
@@ -91,7 +92,7 @@ impl<S: Source> Db<S> {
         Ok(buckets)
     }
 
-    /// Tells each row of a bucket, in order.
+    /// Passes each row of a bucket to `row`, in order.
     pub fn rows<E: From<Error>>(
         &self,
         bucket: &Bucket,
@@ -100,7 +101,7 @@ impl<S: Source> Db<S> {
         self.walk(bucket, false, b"", row)
     }
 
-    /// Tells each row of a bucket from a key on, in order; what comes before is not read.
+    /// Passes each row of a bucket from a key on to `row`, in order. Pages before it are not read.
     pub fn rows_from<E: From<Error>>(
         &self,
         bucket: &Bucket,
@@ -110,7 +111,7 @@ impl<S: Source> Db<S> {
         self.walk(bucket, false, from, |key, value| if key < from { Ok(()) } else { row(key, value) })
     }
 
-    /// Tells each row of a bucket, the last one first.
+    /// Passes each row of a bucket to `row`, the last one first.
     pub fn rows_back<E: From<Error>>(
         &self,
         bucket: &Bucket,
@@ -139,7 +140,7 @@ impl<S: Source> Db<S> {
         InOrder { back, last: None }.leaf(self.meta.root, &self.inline(&bucket.value)?, &mut plain)
     }
 
-    /// Another thread reads the pages while the rows are looked at; a single page is not worth one.
+    /// Another thread reads the pages while the rows are processed. A single page does not need one.
     fn tree<E: From<Error>>(
         &self,
         root: u64,
@@ -169,7 +170,7 @@ impl<S: Source> Db<S> {
         )
     }
 
-    /// The page that lies in the value of a small bucket.
+    /// The page inside the value of a small bucket.
     fn inline(&self, value: &[u8]) -> Result<Page, Error> {
         let page = Page::parse(value.get(INLINE..).unwrap_or_default().to_vec());
         let leaf = page.and_then(|page| if page.leaf { Ok(page) } else { Err(Damage::Kind) });
@@ -210,13 +211,14 @@ impl Damage {
     }
 }
 
-/// The numbers of so many elements, in the order of a walk.
+/// The numbers of `count` elements in the order of a walk.
 fn order(back: bool, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |number| if back { count - 1 - number } else { number })
 }
 
 impl Leaves {
-    /// Finds all of a page of which the begin lies at a place among bytes that end somewhere; what is missing is read.
+    /// Finds a page with its overflow pages. It starts at `begin`, and the bytes up to `end` were read; if that is not
+    /// all of it, the page is read again as a whole.
     fn whole(
         &mut self,
         db: &Db<impl Source>,
@@ -234,10 +236,10 @@ impl Leaves {
         Ok(begin..self.filled)
     }
 
-    /// Gives them to whoever looks at them.
+    /// Passes the leaves on to be processed.
     fn full(&mut self, give: Give<'_, Self, Error>) -> Result<(), Error> {
         let used = give(mem::take(self))?;
-        // After a very large value it would stay that large.
+        // A buffer that grew for a very large value is discarded.
         if used.bytes.capacity() <= 2 * AHEAD {
             *self = used;
             self.filled = 0;
@@ -248,7 +250,7 @@ impl Leaves {
 }
 
 impl<S: Source> Walk<'_, S> {
-    /// Takes note of a page and those that belong to it; `first` is the key with which the branch above says that it begins.
+    /// Marks a page and its overflow pages as read, and checks its first key. `first` is that key in the branch above.
     fn enter(&mut self, id: u64, page: &Page<impl AsRef<[u8]>>, first: Option<&[u8]>) -> Result<(), Error> {
         for part in id..=id + page.overflow {
             // Below the high-water mark, and so within the file.
@@ -264,7 +266,7 @@ impl<S: Source> Walk<'_, S> {
         }
         let begins = if page.leaf { page.leaf(0).map(|leaf| leaf.key) } else { page.branch(0).map(|b| b.0) };
         match begins {
-            // Only the root of an empty bucket has nothing in it.
+            // Only the root of an empty bucket may be empty.
             _ if page.count == 0 && !(page.leaf && first.is_none()) => Err(Damage::Empty.at(id)),
             None if page.count > 0 => Err(Damage::Element.at(id)),
             _ if first.is_some() && begins != first => Err(Damage::FirstKey.at(id)),
@@ -272,7 +274,7 @@ impl<S: Source> Walk<'_, S> {
         }
     }
 
-    /// Gives the leaves below a branch, many at a time.
+    /// Passes on the leaves below a branch, many at a time.
     fn below(
         &mut self,
         id: u64,
@@ -295,7 +297,7 @@ impl<S: Source> Walk<'_, S> {
             }
             children.push((key, child));
         }
-        // Branches do not lie beside one another.
+        // Branches are read one by one, because they are not next to each other.
         let (mut next, mut near) = (0, NEAR);
         while let Some(rest) = children.get(next..).filter(|rest| !rest.is_empty()) {
             let (count, pages) = close(rest, near, AHEAD as u64 / u64::from(db.meta.page_size));
@@ -327,8 +329,8 @@ impl<S: Source> Walk<'_, S> {
     }
 }
 
-/// How many of these children, from the first one on, lie so near to one another that they are read at once, and the pages from
-/// the lowest to the highest of them.
+/// How many of these children, from the first one on, are close enough to be read at once, and the pages from the
+/// lowest to the highest of them.
 fn close(children: &[(&[u8], u64)], near: u64, most: u64) -> (usize, Range<u64>) {
     let mut ids = children.iter().map(|(_, id)| *id);
     let mut last = ids.next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Any bytes for every parser: `make fuzz`. What they do with damaged real files is in tests/hostile.rs.
+//! Feeds arbitrary bytes to every parser: `make fuzz`. tests/hostile.rs covers damaged real files.
 
 #![no_main]
 

@@ -1,24 +1,24 @@
-//! All that a database holds, read once.
+//! Summarises all data of a database in one read.
 
 use super::{Hashing, Row, damaged, name};
 use crate::bolt::{Bucket, Db, Error, Source};
 
-/// Who may do what. It belongs to the data, for a member that knows other users applies other requests.
+/// The buckets of users and roles. They belong to the data: members with different users apply different requests.
 const RIGHTS: [&[u8]; 3] = [name::AUTH, name::USERS, b"authRoles"];
 
-/// What every page of a database was read for.
+/// A summary of a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// The same for databases with the same keys and revisions, leases, users and roles, whichever members had them.
+    /// Equal for databases with the same keys, revisions, leases, users and roles, whatever their members.
     pub checksum: u32,
-    /// Bytes of all rows.
+    /// Size of all rows in bytes.
     pub size: u64,
-    /// Who may log in, if etcd asks for that.
+    /// All users, if authentication is enabled.
     pub users: Vec<String>,
 }
 
 impl Contents {
-    /// Reads all of a database. A hash on its way sees the rows, too.
+    /// Reads a whole database. Also passes each row of the keyspace to `hashing`.
     pub(crate) fn read<S: Source>(
         db: &Db<S>,
         buckets: &[Bucket],
@@ -37,7 +37,7 @@ impl Contents {
                     }
                     found.see(key, value);
                 } else if of == name::LEASE {
-                    // Which leases there are decides what a later write with one of them does; how long they live does not.
+                    // Which leases exist decides the result of a later write that uses one; their TTLs do not.
                     found.see(key, &[]);
                 } else if RIGHTS.contains(&of) {
                     found.see(key, value);
@@ -68,7 +68,7 @@ mod tests {
 
     type Other<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
-    /// Of a database with these changes of keys, and with rows of other buckets.
+    /// The summary of a database with these changes of keys and these rows in other buckets.
     fn contents(changes: &[(&str, u64, &str)], others: &[Other<'_>]) -> Contents {
         let file = tempfile::tempfile().unwrap();
         let mut edit = Edit::create(&file, 4096);

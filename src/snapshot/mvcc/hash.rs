@@ -1,21 +1,21 @@
-//! HashKV as a live etcd computes it, from a file (backup.md 1.5): the proof that data are the same.
+//! Computes HashKV from a file like a live etcd (docs/design/etcd.md), to prove that data are the same.
 
 use super::newest::Superseded;
 use super::{Compaction, Row, bucket, damaged, name};
 use crate::bolt::{Bucket, Db, Error, Source};
 
-/// A hash of all data up to a revision; it compares only with one of the same pair of revisions.
+/// A hash of all data up to a revision. It is comparable only with a hash for the same two revisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
     /// The hash.
     pub hash: u32,
-    /// Up to which revision.
+    /// The last revision that it includes.
     pub revision: u64,
-    /// From where on every revision counts, not only the newest one of each key; −1 if nothing was ever compacted.
+    /// The compact revision: before it only the most recent row of each key counts. −1 if never compacted.
     pub compact_revision: i64,
 }
 
-/// The hash at a revision, which must not be a compacted one.
+/// HashKV at a revision, which must not be compacted.
 pub fn hash_kv<S: Source>(
     db: &Db<S>,
     buckets: &[Bucket],
@@ -32,16 +32,15 @@ pub fn hash_kv<S: Source>(
     Ok(hashing.hash)
 }
 
-/// A hash on its way: it has to see every row of the keyspace, in order.
+/// A hash that is being computed. It needs every row of the keyspace, in order.
 pub(crate) struct Hashing {
-    /// What it is when all rows were seen.
+    /// The result, after all rows were added.
     pub(crate) hash: HashKv,
     superseded: Superseded,
     number: u64,
 }
 
 impl Hashing {
-    /// Begins one.
     pub(crate) fn new<S: Source>(
         db: &Db<S>,
         buckets: &[Bucket],
@@ -57,11 +56,11 @@ impl Hashing {
         Ok(Self { hash, superseded, number: 0 })
     }
 
-    /// Sees the next row.
+    /// Adds the next row.
     pub(crate) fn row(&mut self, key: &[u8], value: &[u8], row: &Row<'_>) {
         let (main, number) = (row.revision.main, self.number);
         let compacted = u64::try_from(self.hash.compact_revision).unwrap_or(0);
-        // etcd leaves this rule out if no key lives any more.
+        // etcd skips this rule if all keys are deleted.
         let released =
             main <= compacted && self.superseded.living && (row.tombstone || self.superseded.has(number));
         self.number += 1;

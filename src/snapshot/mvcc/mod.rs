@@ -1,4 +1,4 @@
-//! What etcd keeps in its buckets: every revision of every key, and how far they were compacted (backup.md 1.3 to 1.5).
+//! The contents of etcd's buckets: every revision of every key, and the compaction state (docs/design/etcd.md).
 
 mod contents;
 mod hash;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use crate::bolt::{Bucket, Damage, Db, Error, Rows, Source};
 use crate::proto;
 
-/// The buckets that matter here.
+/// The names of the buckets that are used here.
 pub(crate) mod name {
     pub(crate) const KEY: &[u8] = b"key";
     pub(crate) const META: &[u8] = b"meta";
@@ -28,22 +28,22 @@ pub(crate) mod name {
     pub(crate) const ALARM: &[u8] = b"alarm";
 }
 
-/// How far the revisions were compacted.
+/// The compaction state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Compaction {
-    /// The last one that was asked for.
+    /// The last requested compaction.
     pub scheduled: Option<u64>,
-    /// The last one that is done.
+    /// The last completed compaction.
     pub finished: Option<u64>,
 }
 
 impl Compaction {
-    /// Done up to a revision.
+    /// A completed compaction at a revision.
     pub const fn at(revision: u64) -> Self {
         Self { scheduled: Some(revision), finished: Some(revision) }
     }
 
-    /// Writes it among the rows of the bucket `meta`.
+    /// Writes the state into the rows of the bucket `meta`.
     pub(crate) fn write(&self, meta: &mut Rows) {
         for (name, revision) in
             [("scheduledCompactRev", self.scheduled), ("finishedCompactRev", self.finished)]
@@ -54,7 +54,7 @@ impl Compaction {
         }
     }
 
-    /// The compact revision of an etcd with these data, as its API gives it: −1 if there never was one.
+    /// The compact revision that etcd's API reports for these data: −1 if nothing was ever compacted.
     pub fn revision(&self) -> i64 {
         let last = self.scheduled.max(self.finished);
         last.and_then(|revision| i64::try_from(revision).ok()).unwrap_or(-1)
@@ -66,7 +66,7 @@ pub(crate) fn bucket<'a>(buckets: &'a [Bucket], name: &[u8]) -> Option<&'a Bucke
     buckets.iter().find(|bucket| bucket.name == name)
 }
 
-/// Reads how far the revisions were compacted.
+/// Reads the compaction state.
 pub fn compaction<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<Compaction, Error> {
     let mut found = Compaction::default();
     let Some(meta) = bucket(buckets, name::META) else { return Ok(found) };
@@ -82,7 +82,7 @@ pub fn compaction<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<Compactio
     Ok(found)
 }
 
-/// The revision that an etcd with these data begins with. Without any data it is 1.
+/// The revision at which an etcd with these data starts: 1 for an empty database.
 pub fn revision<S: Source>(db: &Db<S>, buckets: &[Bucket], compaction: Compaction) -> Result<u64, Error> {
     let last = bucket(buckets, name::KEY).map_or(Ok(None), |keys| db.last_key(keys))?;
     let last = last.map(|key| Revision::parse(&key)).transpose().map_err(|what| damaged(db, what))?;
@@ -90,7 +90,7 @@ pub fn revision<S: Source>(db: &Db<S>, buckets: &[Bucket], compaction: Compactio
     Ok(last.map_or(1, |last| last.main).max(compacted))
 }
 
-/// Tells every row that was written after a revision, in order; etcd must not have been compacted up to there.
+/// Passes each row after a revision to `row`, in order. etcd must not have been compacted beyond this revision.
 pub fn after<S: Source, E: From<Error>>(
     db: &Db<S>,
     buckets: &[Bucket],
@@ -101,7 +101,7 @@ pub fn after<S: Source, E: From<Error>>(
     bucket(buckets, name::KEY).map_or(Ok(()), |keys| db.rows_from(keys, &first, row))
 }
 
-/// For how many seconds each lease was granted.
+/// Reads the id and the TTL in seconds of each lease.
 pub fn leases<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<BTreeMap<i64, i64>, Error> {
     let lease = |value: &Vec<u8>| {
         let [id, ttl] = proto::numbers(value, true).map_err(|what| damaged(db, what))?;
@@ -121,7 +121,7 @@ pub(crate) fn rows<S: Source>(db: &Db<S>, buckets: &[Bucket], name: &[u8]) -> Re
     Ok(rows)
 }
 
-/// Something that etcd does not write. The page is that of the buckets: a row does not say where it lies.
+/// An error for content that etcd does not write. It names the root page, because the page of a row is not known here.
 pub(crate) fn damaged<S: Source>(db: &Db<S>, what: &'static str) -> Error {
     Error::Damaged { page: db.meta().root, damage: Damage::Content(what) }
 }

@@ -1,8 +1,8 @@
-//! Which rows are superseded by a later one of the same key, in bounded memory.
+//! Finds the rows that a later row of the same key supersedes, in bounded memory.
 //!
-//! The rows are read from the last one back: whichever row of a key comes first is the newest. Of each key only two keyed hashes
-//! are kept, since keys are untrusted and a collision would lose a living one. Where there are more keys than may be
-//! remembered, half of them wait for another pass.
+//! The rows are read backwards: the first row of a key to appear is its most recent one. Only two keyed hashes are kept
+//! of each key: keys are untrusted, and a collision would delete a live one. If there are too many keys to remember,
+//! half of them are left for another pass.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher, RandomState};
@@ -10,10 +10,10 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher, RandomState}
 use super::{Row, damaged};
 use crate::bolt::{Bucket, Db, Error, Source};
 
-/// How many keys are remembered at once, in 36 MB: as many as fit into the table before it doubles.
+/// Number of keys to remember at once, in 36 MB: as many as fit into the table before it doubles.
 const ROOM: usize = (1 << 21) / 8 * 7;
 
-/// A key by two hashes of it.
+/// Two hashes of a key.
 #[derive(Debug, PartialEq, Eq)]
 struct Place([u64; 2]);
 
@@ -23,7 +23,7 @@ impl Hash for Place {
     }
 }
 
-/// Hashes are not hashed again.
+/// A hasher for values that are hashes already.
 #[derive(Debug, Default)]
 struct Same(u64);
 
@@ -39,8 +39,8 @@ impl Hasher for Same {
     }
 }
 
-/// Hears of each row, the last one first: how many came before it, its value, and whether there is a newer one. All of them may come
-/// several times over; the last time it is true.
+/// Receives each row, the last one first: the number of rows after it, the row, its key and value, and whether a later
+/// row of the same key exists. There may be several passes over all rows; only the last one has the final answer.
 pub(crate) type Told<'a> = &'a mut dyn FnMut(u64, &Row<'_>, (&[u8], &[u8]), bool);
 
 /// The rows of a bucket, one bit for each.
@@ -49,12 +49,12 @@ pub(crate) struct Superseded {
     /// Counted from the last row.
     bits: Vec<u64>,
     rows: u64,
-    /// Some key is not deleted.
+    /// At least one key is not deleted.
     pub(crate) living: bool,
 }
 
 impl Superseded {
-    /// Looks at all rows up to a revision.
+    /// Checks all rows up to a revision.
     pub(crate) fn find<S: Source>(
         db: &Db<S>,
         keys: &Bucket,
@@ -73,7 +73,7 @@ impl Superseded {
     ) -> Result<Self, Error> {
         let hashers = [RandomState::new(), RandomState::new()];
         let mut found = Self::default();
-        // Each part is what the lower bits of a hash say, and how many parts there are.
+        // Each part: the remainder of the second hash, and the number of parts.
         let mut parts = vec![(0, 1)];
         while let Some((part, mut of)) = parts.pop() {
             let mut seen = HashSet::<Place, BuildHasherDefault<Same>>::default();
@@ -83,7 +83,7 @@ impl Superseded {
                 if row.revision.main <= until {
                     let name = row.key().map_err(|what| damaged(db, what))?;
                     let place = hashers.each_ref().map(|hasher| hasher.hash_one(name));
-                    // The upper bits find the place in the table.
+                    // The first hash finds the place in the table.
                     if place[1] % of == part {
                         if !seen.insert(Place(place)) {
                             found.set(number);
@@ -116,7 +116,7 @@ impl Superseded {
         }
     }
 
-    /// Whether there is a newer row for the key of this one, counted from the first row.
+    /// Whether a later row of the same key exists. `number` counts from the first row.
     pub(crate) fn has(&self, number: u64) -> bool {
         self.bit(self.rows.saturating_sub(number + 1))
     }

@@ -1,21 +1,21 @@
-//! One revision of one key.
+//! A row of the keyspace: one revision of one key.
 
 use crate::proto::{self, Message};
 
-/// The length of a revision: two numbers and an underscore between them.
+/// Length of a revision in bytes: two numbers and an underscore between them.
 const LENGTH: usize = 17;
 
-/// When something happened: the transaction, and its place in it.
+/// A revision: a transaction, and the position of a change in it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
-    /// The transaction, as the API counts it.
+    /// The transaction: the revision in etcd's API.
     pub main: u64,
-    /// The ordinal inside it.
+    /// The position in the transaction, from 0 on.
     pub sub: u64,
 }
 
 impl Revision {
-    /// As etcd writes it.
+    /// Parses the encoding of etcd.
     pub fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
         let number = |at: usize| Some(u64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
         match (number(0), bytes.get(8), number(9)) {
@@ -24,7 +24,7 @@ impl Revision {
         }
     }
 
-    /// The key of its row.
+    /// The key of the row with this revision.
     pub fn key(&self, tombstone: bool) -> Vec<u8> {
         let mut key = Vec::with_capacity(LENGTH + 1);
         key.extend(self.main.to_be_bytes());
@@ -35,27 +35,27 @@ impl Revision {
     }
 }
 
-/// A change of one key, as etcd's API tells it.
+/// A change of one key, as etcd's API reports it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Change<'a> {
-    /// Which key.
+    /// The key.
     pub key: &'a [u8],
-    /// When it was created.
+    /// The revision of its creation.
     pub create_revision: u64,
-    /// When this happened.
+    /// The revision of this change.
     pub mod_revision: u64,
-    /// How often it was written since it was created.
+    /// The number of writes since its creation.
     pub version: u64,
     /// Its value.
     pub value: &'a [u8],
-    /// The lease that it lives as long as, 0 for none.
+    /// The lease that it is attached to; 0 for none.
     pub lease: i64,
-    /// It was deleted; then only the key and when it happened count.
+    /// The key was deleted. Then only `key` and `mod_revision` matter.
     pub deleted: bool,
 }
 
 impl Change<'_> {
-    /// The row that etcd keeps of it; `sub` is its ordinal among the changes of this revision.
+    /// The row that etcd stores for it. `sub` is its position among the changes of this revision.
     pub fn row(&self, sub: u64) -> (Vec<u8>, Vec<u8>) {
         let revision = Revision { main: self.mod_revision, sub };
         let message = Message::default();
@@ -72,7 +72,7 @@ impl Change<'_> {
 /// A row of the bucket `key`.
 #[derive(Debug, Clone, Copy)]
 pub struct Row<'a> {
-    /// When it was written.
+    /// The revision of the change.
     pub revision: Revision,
     /// The key was deleted.
     pub tombstone: bool,
@@ -81,7 +81,7 @@ pub struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// From a row of the bucket.
+    /// Parses a row of the bucket.
     pub fn parse(key: &[u8], value: &'a [u8]) -> Result<Self, &'static str> {
         let tombstone = match key.get(LENGTH..) {
             Some([]) => false,
@@ -91,12 +91,12 @@ impl<'a> Row<'a> {
         Ok(Self { revision: Revision::parse(key)?, tombstone, value })
     }
 
-    /// The key as users know it.
+    /// The key in etcd's API.
     pub fn key(&self) -> Result<&'a [u8], &'static str> {
         proto::bytes(self.value, 1)
     }
 
-    /// The lease that it lives as long as, 0 for none.
+    /// The lease that the key is attached to; 0 for none.
     pub fn lease(&self) -> Result<i64, &'static str> {
         let [.., lease] = proto::numbers::<6>(self.value, true)?;
         Ok(lease.unwrap_or(0).cast_signed())

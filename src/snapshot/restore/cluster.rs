@@ -1,31 +1,31 @@
-//! The members of a cluster that begins anew, with the ids that etcd itself gives them (backup.md 1.6).
+//! The members of a new cluster, with the ids that etcd itself would assign (docs/design/etcd.md).
 
 use serde::Serialize;
 use sha1::{Digest as _, Sha1};
 
-/// A member that does not exist yet.
+/// A member of a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Member {
     /// Its id.
     pub id: u64,
-    /// Where the others reach it.
+    /// Its peer URLs.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
     /// Its name.
     pub name: String,
 }
 
-/// A cluster that does not exist yet.
+/// A new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     /// Its id.
     pub id: u64,
-    /// Its members, by their ids.
+    /// Its members, ordered by id.
     pub members: Vec<Member>,
 }
 
 impl Cluster {
-    /// Of members by their names and peer URLs; the token keeps it apart from all others.
+    /// Creates a cluster from the names and peer URLs of its members. The token distinguishes it from all others.
     pub fn new(members: impl IntoIterator<Item = (String, Vec<String>)>, token: &str) -> Self {
         let member = |(name, mut peer_urls): (String, Vec<String>)| {
             peer_urls.sort();
@@ -39,7 +39,7 @@ impl Cluster {
     }
 }
 
-/// The first eight bytes.
+/// An id consists of the first eight bytes of a hash.
 fn id(hash: Sha1) -> u64 {
     let hash: [u8; 20] = hash.finalize().into();
     hash.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))

@@ -1,4 +1,4 @@
-//! The log and the raft snapshot that a restored member begins with, to the byte (backup.md 1.7).
+//! The first log and raft snapshot of a restored member, identical to those of etcd (docs/design/etcd.md).
 
 use serde_json::json;
 
@@ -6,10 +6,10 @@ use super::cluster::{Cluster, Member};
 use crate::proto::Message;
 use crate::wal::write::Log;
 
-/// Nobody was ever elected: all that follows comes later.
+/// The term before the first election: all later terms are higher.
 const TERM: u64 = 1;
 
-/// The log of one member: each member is added by an entry, and all of them are committed.
+/// The log of one member: an entry adds each member, and all entries are committed.
 pub(super) fn wal(cluster: &Cluster, member: u64) -> Vec<u8> {
     let mut log = Log::default();
     log.crc_record();
@@ -54,7 +54,7 @@ pub(super) fn meta(cluster: &Cluster) -> [(&'static str, Vec<u8>); 3] {
     ]
 }
 
-/// The name and the content of the raft snapshot. Without it, etcd up to 3.6 would make an empty voter of whoever joins.
+/// Name and content of the raft snapshot. Without it, etcd up to 3.6 promotes a joining member that has no data.
 pub(super) fn snapshot(cluster: &Cluster) -> (String, Vec<u8>) {
     let node = |path: &str, value: &str, children: serde_json::Value| {
         json!({

@@ -1,11 +1,11 @@
-//! A data directory from a backup, without starting an etcd (backup.md 3.2).
+//! Creates a data directory from a backup without starting an etcd (docs/design/backup.md).
 //!
-//! All of it is made in `member.part`; `member` appears at once and only if everything in it is whole and on disk.
+//! Everything is written to `member.part`. `member` appears in one step, after all of it is complete and on disk.
 //!
-//! **The ids depend on the data.** An old member that comes back, or a host that restored something else, would join a cluster with its
-//! id, and both would write on what the other one does not have. So a checksum of all that clients find, and the revision with
-//! which etcd begins, are part of the token of which etcd makes the ids of members and cluster. Whoever restores the same data gets
-//! the same ids.
+//! **The ids depend on the data.** Otherwise an old member that returns, or a host that restored other data, could join
+//! a cluster with the same id, and both would apply writes to different data. Therefore the token from which etcd
+//! derives the ids of cluster and members includes a checksum of all data that clients can see, and the revision at
+//! which etcd starts. Two restores of the same data get the same ids.
 
 mod cluster;
 mod files;
@@ -25,70 +25,70 @@ use crate::inspect;
 use crate::mvcc::{self, Compaction, Revision, name};
 use place::Place;
 
-/// By how much revisions rise in a restore. Whoever watches must not meet a revision twice with other data: this is more than was
-/// ever written after the backup.
+/// How far a restore raises revisions. A watching client must never see a revision twice with different data: this is
+/// more than was ever written after a backup.
 pub const BUMP: u64 = 1_000_000_000;
 
-/// Free room up to this size is not worth a second copy.
+/// Free space up to this size does not justify a second copy.
 const SPARE: u64 = 16 << 20;
 
-/// What to restore, and for whom.
+/// What to restore, and for which cluster.
 #[derive(Clone, Copy)]
 pub struct Order<'a> {
-    /// etcd's data directory; it must not have a member yet.
+    /// etcd's data directory, which must not contain a member yet.
     pub folder: &'a Path,
-    /// Where etcd will look for its log (`--wal-dir`), if not in the data directory.
+    /// The directory of etcd's log (`--wal-dir`), if it is not in the data directory.
     pub wal: Option<&'a Path>,
-    /// Says who begins with these data, knowing the members that had them.
+    /// Returns the members of the new cluster, given those in the backup.
     pub whom: &'a (dyn Fn(&[inspect::Member]) -> Whom + Sync),
-    /// The last revision to restore; all if absent.
+    /// The last revision to restore; `None` restores all.
     pub until: Option<u64>,
-    /// By how much revisions rise; then everything before counts as compacted, so that clients list again. 0 leaves all as it was.
+    /// How far to raise revisions. Earlier ones then count as compacted, so clients list again. 0 keeps them.
     pub bump: u64,
 }
 
-/// Who begins with restored data.
+/// The new cluster that starts with restored data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Whom {
     /// All members of the new cluster with their peer URLs.
     pub members: Vec<(String, Vec<String>)>,
-    /// Which of them this one is.
+    /// The name of the local member.
     pub name: String,
-    /// Keeps the cluster apart from others that begin with the same data.
+    /// Distinguishes the cluster from others that start with the same data.
     pub token: String,
 }
 
-/// A data directory that was made.
+/// A restored data directory.
 #[derive(Debug)]
 pub struct Restored {
-    /// The full snapshot that was taken.
+    /// The full snapshot that was used.
     pub source: String,
-    /// What was restored.
+    /// How the database was built.
     pub built: Built,
     /// The new cluster.
     pub cluster: Cluster,
-    /// Which of its members this one is.
+    /// The local member.
     pub member: Member,
-    /// With this token etcd's own tool gives the same ids.
+    /// The token with which etcd's own tool creates the same ids.
     pub token: String,
-    /// Bytes of the database.
+    /// Size of the database in bytes.
     pub size: u64,
-    /// Who has to log in, if etcd asks for that.
+    /// All users, if authentication is enabled.
     pub users: Vec<String>,
 }
 
-/// Why nothing was restored.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// There are data already.
+    /// The directory already contains data.
     #[error("{} exists: nothing was touched; name another directory, or move this one away", .0.display())]
     Exists(PathBuf),
-    /// The directory cannot be used.
+    /// The directory cannot be written.
     #[error("cannot write to {}", path.display())]
     Folder {
-        /// Where.
+        /// The path.
         path: PathBuf,
-        /// What the operating system says.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -98,13 +98,13 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// What the operating system says of a place that was to be written to.
+    /// Adds the path to an error of the operating system.
     pub fn folder(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Folder { path, source }
     }
 
-    /// Why nothing came of reading a backup into a file.
+    /// Converts an error from reading a backup into a file: it may concern the disk that was written to.
     pub fn into(path: &Path) -> impl FnOnce(Error) -> Self {
         let path = path.to_owned();
         move |error| match error.unwritable() {
@@ -141,7 +141,7 @@ fn fill(chain: &Chain, order: &Order<'_>, place: &Place) -> Result<Restored, Ref
     let cluster = Cluster::new(members, &token);
     let member =
         cluster.members.iter().find(|member| member.name == name).or_else(|| cluster.members.first());
-    let member = member.cloned().ok_or(Error::Damaged("nobody was named who begins with it"))?;
+    let member = member.cloned().ok_or(Error::Damaged("the new cluster has no members"))?;
     own(&db, order.bump, &cluster, built.revision).map_err(Refused::into(&path))?;
     db.sync_all().map_err(Refused::folder(&path))?;
     let size = db.metadata().map_err(Refused::folder(&path))?.len();
@@ -152,7 +152,8 @@ fn fill(chain: &Chain, order: &Order<'_>, place: &Place) -> Result<Restored, Ref
     Ok(Restored { source, built, cluster, member, token, size, users: contents.users })
 }
 
-/// The same database without its free room, which counts for etcd's quota. If clients have to list everything again, history goes too.
+/// Copies the database without free space, which counts towards etcd's quota. `forget` also removes history, for
+/// clients that have to list everything again anyway.
 fn slimmed(db: &File, revision: u64, forget: bool, path: &Path) -> Result<File, Refused> {
     let slim = place::create(path)?;
     let mut out = BufWriter::with_capacity(1 << 20, &slim);
@@ -163,7 +164,7 @@ fn slimmed(db: &File, revision: u64, forget: bool, path: &Path) -> Result<File, 
     Ok(slim)
 }
 
-/// Makes the data those of the new cluster.
+/// Replaces the members and the raft state by those of the new cluster, and raises revisions.
 fn own(file: &File, bump: u64, cluster: &Cluster, revision: u64) -> Result<(), Error> {
     let db = Db::open(file, file.metadata()?.len())?;
     let buckets = db.buckets()?;
@@ -175,11 +176,11 @@ fn own(file: &File, bump: u64, cluster: &Cluster, revision: u64) -> Result<(), E
         (format!("{:x}", member.id).into_bytes(), value)
     });
     edit.replace(name::MEMBERS, &members.collect())?;
-    // Alarms name members that are no more; a database that is still too large raises its own again.
+    // Alarms refer to members that no longer exist. A database that is still too large raises a new one.
     for gone in [name::REMOVED, name::ALARM] {
         edit.replace(gone, &Rows::new())?;
     }
-    // Nobody is there to finish a downgrade.
+    // No member is left to finish a downgrade.
     if versions.remove(b"downgrade".as_slice()).is_some() {
         edit.replace(name::CLUSTER, &versions)?;
     }
@@ -189,7 +190,7 @@ fn own(file: &File, bump: u64, cluster: &Cluster, revision: u64) -> Result<(), E
         let mut tail = edit.tail(name::KEY)?;
         edit.push(&mut tail, &Revision { main, sub: 0 }.key(false), &[])?;
         edit.close(name::KEY, tail)?;
-        // etcd compacts when it starts, and whoever asks for an older revision learns that it is gone.
+        // etcd compacts when it starts, and then rejects requests for older revisions as compacted.
         Compaction { scheduled: Some(main), finished: None }.write(&mut meta);
     }
     edit.replace(name::META, &meta)?;

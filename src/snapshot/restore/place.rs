@@ -1,4 +1,4 @@
-//! The folders that a restore writes to: what it made is there as a whole, or it is gone.
+//! The directories that a restore writes to. A failed restore leaves nothing in them.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf};
 
 use super::Refused;
 
-/// Nobody but root can give a file to somebody else.
+/// The user id of root, who alone can change the owner of a file.
 const ROOT: u32 = 0;
 
-/// A data directory on its way.
+/// A data directory that is being created.
 #[derive(Debug)]
 pub(super) struct Place {
     folder: PathBuf,
-    /// Where etcd will look for its log, if that is not in the data directory.
+    /// The directory of etcd's log, if it is not in the data directory.
     wal: Option<PathBuf>,
-    /// Folders that were not there before, the deepest one first.
+    /// Directories that did not exist before, the deepest one first.
     made: Vec<PathBuf>,
-    /// User and group of the data directory, or of the folder in which it is made.
+    /// User and group of the data directory, or of the closest directory above it that exists.
     owner: (u32, u32),
 }
 
 impl Place {
-    /// Refuses folders that hold something, and makes room for what is written.
+    /// Rejects directories that contain data, and creates those that are missing.
     pub(super) fn begin(folder: &Path, wal: Option<&Path>) -> Result<Self, Refused> {
         let whole = |path: &Path| std::path::absolute(path).map_err(Refused::folder(path));
         let folder = whole(folder)?;
@@ -36,7 +36,7 @@ impl Place {
             |path: &Path| path.ancestors().take_while(|path| !path.exists()).map(Path::to_owned).collect();
         let mut made: Vec<PathBuf> = missing(&folder);
         if let Some(wal) = &wal {
-            // A disk of its own has this folder from the beginning.
+            // A new file system contains this directory.
             let holds = |name: &io::Result<fs::DirEntry>| {
                 name.as_ref().is_ok_and(|entry| entry.file_name() != "lost+found")
             };
@@ -64,7 +64,7 @@ impl Place {
         Ok(place)
     }
 
-    /// All of it is made here, for etcd does not look at it.
+    /// Everything is created here, because etcd ignores this directory.
     pub(super) fn part(&self) -> PathBuf {
         self.folder.join("member.part")
     }
@@ -74,7 +74,7 @@ impl Place {
         folder.join(format!("{0:016x}-{0:016x}.wal", 0))
     }
 
-    /// Writes the log, and makes everything appear.
+    /// Writes the log and then moves everything into place.
     pub(super) fn finish(&self, log: &[u8]) -> Result<(), Refused> {
         let (part, member, path) = (self.part(), self.folder.join("member"), self.log());
         write(&path, log)?;
@@ -87,12 +87,13 @@ impl Place {
         own.iter().filter(|path| path.exists()).try_for_each(|path| self.give(path))?;
         let folders = [path.parent(), Some(&snap), Some(&part)];
         folders.into_iter().flatten().try_for_each(sync)?;
-        // The log first: an etcd that finds data without one would begin with an empty log, and whoever joins it would get nothing.
+        // The log is written before: an etcd with data but without a log would start an empty one, and members that
+        // join it would get no data.
         fs::rename(&part, &member).map_err(Refused::folder(&member))?;
         sync(&self.folder)
     }
 
-    /// Whoever runs etcd has to be able to read it.
+    /// Changes the owner from root to that of the data directory, so that etcd can read the file.
     fn give(&self, path: &Path) -> Result<(), Refused> {
         let known = path.symlink_metadata().map_err(Refused::folder(path))?;
         let (user, group) = self.owner;
@@ -102,7 +103,7 @@ impl Place {
         lchown(path, Some(user), Some(group)).map_err(Refused::folder(path))
     }
 
-    /// Leaves nothing behind. What cannot be removed either is no obstacle for the next restore.
+    /// Removes everything that was created. The next restore can handle what is left after an error here.
     pub(super) fn undo(&self) {
         if self.wal.is_some() {
             let _ = fs::remove_file(self.log());
@@ -114,14 +115,14 @@ impl Place {
     }
 }
 
-/// A new file for us alone.
+/// Creates a file that only its owner can read and write.
 pub(super) fn create(path: &Path) -> Result<File, Refused> {
     let mut options = OpenOptions::new();
     let options = options.read(true).write(true).create_new(true).mode(0o600);
     options.open(path).map_err(Refused::folder(path))
 }
 
-/// Writes a small file.
+/// Writes a small file to disk.
 pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), Refused> {
     let mut file = create(path)?;
     file.write_all(content).and_then(|()| file.sync_all()).map_err(Refused::folder(path))

@@ -1,7 +1,7 @@
-//! The file of a full snapshot or of changes, `.qseg` (backup.md 2.4).
+//! The format of quorate's backup files, `.qseg` (docs/design/backup.md).
 //!
-//! It is a row of zstd frames between frames that zstd skips, so `zstd -dc` gives the bare content: of a full snapshot what
-//! `etcdutl snapshot restore` takes. An index at the end leads to each frame.
+//! A file consists of zstd frames between skippable frames, so `zstd -dc` returns the plain content. For a full
+//! snapshot this is what `etcdutl snapshot restore` accepts. An index at the end lists the frames.
 
 mod read;
 mod sidecar;
@@ -13,7 +13,7 @@ pub use write::{DeltaWriter, FullWriter, Written};
 
 use crate::Error;
 
-/// Frames that zstd skips.
+/// Skippable frames.
 const HEADER_MAGIC: u32 = 0x184d_2a5a;
 const INDEX_MAGIC: u32 = 0x184d_2a5b;
 const FOOTER_MAGIC: u32 = 0x184d_2a5c;
@@ -25,39 +25,39 @@ const ZSTD: u8 = 1;
 const HEADER: usize = 64;
 const FOOTER: usize = 160;
 const ENTRY: usize = 48;
-/// The magic and length of a skipped frame.
+/// Size of the magic and the length of a skippable frame.
 const SKIPPED: usize = 8;
-/// The most that a frame or a row may take.
+/// Maximum size of a frame or a row.
 const FRAME_MAX: usize = 64 << 20;
-/// More frames than any segment needs.
+/// Maximum number of frames, more than any backup file needs.
 const FRAMES_MAX: usize = 1 << 20;
 
-/// What a segment holds.
+/// The content of a backup file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A database with its seal, as etcd sends it.
+    /// A full snapshot: a database with its seal, as etcd sends it.
     Full,
-    /// Rows of the keyspace.
+    /// An incremental backup: rows of the keyspace.
     Delta,
 }
 
-/// The beginning of a segment.
+/// The beginning of a backup file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// What it holds.
+    /// The kind of content.
     pub kind: Kind,
-    /// Whose data: the uid of the federation.
+    /// The uid of the federation that is backed up.
     pub federation: [u8; 16],
-    /// Rises with each restore; numbers of revisions compare only within one.
+    /// Incremented by each restore. Revisions are comparable only within one epoch.
     pub epoch: u32,
-    /// etcd's own id of the cluster.
+    /// etcd's cluster id.
     pub cluster_id: u64,
-    /// Of the database; 0 for changes.
+    /// Page size of the database; 0 for an incremental backup.
     pub page_size: u32,
 }
 
 impl Header {
-    /// The size of frames before compression: large where all is read in one go, small where a restore cuts inside.
+    /// Size of a frame before compression: small if a restore may end inside the file, otherwise large.
     const fn frame_size(&self) -> u32 {
         match self.kind {
             Kind::Full => 4 << 20,
@@ -86,7 +86,7 @@ impl Header {
         let mut at = Fields(bytes);
         let magic = (at.u32(), at.u32(), at.take::<8>());
         if magic != (HEADER_MAGIC, 56, *NAME) {
-            return Err(Error::Damaged("it does not begin like a segment"));
+            return Err(Error::Damaged("its header is invalid"));
         }
         let (format, [kind, codec], flags) = (at.take(), at.take(), at.u32());
         if u16::from_le_bytes(format) != FORMAT || codec != ZSTD || flags != 0 {
@@ -95,26 +95,26 @@ impl Header {
         let (federation, epoch, _, cluster_id, page_size) =
             (at.take(), at.u32(), at.u32(), at.u64(), at.u32());
         if at.u32() != crc32c::crc32c(&bytes[8..60]) {
-            return Err(Error::Damaged("the checksum of its first bytes does not fit"));
+            return Err(Error::Damaged("the checksum of its header does not match"));
         }
         let kind = match kind {
             1 => Kind::Full,
             2 => Kind::Delta,
-            _ => return Err(Error::Newer("it holds something unknown")),
+            _ => return Err(Error::Newer("its kind of content is unknown")),
         };
         Ok(Self { kind, federation, epoch, cluster_id, page_size })
     }
 }
 
-/// One frame.
+/// An index entry, which describes one frame.
 #[derive(Debug, Clone, Copy, Default)]
 struct Entry {
     offset: u64,
     compressed: u32,
     length: u32,
-    /// Where its content begins.
+    /// Offset of its content in the whole content.
     begin: u64,
-    /// The first and the last revision, and how many rows: of changes only.
+    /// The first revision, the last one and the number of rows, only in an incremental backup.
     first: u64,
     last: u64,
     rows: u32,
@@ -144,27 +144,27 @@ impl Entry {
     }
 }
 
-/// The end of a segment.
+/// The end of a backup file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Footer {
     index: u64,
     frames: u32,
     index_crc: u32,
-    /// Zero is none.
+    /// 0 if there is no sidecar.
     sidecar: u64,
     sidecar_length: u32,
     sidecar_crc: u32,
-    /// Bytes of the content before compression.
+    /// Size of the content before compression in bytes.
     pub length: u64,
-    /// The SHA-256 of the content; of a full snapshot without its seal, which is the same.
+    /// The SHA-256 of the content. For a full snapshot it excludes the seal, and is equal to it.
     pub content: [u8; 32],
     /// The SHA-256 of the file up to here.
     pub file: [u8; 32],
-    /// The first revision of changes.
+    /// The first revision of an incremental backup.
     pub first: u64,
-    /// The last revision of changes.
+    /// The last revision of an incremental backup.
     pub last: u64,
-    /// How many rows of changes.
+    /// Number of rows in an incremental backup.
     pub rows: u64,
     /// The compact revision of etcd at the end; −1 if nothing was ever compacted.
     pub compact_revision: i64,
@@ -193,10 +193,10 @@ impl Footer {
     fn parse(bytes: &[u8; FOOTER]) -> Result<Self, Error> {
         let mut at = Fields(bytes);
         if (at.u32(), at.u32(), &bytes[156..]) != (FOOTER_MAGIC, 152, END.as_slice()) {
-            return Err(Error::Damaged("it does not end like a segment: it was cut off"));
+            return Err(Error::Damaged("its footer is missing: it was cut off"));
         }
         if Fields(&bytes[152..]).u32() != crc32c::crc32c(&bytes[8..152]) {
-            return Err(Error::Damaged("the checksum of its last bytes does not fit"));
+            return Err(Error::Damaged("the checksum of its footer does not match"));
         }
         let footer = Self {
             index: at.u64(),
@@ -220,7 +220,7 @@ impl Footer {
     }
 }
 
-/// Reads little-endian fields one after the other; zeros behind the end.
+/// Reads little-endian fields one after the other. After the end it returns zeros.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {

@@ -1,4 +1,4 @@
-//! Reading a segment: the last bytes first, then what is needed.
+//! Reads a backup file: first its end, then the parts that are needed.
 
 use std::sync::{Mutex, PoisonError};
 use std::{io, mem};
@@ -18,7 +18,7 @@ use crate::mvcc::Compaction;
 use crate::seal::SEAL;
 use crate::{Error, mvcc, seal};
 
-/// A segment whose header, index and footer are whole.
+/// A backup file with a valid header, index and footer.
 #[derive(Debug)]
 pub struct Segment<S> {
     source: S,
@@ -28,13 +28,13 @@ pub struct Segment<S> {
 }
 
 impl<S: Source> Segment<S> {
-    /// Reads what leads to the content.
+    /// Reads the header, the footer and the index.
     pub fn open(source: S) -> Result<Self, Error> {
         let size = source.size()?;
         let mut header = [0; HEADER];
         let mut footer = [0; FOOTER];
         let Some(end) = size.checked_sub(FOOTER as u64).filter(|end| *end >= HEADER as u64) else {
-            return Err(Error::Damaged("it is too short for a segment"));
+            return Err(Error::Damaged("it is too short for a backup file"));
         };
         source.read_at(&mut footer, end)?;
         source.read_at(&mut header, 0)?;
@@ -45,7 +45,7 @@ impl<S: Source> Segment<S> {
         }
         let index = skipped(&source, INDEX_MAGIC, footer.index, frames * ENTRY, footer.index_crc)?;
         let index: Vec<_> = index.chunks_exact(ENTRY).map(Entry::parse).collect();
-        // One frame follows the other, in the file and in the content.
+        // The frames must be contiguous, in the file and in the content.
         let (mut offset, mut begin) = (HEADER as u64, 0);
         for entry in &index {
             if (entry.offset, entry.begin) != (offset, begin) || entry.length as usize > FRAME_MAX {
@@ -61,17 +61,17 @@ impl<S: Source> Segment<S> {
         Ok(Self { source, header, footer, index })
     }
 
-    /// Its first bytes.
+    /// The beginning of the file.
     pub const fn header(&self) -> &Header {
         &self.header
     }
 
-    /// Its last bytes.
+    /// The end of the file.
     pub const fn footer(&self) -> &Footer {
         &self.footer
     }
 
-    /// What was taken beside the content.
+    /// What was backed up in addition to the content.
     pub fn sidecar(&self) -> Result<Option<Sidecar>, Error> {
         let Footer { sidecar, sidecar_length, sidecar_crc, .. } = self.footer;
         if sidecar == 0 {
@@ -84,11 +84,11 @@ impl<S: Source> Segment<S> {
         let bytes = skipped(&self.source, SIDECAR_MAGIC, sidecar, length, sidecar_crc)?;
         let damaged = |_| Error::Damaged("its sidecar cannot be read");
         let json = Decompressor::new()?.decompress(&bytes, FRAME_MAX).map_err(damaged)?;
-        serde_json::from_slice(&json).map(Some).map_err(|_| Error::Damaged("its sidecar says nothing known"))
+        serde_json::from_slice(&json).map(Some).map_err(|_| Error::Damaged("its sidecar format is unknown"))
     }
 
-    /// Gives the content of all frames, one after the other; an error at the end if the file is not what was written. The checksum of
-    /// the file says the same as that of the content, and has less to read.
+    /// Passes on the content of all frames, one after the other. Returns an error at the end if the file was changed.
+    /// The checksum of the file is enough for this, and covers fewer bytes than that of the content.
     pub(crate) fn frames(&self, give: Give<'_, Vec<u8>, Error>) -> Result<(), Error> {
         let (mut decompressor, mut frame) = (decompressor()?, Vec::new());
         ahead(
@@ -101,14 +101,14 @@ impl<S: Source> Segment<S> {
         )
     }
 
-    /// Reads a frame as it is in the file.
+    /// Reads a compressed frame.
     fn fetch(&self, entry: &Entry, packed: &mut Vec<u8>) -> Result<(), Error> {
         packed.resize(entry.compressed as usize, 0);
         self.source.read_at(packed, entry.offset)?;
         if crc32c::crc32c(packed) == entry.crc { Ok(()) } else { Err(Error::Checksum) }
     }
 
-    /// Gives all frames as they are in the file.
+    /// Passes on all compressed frames.
     fn packed(&self, give: Give<'_, (Entry, Vec<u8>), Error>) -> Result<(), Error> {
         let (mut hash, mut end, mut packed) = (Sha256::new(), HEADER as u64, Vec::new());
         seal::update(&mut hash, &self.source, 0..end)?;
@@ -122,12 +122,12 @@ impl<S: Source> Segment<S> {
         if hash.finalize().as_slice() == self.footer.file { Ok(()) } else { Err(Error::Checksum) }
     }
 
-    /// Tells the rows of changes in order; an error at the end if they are not those that were written.
+    /// Passes the rows of an incremental backup to `row`, in order. Returns an error at the end if they were changed.
     pub fn rows(&self, mut row: impl FnMut(&[u8], &[u8]) -> Result<(), Error>) -> Result<(), Error> {
         ahead(|give| self.frames(give), |frame| each(frame, &mut row))
     }
 
-    /// The revision of the database in a full snapshot, and how far it was compacted; only the few frames that lead there are read.
+    /// The last revision and the compaction state of a full snapshot. Reads only the few frames that contain them.
     pub fn revision(&self) -> Result<(u64, Compaction), Error> {
         let inside = Inside { segment: self, last: Mutex::default() };
         let db = Db::open(inside, self.footer.length.saturating_sub(SEAL))?;
@@ -136,21 +136,21 @@ impl<S: Source> Segment<S> {
         Ok((mvcc::revision(&db, &buckets, compaction)?, compaction))
     }
 
-    /// Whether the whole file is what was written.
+    /// Verifies the checksum of the whole file.
     pub fn check(&self) -> Result<(), Error> {
         let written = seal::sha256(&self.source, self.source.size()?.saturating_sub(FOOTER as u64))?;
         if written == self.footer.file { Ok(()) } else { Err(Error::Checksum) }
     }
 }
 
-/// The checksum of what is packed was compared before; that of the content would say the same again.
+/// Ignores zstd's checksum of the content: that of the compressed frame was verified before.
 fn decompressor() -> io::Result<Decompressor<'static>> {
     let mut decompressor = Decompressor::new()?;
     decompressor.set_parameter(DParameter::ForceIgnoreChecksum(true))?;
     Ok(decompressor)
 }
 
-/// Reads a frame into a buffer that may have been used before.
+/// Decompresses a frame into a buffer that can be reused.
 fn unpack(
     entry: &Entry,
     packed: &[u8],
@@ -164,7 +164,7 @@ fn unpack(
     if length == entry.length as usize { Ok(()) } else { Err(Error::Damaged("a frame is too short")) }
 }
 
-/// The payload of a frame that zstd skips.
+/// Reads the payload of a skippable frame.
 fn skipped(source: &impl Source, magic: u32, offset: u64, length: usize, crc: u32) -> Result<Vec<u8>, Error> {
     let mut head = [0; SKIPPED];
     source.read_at(&mut head, offset)?;
@@ -176,7 +176,7 @@ fn skipped(source: &impl Source, magic: u32, offset: u64, length: usize, crc: u3
     Ok(payload)
 }
 
-/// The database inside a full snapshot, for who needs little of it. The last frame is kept, for most reads are close together.
+/// Random access to the database in a full snapshot. Caches the last frame, because most reads are close together.
 struct Inside<'a, S> {
     segment: &'a Segment<S>,
     last: Mutex<(usize, Vec<u8>)>,
@@ -187,13 +187,13 @@ impl<S: Source> Source for Inside<'_, S> {
         let (mut buffer, mut offset) = (buffer, offset);
         let index = &self.segment.index;
         while !buffer.is_empty() {
-            // Counted from 1, so that nothing is kept at first.
+            // Numbers start at 1, so that 0 stands for an empty cache.
             let number = index.partition_point(|entry| entry.begin <= offset);
             let entry = number.checked_sub(1).and_then(|at| index.get(at));
             let entry = entry.ok_or(io::ErrorKind::UnexpectedEof)?;
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
             if last.0 != number {
-                // Until it is whole, nothing is kept.
+                // The cache is empty until the frame is complete.
                 last.0 = 0;
                 let mut packed = Vec::new();
                 self.segment.fetch(entry, &mut packed).map_err(io::Error::other)?;

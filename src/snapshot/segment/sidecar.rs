@@ -1,19 +1,19 @@
-//! What changes of the keyspace do not tell: leases, alarms and members at the end of a segment.
+//! The sidecar of a backup file: leases, members and other data that the rows of the keyspace do not contain.
 
 use serde::{Deserialize, Serialize};
 
 use crate::inspect::Member;
 
-/// `quorate.sidecar/1`.
+/// The format `quorate.sidecar/1`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sidecar {
     /// The name of this format.
     pub format: String,
-    /// The revision at which it was taken.
+    /// The revision at that time.
     pub rev: u64,
-    /// All leases that were alive.
+    /// All leases at that time.
     pub leases: Vec<Lease>,
-    /// The revision of users and roles, which no one can read from outside.
+    /// etcd's auth revision. Clients cannot read all of users and roles, so a change requires a full snapshot.
     pub auth_revision: u64,
     /// The members of the cluster.
     pub members: Vec<Member>,
@@ -22,10 +22,10 @@ pub struct Sidecar {
 }
 
 impl Sidecar {
-    /// The name of the format that is written.
+    /// The name of the current format.
     pub const FORMAT: &str = "quorate.sidecar/1";
 }
 
-/// A lease: its id, and for how many seconds it was granted.
+/// The id of a lease, and its TTL in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lease(pub i64, pub i64);

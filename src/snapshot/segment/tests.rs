@@ -1,4 +1,4 @@
-//! Segments that are written are read again, and damage is noticed.
+//! Backup files can be read after they were written, and damage is detected.
 
 use std::io::Write as _;
 
@@ -101,7 +101,7 @@ proptest! {
         let mut read = Vec::new();
         segment.rows(|key, value| { read.push((key.to_vec(), value.to_vec())); Ok(()) }).unwrap();
         prop_assert!(read == rows);
-        // A frame begins inside a revision only if that alone is larger than a frame.
+        // A frame starts inside a revision only if that revision alone is larger than a frame.
         for pair in segment.index.windows(2) {
             prop_assert!(pair[0].last < pair[1].first || pair[0].first == pair[0].last);
         }

@@ -1,4 +1,4 @@
-//! Writing a segment in one go: what was written is never touched again, so it can go straight into a store.
+//! Writes a backup file sequentially. Written bytes never change, so they can be uploaded to a store immediately.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,33 +16,33 @@ use crate::Error;
 use crate::mvcc::Revision;
 use crate::seal::Seal;
 
-/// The fastest one: a backup must not take the processor from etcd.
+/// The fastest compression level: a backup must not take processor time from etcd.
 const LEVEL: i32 = 1;
-/// How many frames are on their way at once, each in 8 MiB at most: two are compressed, the others wait for their turn.
+/// Number of frames in progress, of at most 8 MiB each. Two are compressed while the others wait.
 const PACKERS: usize = 4;
-/// Read at once.
+/// Bytes to read at once.
 const CHUNK: usize = 1 << 20;
 
-/// What was written.
+/// A finished backup file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     pub size: u64,
     /// The SHA-256 of the whole file.
     pub sha256: [u8; 32],
-    /// The begin of the file.
+    /// The beginning of the file.
     pub header: Header,
     /// The end of the file.
     pub footer: Footer,
 }
 
-/// The seal of everything before, handed from frame to frame: it has to see them in order, whichever thread has them.
+/// Passes the seal from each frame to the next: it must see them in order, whichever thread has them.
 struct Turn {
     before: Receiver<Seal>,
     after: Sender<Seal>,
 }
 
-/// Compresses a frame on another thread, and then the next one.
+/// Compresses a frame on another thread. It is then reused for another one.
 struct Packer {
     compressor: Compressor<'static>,
     content: Vec<u8>,
@@ -50,19 +50,19 @@ struct Packer {
     entry: Entry,
 }
 
-/// What both kinds have in common.
+/// The common part of both writers.
 struct Frames<W> {
     header: Header,
     out: W,
     size: u64,
     hash: Sha256,
     frame_size: usize,
-    /// Frames that other threads compress, in order.
+    /// Frames that other threads are compressing, in order.
     packing: VecDeque<JoinHandle<io::Result<Packer>>>,
-    /// What the last of them hands on.
+    /// The seal after the last of these frames.
     seal: Receiver<Seal>,
     index: Vec<Entry>,
-    /// Bytes of content so far.
+    /// Size of the content so far in bytes.
     length: u64,
 }
 
@@ -80,7 +80,7 @@ impl Packer {
         let (compressed, crc) = (length(&self.packed)?, crc32c::crc32c(&self.packed));
         self.entry = Entry { compressed, crc, ..self.entry };
         if let Some(Turn { before, after }) = turn {
-            // Where one of them failed, whoever joins it says why.
+            // If an earlier frame failed, joining its thread returns the cause.
             let mut seal = before.recv().map_err(io::Error::other)?;
             seal.update(&self.content);
             after.send(seal).map_err(io::Error::other)?;
@@ -89,10 +89,10 @@ impl Packer {
     }
 }
 
-/// A seal that nobody has to wait for.
+/// A seal that is available immediately.
 fn ready(seal: Seal) -> Receiver<Seal> {
     let (sender, receiver) = channel();
-    // The other end is there.
+    // This cannot fail: the receiver exists.
     let _ = sender.send(seal);
     receiver
 }
@@ -125,7 +125,7 @@ impl<W: Write> Frames<W> {
         Ok(())
     }
 
-    /// Adds a frame, and leaves an empty buffer for the next one; `entry` says what is in it.
+    /// Adds a frame and leaves an empty buffer for the next one. `entry` describes the rows in it.
     fn frame(&mut self, content: &mut Vec<u8>, entry: Entry) -> io::Result<()> {
         let mut packer = if self.packing.len() == PACKERS { self.packed()? } else { Packer::new()? };
         packer.entry = Entry { length: length(content)?, begin: self.length, ..entry };
@@ -145,7 +145,7 @@ impl<W: Write> Frames<W> {
         Ok(seal)
     }
 
-    /// Writes the frame that was begun first.
+    /// Writes the oldest frame in progress.
     fn packed(&mut self) -> io::Result<Packer> {
         let Some(packing) = self.packing.pop_front() else { return Packer::new() };
         let packer = packing.join().unwrap_or_else(|reason| panic::resume_unwind(reason))?;
@@ -154,7 +154,7 @@ impl<W: Write> Frames<W> {
         Ok(packer)
     }
 
-    /// Adds a frame that zstd skips, and tells where it begins and its checksum.
+    /// Adds a skippable frame. Returns its offset, length and checksum.
     fn skipped(&mut self, magic: u32, payload: &[u8]) -> io::Result<(u64, u32, u32)> {
         let begin = self.size;
         let length = length(payload)?;
@@ -163,7 +163,7 @@ impl<W: Write> Frames<W> {
         Ok((begin, length, crc32c::crc32c(payload)))
     }
 
-    /// Ends it; `content` gives the SHA-256 of the content by its seal.
+    /// Completes the file. `content` returns the SHA-256 of the content, given its seal.
     fn finish(
         mut self,
         sidecar: Option<&Sidecar>,
@@ -207,27 +207,27 @@ impl<W: Write> Frames<W> {
     }
 }
 
-/// Writes a full snapshot: a database and then its seal, as etcd sends them.
+/// Writes a full snapshot: a database followed by its seal, as etcd sends them.
 pub struct FullWriter<W> {
     frames: Frames<W>,
     frame: Vec<u8>,
 }
 
 impl<W: Write> FullWriter<W> {
-    /// Begins one.
+    /// Starts a file.
     pub fn new(out: W, header: &Header) -> io::Result<Self> {
         let frames = Frames::new(out, header)?;
         Ok(Self { frame: Vec::with_capacity(frames.frame_size), frames })
     }
 
-    /// Writes a database that has no seal, and gives it one.
+    /// Writes a database that has no seal, and appends the seal.
     pub fn database(mut self, mut file: &File) -> Result<(Written, W), Error> {
         file.rewind()?;
         io::copy(&mut BufReader::with_capacity(CHUNK, file), &mut self)?;
         self.sealed(None)
     }
 
-    /// Ends it with the seal that it still needs.
+    /// Completes the file and appends the missing seal.
     pub fn sealed(mut self, sidecar: Option<&Sidecar>) -> Result<(Written, W), Error> {
         let mut seal = self.frames.seal()?;
         seal.update(&self.frame);
@@ -235,7 +235,7 @@ impl<W: Write> FullWriter<W> {
         self.finish(sidecar, -1)
     }
 
-    /// Ends it; an error if what was written has no seal or another one. Then the file must not be kept.
+    /// Completes the file. If the content does not end with its correct seal, it fails, and the file must be discarded.
     pub fn finish(mut self, sidecar: Option<&Sidecar>, compact_revision: i64) -> Result<(Written, W), Error> {
         self.frames.frame(&mut self.frame, Entry::default())?;
         self.frames.finish(sidecar, Seal::fits, compact_revision)
@@ -259,28 +259,28 @@ impl<W: Write> Write for FullWriter<W> {
     }
 }
 
-/// Writes changes.
+/// Writes an incremental backup.
 pub struct DeltaWriter<W> {
     frames: Frames<W>,
-    /// Rows that are in no frame yet.
+    /// Rows that are not in a frame yet.
     rows: Vec<u8>,
-    /// Where the revision that comes last begins in them.
+    /// The last revision, and the offset of its first row in `rows`.
     revision: (u64, usize),
 }
 
 impl<W: Write> DeltaWriter<W> {
-    /// Begins one.
+    /// Starts a file.
     pub fn new(out: W, header: &Header) -> io::Result<Self> {
         let frames = Frames::new(out, header)?;
         Ok(Self { frames, rows: Vec::new(), revision: (0, 0) })
     }
 
-    /// Bytes of rows so far, before compression.
+    /// Size of the rows so far in bytes, before compression.
     pub fn length(&self) -> u64 {
         self.frames.length + self.rows.len() as u64
     }
 
-    /// Adds a row as etcd keeps it, see [`Change::row`](crate::mvcc::Change::row).
+    /// Adds a row as etcd stores it, see [`Change::row`](crate::mvcc::Change::row).
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let main = Revision::parse(key).map_err(Error::Damaged)?.main;
         let size = 5 + key.len() + value.len();
@@ -291,13 +291,13 @@ impl<W: Write> DeltaWriter<W> {
             self.revision = (main, self.rows.len());
         }
         while !self.rows.is_empty() && self.rows.len() + size > self.frames.frame_size {
-            // A frame ends between two revisions, unless one alone is larger than a frame.
+            // A frame ends between two revisions, unless a single one is larger than a frame.
             let end = if self.revision.1 > 0 { self.revision.1 } else { self.rows.len() };
             self.cut(end)?;
         }
         let (length, key_length) = (u32::try_from(value.len()), u8::try_from(key.len()));
         let (Ok(length), Ok(key_length)) = (length, key_length) else {
-            return Err(Error::Damaged("a row with a key that is none"));
+            return Err(Error::Damaged("a row with an invalid key"));
         };
         self.rows.extend(length.to_le_bytes());
         self.rows.push(key_length);
@@ -306,7 +306,7 @@ impl<W: Write> DeltaWriter<W> {
         Ok(())
     }
 
-    /// Writes the first so many bytes of rows.
+    /// Writes the first `end` bytes of `rows` as a frame.
     fn cut(&mut self, end: usize) -> Result<(), Error> {
         let content = self.rows.get(..end).unwrap_or_default();
         if content.is_empty() {
@@ -325,19 +325,19 @@ impl<W: Write> DeltaWriter<W> {
         Ok(())
     }
 
-    /// Ends it.
+    /// Completes the file.
     pub fn finish(mut self, sidecar: Option<&Sidecar>, compact_revision: i64) -> Result<(Written, W), Error> {
         self.cut(self.rows.len())?;
         self.frames.finish(sidecar, |seal| Some(seal.missing()), compact_revision)
     }
 }
 
-/// The rows of a frame: the length of the value, that of the key, and both.
+/// Passes on the rows of a frame: each has the length of the value, the length of the key, the key and the value.
 pub(super) fn each(
     mut frame: &[u8],
     mut row: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let cut = || Error::Damaged("a row that ends behind its frame");
+    let cut = || Error::Damaged("a row that ends after its frame");
     while !frame.is_empty() {
         let (value, rest) = frame.split_first_chunk().ok_or_else(cut)?;
         let (key, rest) = rest.split_first().ok_or_else(cut)?;

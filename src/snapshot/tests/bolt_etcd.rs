@@ -1,4 +1,4 @@
-//! Snapshots of a real etcd: what is read of them is what that etcd said of itself.
+//! Reads snapshots of a real etcd and compares the results with what that etcd reported.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -13,7 +13,7 @@ use quorate_snapshot::seal::SEAL;
 
 use etcd::Etcd;
 
-/// Takes a snapshot and reads it; its hash has to be that of the living etcd.
+/// Takes a snapshot and reads it. Its HashKV must equal that of the live etcd.
 fn snapshot(etcd: &Etcd, file: &Path) -> Facts {
     let expected = etcd.hash();
     etcd.ctl(&["snapshot", "save", file.to_str().unwrap()]);
@@ -58,7 +58,7 @@ fn snapshots_say_what_etcd_said(minor: &str) {
     damage(&fs::read(&file).unwrap());
 }
 
-/// Whatever happens to the file: it is noticed, and nothing panics.
+/// The checksum reveals any damage, and damage never causes a panic.
 fn damage(whole: &[u8]) {
     let size = whole.len() - usize::try_from(SEAL).unwrap();
     let facts = inspect(&whole[..size]).unwrap();
@@ -69,7 +69,7 @@ fn damage(whole: &[u8]) {
         assert!(matches!(inspect(bytes.as_slice()), Err(Error::Checksum)), "at {at}");
         bytes[at] ^= 0x10;
     }
-    // Without the checksum only the structure can tell.
+    // Without the checksum only the structure can reveal damage.
     for at in (0..size).step_by(size / 400) {
         bytes[at] ^= 0x01;
         let _ = inspect(&bytes[..size]);

@@ -1,4 +1,4 @@
-//! Buckets that etcd-backup-restore wrote become the database that the living etcd had.
+//! Merges buckets of etcd-backup-restore, and compares the result with the database of the live etcd.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -52,7 +52,7 @@ fn all_ways_to_compress_give_the_living_hash() {
         assert_eq!((built.revision, built.proven), (revision, Some(revision)), "{bucket}");
         let facts = inspect(&file).unwrap();
         assert_eq!((facts.hash.hash, facts.revision), (hash, revision));
-        // The other hash is that of data without leases, as that tool restores them.
+        // That tool restores data without leases, which gives another hash.
         assert_eq!(facts.leases, 1, "{bucket}");
 
         let (file, built) = build(&chain, Some(100));

@@ -1,4 +1,4 @@
-//! Files that somebody damaged or made up: every parser says so, and never panics, loops or takes memory that the file does not need.
+//! Damaged and forged files: every parser reports them, without a panic, an endless loop or excessive memory.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -17,12 +17,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// How often each file is damaged.
+/// Number of damaged files to read.
 const TIMES: u32 = 3_000;
-/// What a parser may take beside the test itself; the largest row and frame have 64 MiB.
+/// Memory for the parsers in addition to the test itself. The largest row and frame have 64 MiB.
 const MEMORY: u64 = 1 << 30;
 
-/// Lets everything read the bytes that could take them for its own.
+/// Passes the bytes to every parser that could accept them.
 fn read(name: &str, bytes: &[u8], folder: &Path) {
     let _ = inspect(bytes);
     let _ = serde_json::from_slice::<Entry>(bytes);
@@ -59,7 +59,7 @@ fn damaged(random: &mut StdRng, whole: &[u8], other: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Real files of each kind, small.
+/// Small real files of each kind.
 fn corpus() -> Vec<(String, Vec<u8>)> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-backup-restore");
     let mut folders: Vec<PathBuf> = vec![fixtures];
@@ -99,7 +99,7 @@ fn damaged_files_are_refused_quietly() {
     let seed: u64 = rand::random();
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    // Whoever believes a length in a file is ended here.
+    // A parser that trusts a length in a file exceeds this limit and ends the test.
     let limit = Some(
         MEMORY
             + fs::read_to_string("/proc/self/statm").map_or(0, |text| {

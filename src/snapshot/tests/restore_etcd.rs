@@ -1,4 +1,4 @@
-//! Restored data directories in a real etcd: it has the same data, and so has whoever joins it.
+//! Starts a real etcd on restored data: it has the same data, and so do members that join it.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -22,7 +22,7 @@ fn chain(file: &Path) -> Chain {
     Chain { full: Artefact::open("one", file).unwrap(), deltas: Vec::new(), hash: None }
 }
 
-/// One member begins alone.
+/// A cluster with a single member.
 fn alone(peer: &str) -> Whom {
     Whom {
         members: vec![("one".to_owned(), vec![peer.to_owned()])],
@@ -56,7 +56,7 @@ fn restored_etcds_have_the_same_data(minor: &str) {
     let chain = chain(&file);
     let data = path("restored");
     fs::create_dir(&data).unwrap();
-    // What an interrupted restore left is no obstacle.
+    // The remains of an interrupted restore do not matter.
     fs::create_dir_all(data.join("member.part/snap")).unwrap();
     fs::write(data.join("member.part/snap/db"), "half").unwrap();
     let restored = restore(&chain, &order(&data, 0)).unwrap();
@@ -66,7 +66,7 @@ fn restored_etcds_have_the_same_data(minor: &str) {
 
     let one = Etcd::member(minor, &data, &Who { name: "one", peer: &peer, cluster: "" });
     assert_eq!(one.hash(), live);
-    // Whoever joins is fed from the restored one; it has to get all of it.
+    // A joining member gets its data from the restored one. It must get all of them.
     let (second, two) = (peer_url(), path("two"));
     one.ctl(&["member", "add", "two", "--learner", &format!("--peer-urls={second}")]);
     let members = format!("one={peer},two={second}");
@@ -85,7 +85,7 @@ fn restored_etcds_have_the_same_data(minor: &str) {
     drop((one, two));
     inspect(File::open(data.join("member/snap/db")).unwrap()).unwrap();
 
-    // With other revisions, as clients need it that have seen later ones.
+    // With raised revisions, for clients that have seen later ones.
     let bumped = path("bumped");
     fs::create_dir(&bumped).unwrap();
     restore(&chain, &order(&bumped, BUMP)).unwrap();
@@ -99,8 +99,9 @@ fn restored_etcds_have_the_same_data(minor: &str) {
     assert_eq!(one.hash().revision, live.revision + BUMP + 1);
 }
 
-/// Why a restore writes a raft snapshot: up to 3.6 whoever joins gets nothing without it, and etcd would promote it all the same. Only
-/// a comparison of data tells, and so quorate compares before each promotion.
+/// Shows why a restore writes a raft snapshot: without it, a member that joins etcd up to 3.6 gets no data, and etcd
+/// would promote it all the same. Only a comparison of the data reveals this, so quorate compares before each
+/// promotion.
 #[test]
 fn without_the_raft_snapshot_a_learner_stays_empty() {
     let folder = tempfile::tempdir().unwrap();
@@ -128,7 +129,7 @@ fn without_the_raft_snapshot_a_learner_stays_empty() {
     assert_eq!((status(&one, "revision"), status(&two, "revision")), (101, 1));
 }
 
-/// The id of the one learner.
+/// The id of the only learner.
 fn alone_id(etcd: &Etcd) -> u64 {
     let list: serde_json::Value =
         serde_json::from_slice(&etcd.ctl(&["member", "list", "-w", "json"])).unwrap();
@@ -136,7 +137,7 @@ fn alone_id(etcd: &Etcd) -> u64 {
     members.iter().find(|member| member["isLearner"] == true).unwrap()["ID"].as_u64().unwrap()
 }
 
-/// The log and the raft snapshot are those that etcd's own tool makes.
+/// Compares the log and the raft snapshot with those of etcd's own tool.
 fn like_etcdutl(minor: &str, snapshot: &Path, (ours, token): (&Path, &str), peer: &str, theirs: &Path) {
     let output = Command::new(programs(minor).join("etcdutl"))
         .args(["snapshot", "restore", snapshot.to_str().unwrap(), "--name=one"])
@@ -147,7 +148,7 @@ fn like_etcdutl(minor: &str, snapshot: &Path, (ours, token): (&Path, &str), peer
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let facts = |folder: &Path| wal::read(&folder.join("member/wal")).unwrap();
     assert_eq!(facts(ours), facts(theirs));
-    // 3.7 leaves zeros out, which means the same.
+    // etcd 3.7 omits zeros, which is equivalent.
     if minor != "3.7" {
         let log =
             |folder: &Path| fs::read(folder.join(format!("member/wal/{0:016x}-{0:016x}.wal", 0))).unwrap();

@@ -1,4 +1,4 @@
-//! The log of a real etcd, killed while it writes, against what that etcd said of itself.
+//! Compares the log of a real etcd, killed while it writes, with what that etcd reported.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -20,7 +20,7 @@ fn facts_are_those_of_etcd(minor: &str) {
     }
     // The log of a running etcd can be read as well.
     let running = wal::read(&log).unwrap().unwrap();
-    // More than the 64 MB of a segment.
+    // More than a segment of 64 MB.
     let large = "QUJD".repeat(350_000);
     for _ in 0..70 {
         etcd.put(&large);
@@ -39,7 +39,7 @@ fn facts_are_those_of_etcd(minor: &str) {
     assert!(running.index >= 120 && running.index < facts.index, "{running:?}");
     assert_eq!(running.member_id, facts.member_id);
 
-    // The next life raises the term and goes on.
+    // A restart raises the term and continues the log.
     let etcd = Etcd::start(minor, &data);
     etcd.put("dmFsdWU=");
     let status = etcd.call("/v3/maintenance/status", "{}").unwrap();

@@ -1,8 +1,8 @@
-//! etcd's write-ahead log: whose it is, how far it goes, and the first one of a restored member.
+//! etcd's write-ahead log: its member, its last entry, and the first log of a restored member.
 //!
-//! The answer is what raft would see after a replay. As for etcd itself, a torn record at the end of the last segment
-//! is the normal trace of a crash and does not count; any other damage is an error. The data of entries pass through
-//! the checksum and are not kept. A log that a running etcd writes can be read as well: its end may then be torn.
+//! The result is what raft would know after a replay. As in etcd, a torn record at the end of the last segment is the
+//! normal trace of a crash and is ignored; any other damage is an error. The data of entries are included in the
+//! checksum, but not kept. The log of a running etcd can be read as well: its end may then be torn.
 
 mod commit;
 mod record;
@@ -19,29 +19,29 @@ use replay::Replay;
 
 pub use commit::commit_all;
 
-/// Read in pieces of this size, so that neither a large entry nor a hostile length costs more memory.
+/// Size of the read buffer. Neither a large entry nor a false length takes more memory.
 const BUFFER: usize = 64 * 1024;
 
 /// Why a log cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// What was attempted.
         action: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
-    /// A segment between two others is gone.
+    /// A segment between two others is missing.
     #[error("{} lacks segment {missing:016x}; keep the folder and let the member be replaced", folder.display())]
     MissingSegment {
         /// The folder of the log.
         folder: PathBuf,
-        /// The sequence number that should be there.
+        /// The sequence number of the missing segment.
         missing: u64,
     },
     /// The content is damaged.
@@ -54,8 +54,8 @@ pub enum Error {
         /// What is wrong with it.
         damage: Damage,
     },
-    /// The log ends before it says whose it is: etcd was interrupted while it made it.
-    #[error("{} does not say whose log it is: its making was interrupted", folder.display())]
+    /// The log ends before its metadata record: etcd was interrupted while it created the log.
+    #[error("{} names no member: etcd was interrupted while it created the log", folder.display())]
     NoMetadata {
         /// The folder of the log.
         folder: PathBuf,
@@ -65,23 +65,23 @@ pub enum Error {
 /// What is wrong with a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// The checksum of all records so far is another one.
+    /// The checksum over all records so far does not match.
     #[error("its checksum is {stored:08x}, {computed:08x} was computed")]
     Checksum {
-        /// What the record says.
+        /// The checksum in the record.
         stored: u32,
-        /// What its data give.
+        /// The checksum of its data.
         computed: u32,
     },
     /// The segment ends inside the record, and it is not the last segment.
     #[error("it should be {length} bytes long, the segment has {left} more")]
     Length {
-        /// What the record says.
+        /// Length of the record.
         length: u64,
-        /// What is left of the segment.
+        /// Bytes left in the segment.
         left: u64,
     },
-    /// The bytes are no record.
+    /// The bytes are not a valid record.
     #[error("it is no record of a write-ahead log: {0}")]
     Malformed(&'static str),
     /// Two segments belong to different members.
@@ -102,7 +102,7 @@ pub enum Damage {
     },
 }
 
-/// A point of the raft log.
+/// A position in the raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Point {
     /// The term of the entry.
@@ -111,48 +111,48 @@ pub struct Point {
     pub index: u64,
 }
 
-/// What a log says.
+/// The contents of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WalFacts {
     /// The cluster that the member belongs to.
     pub cluster_id: u64,
     /// The member.
     pub member_id: u64,
-    /// The highest term that the member knew: of its state, its last entry and its newest snapshot.
+    /// The highest term that the member knew, from its state, its last entry and its most recent snapshot.
     pub term: u64,
     /// The last index that raft would have after a replay.
     pub index: u64,
-    /// The member that it voted for in its term, 0 for none.
+    /// The member that it voted for in this term; 0 for none.
     pub vote: u64,
     /// The highest index that the member knew to be committed.
     pub commit: u64,
     /// The last entry, if the retained segments hold one.
     pub entry: Option<Point>,
-    /// The newest snapshot that a replay would begin from.
+    /// The most recent snapshot from which a replay would start.
     pub snapshot: Option<Point>,
-    /// How many segments were read.
+    /// Number of segments.
     pub segments: usize,
-    /// How many entries were read, overwritten ones included.
+    /// Number of entries, overwritten ones included.
     pub entries: u64,
-    /// The last segment ends in a torn record, which does not count.
+    /// The last segment ends in a torn record, which is ignored.
     pub torn: bool,
 }
 
 impl WalFacts {
-    /// The last entry of the log, or the snapshot that stands for all of them: of two members the one with the higher term, and then
-    /// the higher index, has all that was acknowledged.
+    /// The last entry of the log, or the snapshot that replaces all entries. Of two members, the one with the higher
+    /// term, and then the higher index, has every acknowledged write.
     pub fn end(&self) -> Option<Point> {
         self.entry.into_iter().chain(self.snapshot).max_by_key(|point| point.index)
     }
 }
 
-/// Where a log goes on.
+/// The position after the last record.
 struct End {
     /// The last segment.
     path: PathBuf,
-    /// Behind its last record.
+    /// Offset after its last record.
     offset: u64,
-    /// The checksum so far.
+    /// The checksum up to there.
     crc: u32,
 }
 
@@ -194,7 +194,7 @@ fn scan(folder: &Path) -> Result<Option<(WalFacts, End)>, Error> {
     facts.map(|facts| Some((facts, end))).ok_or_else(|| Error::NoMetadata { folder: folder.to_owned() })
 }
 
-/// Whose log it is, as its last segment begins: the cluster and the member. The rest is not read.
+/// Reads the cluster and member id from the beginning of the last segment, and nothing else.
 pub fn owner(folder: &Path) -> Result<Option<(u64, u64)>, Error> {
     let Some(segment) = segment::list(folder)?.pop() else { return Ok(None) };
     let path = segment.path;

@@ -1,4 +1,4 @@
-//! Records: a length, a message of type, checksum and data, and zeros up to a multiple of eight.
+//! Records consist of a length, a message with type, checksum and data, and zeros up to a multiple of eight.
 //!
 //! The checksum is CRC32C over the data of all records so far, across segments.
 
@@ -10,9 +10,9 @@ use crate::proto::{self, Malformed};
 
 /// The size of the length field.
 const FRAME: u64 = 8;
-/// etcd's page writer fills sectors of this size; a sector of zeros in a broken record means that it was never written.
+/// etcd writes in sectors of this size. A sector of zeros in a broken record was never written.
 const SECTOR: u64 = 512;
-/// Of the data of a record only the beginning is kept: the numbers that matter come first and take at most 33 bytes.
+/// Bytes to keep of a record's data: the numbers that matter come first and take at most 33 bytes.
 const HEAD: usize = 256;
 
 /// The record types of etcd's `walpb`.
@@ -31,7 +31,7 @@ pub(super) struct Record {
     pub(super) kind: Kind,
     /// The beginning of its data.
     pub(super) head: Vec<u8>,
-    /// The head is all of it.
+    /// `head` contains all of its data.
     pub(super) complete: bool,
 }
 
@@ -39,9 +39,9 @@ pub(super) struct Record {
 #[derive(Debug)]
 pub(super) enum Next {
     Record(Record),
-    /// The rest is preallocated, or there is no rest.
+    /// The rest is preallocated, or there is none.
     End,
-    /// The last record was not written to its end.
+    /// The last record is incomplete.
     Torn,
 }
 
@@ -89,7 +89,7 @@ impl<R: Read> Records<R> {
         self.offset
     }
 
-    /// The checksum so far.
+    /// The checksum of all records so far.
     pub(super) fn crc(&self) -> u32 {
         self.crc
     }
@@ -111,7 +111,7 @@ impl<R: Read> Records<R> {
             return Ok(Next::End);
         }
         let length = frame & 0x00ff_ffff_ffff_ffff;
-        // The top bit says that there is padding, the lowest three bits of the top byte how much.
+        // The highest bit marks padding, the lowest three bits of the highest byte are its length.
         let padding = if frame >> 63 == 1 { (frame >> 56) & 7 } else { 0 };
         let room = self.left - FRAME;
         if length + padding > room {
@@ -161,7 +161,7 @@ struct Message {
 }
 
 impl Message {
-    /// The record and the checksum after it.
+    /// Returns the record and the checksum after it.
     fn check(self, before: u32) -> Result<(Record, u32), Damage> {
         let Self { kind, stored, computed, head, complete } = self;
         let kind = match kind {
@@ -173,8 +173,8 @@ impl Message {
             _ => return Err(Damage::Malformed("unknown record type")),
         };
         let crc = if kind == Kind::Crc {
-            // It hands the checksum from one segment to the next. The segments before the first one that is left were
-            // released, so the first one is believed.
+            // This record carries the checksum from one segment to the next. If older segments were purged, the value
+            // in the first remaining one cannot be checked.
             if before != 0 && before != stored {
                 return Err(Damage::Checksum { stored, computed: before });
             }
@@ -205,14 +205,14 @@ impl From<Malformed> for Stop {
     }
 }
 
-/// The bytes of one record; watches for sectors that were never written.
+/// The bytes of one record. Detects sectors that were never written.
 struct Body<'a, R> {
     reader: &'a mut R,
     left: u64,
     place: u64,
-    /// Since the last sector boundary there were only zeros.
+    /// All bytes since the last sector boundary are zero.
     blank: bool,
-    /// Since the last sector boundary there was nothing.
+    /// No byte was read since the last sector boundary.
     fresh: bool,
     torn: bool,
 }
@@ -277,7 +277,7 @@ impl<R: Read> Body<'_, R> {
         Ok(())
     }
 
-    /// Reads what is left, to see whether it was written.
+    /// Reads the rest, to detect sectors that were never written.
     fn skip(&mut self) -> io::Result<()> {
         let mut buffer = [0; 4096];
         while self.left > 0 {

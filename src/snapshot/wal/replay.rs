@@ -1,4 +1,4 @@
-//! What raft would know after it has replayed the records.
+//! Computes what raft knows after a replay of the records.
 
 use std::collections::VecDeque;
 
@@ -6,11 +6,11 @@ use super::record::{Kind, Record};
 use super::{Damage, Point, WalFacts};
 use crate::proto;
 
-/// Snapshot records that are remembered. etcd writes one per 10,000 entries and only the newest committed one counts;
-/// a file with more of them must not cost more memory.
+/// Number of snapshot records to remember. etcd writes one per 10,000 entries, and only the most recent committed one
+/// matters. A file with more of them must not take more memory.
 const SNAPSHOTS: usize = 1024;
 
-/// The state so far.
+/// The state after the records so far.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     metadata: Option<Metadata>,
@@ -72,7 +72,7 @@ impl Replay {
         }
     }
 
-    /// Every segment repeats it.
+    /// Every segment repeats the metadata, which must not change.
     fn metadata(&mut self, found: Metadata) -> Result<(), Damage> {
         match self.metadata {
             Some(known) if known != found => {
@@ -85,10 +85,10 @@ impl Replay {
         }
     }
 
-    /// An entry replaces all that stand at its index or above: a new leader overwrites what was not committed.
+    /// An entry replaces all entries from its index on: a new leader overwrites what was not committed.
     fn entry(&mut self, found: Point) -> Result<(), Damage> {
         if let Some(last) = self.entry {
-            // A snapshot that a leader sent replaces the log up to its index.
+            // A snapshot from the leader replaces the log up to its index.
             let last = last.index.max(self.covered);
             if found.index > last.saturating_add(1) {
                 return Err(Damage::Gap { found: found.index, last });
@@ -99,16 +99,16 @@ impl Replay {
         Ok(())
     }
 
-    /// The cluster and the member, once the log has said them.
+    /// The cluster and member id, once a metadata record was read.
     pub(super) fn owner(&self) -> Option<(u64, u64)> {
         self.metadata.map(|found| (found.cluster, found.member))
     }
 
-    /// The sum of it; `None` if the log does not say whose it is.
+    /// The result; `None` without a metadata record.
     pub(super) fn facts(self, segments: usize, torn: bool) -> Option<WalFacts> {
         let Self { metadata, entry, state, snapshots, covered: _, entries } = self;
         let Metadata { member, cluster } = metadata?;
-        // The record of a snapshot is written before the state that commits it; etcd ignores it without that.
+        // etcd writes the snapshot record before the state that commits it, and ignores a snapshot without that state.
         let snapshot =
             snapshots.into_iter().filter(|point| point.index <= state.commit).max_by_key(|p| p.index);
         let points = || entry.iter().chain(snapshot.iter());

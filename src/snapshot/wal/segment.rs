@@ -9,12 +9,12 @@ use super::Error;
 /// One file of the log.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Segment {
-    /// Its place in the log; the numbers have no holes.
+    /// Its sequence number; there are no gaps.
     pub(super) seq: u64,
     pub(super) path: PathBuf,
 }
 
-/// The segments in order. Older ones may have been released; those that are left have no hole.
+/// The segments in order. Older ones may have been purged; a gap between the others is an error.
 pub(super) fn list(folder: &Path) -> Result<Vec<Segment>, Error> {
     let fail = |source| Error::Io { action: "list", path: folder.to_owned(), source };
     let entries = match fs::read_dir(folder) {
@@ -25,7 +25,7 @@ pub(super) fn list(folder: &Path) -> Result<Vec<Segment>, Error> {
     let mut segments = Vec::new();
     for entry in entries {
         let entry = entry.map_err(fail)?;
-        // Beside the segments etcd keeps `0.tmp`, the next one, and after a repair `….wal.broken`.
+        // etcd also keeps `0.tmp`, the next segment, and `….wal.broken` after a repair.
         if let Some(seq) = entry.file_name().to_str().and_then(parse_name) {
             segments.push(Segment { seq, path: entry.path() });
         }

@@ -1,4 +1,4 @@
-//! Logs made by hand, byte for byte as etcd makes them, and what damage does to them.
+//! Logs built byte for byte as etcd writes them, and how damage in them is handled.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ fn fields(numbers: &[(u64, u64)]) -> Vec<u8> {
     numbers.iter().fold(Message::default(), |message, (field, value)| message.number(*field, *value)).0
 }
 
-/// More of what etcd writes into its log.
+/// More records that etcd writes.
 impl Log {
     fn begin() -> Self {
         let mut log = Self::default();
@@ -65,7 +65,7 @@ fn read_one(log: &Log) -> Result<WalFacts, Error> {
     read_logs(&[(&name(0, 0), &log.bytes)]).map(Option::unwrap)
 }
 
-/// Offset of the record that begins after everything written so far.
+/// Offset of the next record.
 fn here(log: &Log) -> u64 {
     log.bytes.len() as u64
 }
@@ -76,7 +76,7 @@ fn no_folder_and_no_segment_is_nothing() {
     assert_eq!(read_logs(&[("0.tmp", b"x")]).unwrap(), None);
 }
 
-/// The vectors of real files: a restored log of 3.5 to 3.7.
+/// Test vectors from real files: a restored log of etcd 3.5 to 3.7.
 #[test]
 fn bytes_of_a_real_log_are_read() {
     let mut log = Log::default();
@@ -123,7 +123,7 @@ fn a_snapshot_counts_when_it_is_committed() {
     let mut log = Log::begin();
     log.entry(1, 1, 10);
     log.state(1, 7, 1);
-    // Received from the leader: the record comes first, the state that commits it follows.
+    // A snapshot from the leader: its record comes first, the state that commits it follows.
     log.snapshot(4, 500);
     let facts = read_one(&log).unwrap();
     assert_eq!((facts.term, facts.index, facts.snapshot), (1, 1, None));
@@ -172,7 +172,7 @@ fn segments_go_on_and_old_ones_may_be_released() {
         Err(Error::MissingSegment { missing: 1, .. })
     ));
 
-    // A segment of another log does not fit.
+    // A segment of another log is rejected.
     let mut other = Log::begin();
     other.entry(1, 6, 3);
     let error = read_logs(&[(&a, &one.bytes), (&b, &other.cut().bytes)]).unwrap_err();
@@ -183,7 +183,7 @@ fn segments_go_on_and_old_ones_may_be_released() {
     let error = read_logs(&[(&a, &one.bytes), (&b, &foreign.bytes)]).unwrap_err();
     assert!(error.to_string().contains("belongs to member 8, the log began with member 7"), "{error}");
 
-    // A torn end is only normal in the last segment.
+    // A torn end is normal only in the last segment.
     let torn = &one.bytes[..one.bytes.len() - 100];
     assert!(read_logs(&[(&a, torn)]).unwrap().unwrap().torn);
     let error = read_logs(&[(&a, torn), (&b, &two.bytes)]).unwrap_err();
@@ -208,7 +208,7 @@ fn a_torn_last_record_does_not_count() {
     cut.preallocate(64 * 1024);
     let facts = read_one(&cut).unwrap();
     assert_eq!((facts.index, facts.torn), (1, true));
-    // As for etcd, what follows a torn record was never acknowledged.
+    // As in etcd, data after a torn record were never acknowledged.
     log.entry(2, 3, 100);
     let mut cut = log.clone();
     cut.bytes[from..from + 512].fill(0);
@@ -226,7 +226,7 @@ fn what_was_written_after_the_known_commit_can_be_committed() {
     log.entry(2, 6, 100);
     let whole = log.bytes.len();
     log.entry(2, 7, 2000);
-    // Whole sectors of the last one are missing, and etcd makes its segments larger than what is in them.
+    // Whole sectors of the last record are missing, and etcd preallocates more than a segment contains.
     log.bytes.truncate((whole / 512 + 2) * 512);
     log.preallocate(whole + 5000);
     let folder = tempfile::tempdir().unwrap();
@@ -278,7 +278,7 @@ fn unknown_records_and_fields_are_damage() {
     log.record(2, &fields(&[(2, 1)]));
     assert!(matches!(read_one(&log), Err(Error::Damaged { damage: Damage::Malformed(_), .. })));
     let mut log = Log::begin();
-    // A length that no file has.
+    // A length that exceeds any file.
     log.bytes.extend([0xff; 7]);
     log.bytes.push(0x7f);
     log.bytes.extend([0xff; 64]);
@@ -299,7 +299,7 @@ fn sample() -> Log {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Cut anywhere, the log is a shorter log: never damage, never more than was written.
+    /// A log that is cut off anywhere is a shorter log: never damaged, never longer.
     #[test]
     fn a_truncated_log_is_a_shorter_one(keep in 0usize..12_000, tail in 0usize..2) {
         let whole = sample();
@@ -315,12 +315,12 @@ proptest! {
                 prop_assert_eq!((found.member_id, found.cluster_id), (7, 9));
             }
             Err(Error::NoMetadata { .. }) => {}
-            // A cut inside one sector leaves a record that is neither whole nor blank; etcd refuses it as well.
+            // A cut inside a sector leaves a record that is neither complete nor blank; etcd rejects it as well.
             Err(error) => prop_assert!(tail == 1, "{}", error),
         }
     }
 
-    /// A flipped bit never makes the log longer, and never another member's.
+    /// A flipped bit never extends the log or changes its member.
     #[test]
     fn a_flipped_bit_is_never_believed(at in 0usize..12_000, bit in 0u8..8) {
         let whole = sample();
@@ -334,11 +334,11 @@ proptest! {
         }
     }
 
-    /// Anything at all: an answer or an error, never a panic.
+    /// Arbitrary bytes cause a result or an error, never a panic.
     #[test]
     fn noise_does_not_panic(noise in proptest::collection::vec(any::<u8>(), 0..2048), small in any::<bool>()) {
         let mut log = if small { Log::default() } else { Log::begin() };
-        // Lengths that fit are the interesting ones.
+        // Lengths that fit reach more of the parser.
         for piece in noise.chunks(64) {
             if piece.len() > 2 && piece[0] & 1 == 0 {
                 log.frame(&piece[1..]);
@@ -350,7 +350,7 @@ proptest! {
         let _ = read_logs(&[(&name(4, 1), &log.bytes), (&name(5, 2), &log.bytes)]);
     }
 
-    /// Records whose checksum is right and whose content is anything.
+    /// Records with a valid checksum and arbitrary content.
     #[test]
     fn checked_noise_does_not_panic(
         records in proptest::collection::vec((0u64..7, proptest::collection::vec(any::<u8>(), 0..600)), 0..20),

@@ -1,4 +1,4 @@
-//! A new log, byte for byte as etcd's encoder writes it (backup.md 1.7).
+//! Writes a new log, byte for byte like etcd's encoder (docs/design/etcd.md).
 
 use crate::proto::Message;
 
@@ -6,17 +6,17 @@ use crate::proto::Message;
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Log {
     pub(crate) bytes: Vec<u8>,
-    /// Of the data of all records so far.
+    /// Checksum over the data of all records so far.
     pub(crate) crc: u32,
 }
 
 impl Log {
-    /// What each segment begins with: the checksum of the one before, 0 for none.
+    /// The first record of each segment: the checksum of the previous segment, 0 for none.
     pub(crate) fn crc_record(&mut self) {
         self.frame(&Message::default().number(1, 4).number(2, self.crc.into()).0);
     }
 
-    /// Whose log it is.
+    /// The record with the ids of member and cluster.
     pub(crate) fn metadata(&mut self, member: u64, cluster: u64) {
         self.record(1, &Message::default().number(1, member).number(2, cluster).0);
     }
@@ -27,7 +27,7 @@ impl Log {
         self.frame(&Message::default().number(1, kind).number(2, self.crc.into()).bytes(3, data).0);
     }
 
-    /// A length and a message, which are filled up to a multiple of eight.
+    /// Adds the length and the message, padded to a multiple of eight.
     pub(super) fn frame(&mut self, message: &[u8]) {
         let end = message.len().next_multiple_of(8);
         let padding = (end - message.len()) as u64;

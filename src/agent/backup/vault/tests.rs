@@ -60,7 +60,7 @@ async fn a_copy_is_kept_once_and_found_again() {
     assert_eq!(take(&first, &entry, b"whatever").await, Ok(sha256), "it is there already");
     assert_eq!((first.held().last, first.lacks(vec![id]).await.len()), (Revision(5), 0));
 
-    // What the end of an agent cut off goes with the next start, and nothing else.
+    // A file that the last agent did not complete is deleted at the next start, and nothing else.
     std::fs::write(folder.path().join(format!("backups/q1/{UID}/data/half.qseg")), "half").unwrap();
     let second = vault(&folder);
     second.open(UID).await;
@@ -110,7 +110,7 @@ async fn what_is_not_what_its_entry_says_leaves_nothing() {
         assert!(said.contains(why), "{said}");
     }
     assert!(take(&vault, &entry, &bytes[..bytes.len() - 1]).await.is_err(), "it was cut off");
-    // What was begun and given up is removed by another thread.
+    // Another thread removes the unfinished file.
     for _ in 0..100 {
         if files(&folder) == 0 {
             return;

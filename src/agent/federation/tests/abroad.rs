@@ -1,4 +1,4 @@
-//! What is foreign in the tests: a CA, and the spec that takes an etcd over.
+//! Fakes for adoption: the CA of an external etcd, and a spec that adopts one.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,7 @@ use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 
 use crate::ports::{Adoption, Fault, Wanted};
 
-/// A spec over these sites that takes over an etcd that `cluster` speaks for.
+/// A spec over these sites that adopts an external etcd, declared by `cluster`.
 pub(super) fn adopting(sites: &[&str], cluster: &str) -> Arc<Manifest> {
     let clusters: Vec<String> = sites.iter().map(|site| format!("{{name: {site}}}")).collect();
     let text = format!(
@@ -21,7 +21,7 @@ pub(super) fn adopting(sites: &[&str], cluster: &str) -> Arc<Manifest> {
     Arc::new(manifest::parse(&text).unwrap().remove(0))
 }
 
-/// A foreign CA that signs at once, and remembers for whom.
+/// An external CA that signs immediately, and records for whom.
 #[derive(Debug, Default)]
 pub(super) struct FakeAdoption {
     pub(super) trusted: Mutex<Option<String>>,

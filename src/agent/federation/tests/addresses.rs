@@ -1,4 +1,4 @@
-//! Another peer URL for a voter: both are served, everybody reaches the new one, the update, and the old one goes.
+//! A new peer URL for a voter: both are served, all sites reach the new one, the list is updated, the old one removed.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn updates(sites: &Sites) -> usize {
     sites.net.cluster().calls.iter().filter(|call| call.starts_with("Update")).count()
 }
 
-/// A follower's, and then the leader's, which hands leadership over before each of its restarts.
+/// First for a follower, then for the leader, which hands leadership over before each of its restarts.
 #[tokio::test(start_paused = true)]
 async fn served_beside_the_old_one_then_listed_then_alone() {
     for name in ["west", "east"] {
@@ -69,7 +69,7 @@ async fn a_url_that_somebody_does_not_reach_is_not_listed() {
     sites.until("the reason", 60, waits).await;
     tokio::time::sleep(Duration::from_mins(1)).await;
     assert_eq!(updates(&sites), 0);
-    // An agent that comes back goes on with what was served.
+    // A restarted agent continues with the addresses that were served.
     sites.restart("west", &THREE).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     sites.net.unreachable.lock().unwrap().clear();

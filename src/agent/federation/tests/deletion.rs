@@ -1,4 +1,4 @@
-//! Deleted in one site, in all of them, and declared again.
+//! A federation that is deleted at one site, at all sites, and declared again.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn delete(sites: &Sites, names: &[&str]) {
     }
 }
 
-/// Everybody says that it is deleted, and nothing runs.
+/// Every site reports the deletion, and no member runs.
 fn deleted(sites: &Sites) -> bool {
     THREE.iter().all(|name| {
         let status = sites.get(name).handle.snapshot().status.clone();
@@ -37,7 +37,7 @@ async fn gone_in_some_sites_nothing_stops_and_gone_in_all_it_rests_until_it_is_d
     let calls = sites.net.cluster().calls.len();
     let uid = sites.get("east").handle.snapshot().status.uid;
 
-    // East leads, and is the first by name: whoever differs is named all the same.
+    // East is leader and the first by name: the site that differs is named anyway.
     delete(&sites, &["east"]).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(agreed(&sites, "west").reason, "SpecDeleted");
@@ -49,7 +49,7 @@ async fn gone_in_some_sites_nothing_stops_and_gone_in_all_it_rests_until_it_is_d
     assert_eq!(sites.net.cluster().voters(), 3);
     assert_eq!(THREE.map(|name| sites.get(name).runtime.running()), [1, 1, 1]);
 
-    // The last one is deleted while another one is not heard.
+    // The last one is deleted while another site is unreachable.
     sites.net.cut.lock().unwrap().insert(site("north"));
     tokio::time::sleep(Duration::from_secs(10)).await;
     delete(&sites, &["west"]).await;
@@ -60,7 +60,7 @@ async fn gone_in_some_sites_nothing_stops_and_gone_in_all_it_rests_until_it_is_d
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(THREE.map(|name| sites.get(name).runtime.retired()), [1, 1, 1], "nothing is placed again");
 
-    // Agents that start again leave it so.
+    // Restarted agents change nothing.
     sites.restart_bare("north").await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(sites.get("north").runtime.running(), 0);

@@ -1,4 +1,4 @@
-//! A site that lies: it has a part in the federation, and its member does not lead.
+//! A participant that lies, and whose member is not leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ async fn one_site_that_lies_ends_no_member_of_another() {
     assert!(matches!(at.ask(&by, Question::Resolve(resolution)).await, Some(Reply::Resolved(false))));
     let told = Retired { uid, epoch: Epoch(1), generation: Generation(99), removed: vec![member] };
     at.tell(Message::Retired { site: by.clone(), told: Box::new(told) }).await;
-    // It leads, of course, and nobody else is a member.
+    // It claims to be leader and the only member.
     let view = sites.get(&liar.site).handle.snapshot().view.clone().unwrap();
     let mut observation = SiteObservation::clone(view.site(&by).unwrap().observation.as_ref().unwrap());
     let own = observation.members[0].member.unwrap();

@@ -1,4 +1,4 @@
-//! Sites that are taken out of the spec, and come back.
+//! Sites that are removed from the spec, and return.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ fn status(sites: &Sites, name: &str) -> Status {
     sites.get(name).handle.snapshot().status.clone()
 }
 
-/// Nothing of the federation runs there, and the site says why.
+/// No member of the federation runs there, and the site reports why.
 fn retired(sites: &Sites, name: &str) -> bool {
     status(sites, name).reason.is_some_and(|reason| reason.code == Code::Retired)
         && sites.get(name).runtime.running() == 0
 }
 
-/// These sites hold the only voters, and miss nobody.
+/// These sites have the only voters, and no other site is missing.
 fn only(sites: &Sites, names: &[&str]) -> bool {
     names.iter().all(|name| {
         let status = status(sites, name);
@@ -53,7 +53,7 @@ async fn a_site_is_swapped_and_leaves_nothing_running() {
     let kinds: Vec<_> =
         sites.net.cluster().calls.iter().map(|c| c.split('(').next().unwrap().to_owned()).collect();
     assert_eq!(kinds[4..], ["AddLearner", "Promote", "Remove"]);
-    // And brought back: a new life, although the old word was that it is out.
+    // It returns with a new incarnation, despite the earlier notice of its removal.
     sites.apply(&ALL, &THREE).await;
     sites.until("west for south", 60, |s| only(s, &THREE) && retired(s, "south")).await;
     assert_eq!(status(&sites, "west").generation.0, 3);
@@ -75,7 +75,7 @@ async fn the_site_that_leaves_may_lead_and_may_hold_any_manifest_or_none() {
 async fn a_site_that_was_away_is_told_and_archives_its_old_directory() {
     let mut sites = of_three_with_south().await;
     let west = sites.off("west");
-    // Silence proves no death: a person says that its data are not to be waited for.
+    // An unreachable site proves no loss: the operator declares that its data are not needed.
     let id = west.records.stored.lock().unwrap().0.as_ref().unwrap().incarnations[0].member.unwrap();
     for name in ["east", "north", "south"] {
         let declared = manifest_without(&SWAPPED, id);
@@ -109,7 +109,7 @@ async fn a_site_comes_back_while_one_leads_of_which_it_knew_no_member() {
         (cluster.moved, cluster.term) = (Some(south), cluster.term + 1);
     }
     sites.until("south leads", 20, |s| status(s, "north").executor.as_deref() == Some("south")).await;
-    // West misses the activation, so that only its own old list says whom it may hear: there south is not.
+    // West misses the activation. Only its own old list shows from whom it may receive, and south is not in it.
     sites.net.cut.lock().unwrap().insert(site("west"));
     sites.apply(&all, &THREE).await;
     sites.until("the activation", 20, |s| status(s, "north").generation.0 == 4).await;
@@ -144,7 +144,7 @@ async fn everything_moves_to_two_other_sites_and_no_second_cluster_is_born() {
     for name in ["north", "south"] {
         sites.spare(name).await;
     }
-    // The new sites have the manifest long before the old ones.
+    // The new sites get the manifest long before the old ones.
     sites.apply(&["north", "south"], &["north", "south"]).await;
     sites
         .until("north knows that the name is taken", 20, |s| {

@@ -1,4 +1,4 @@
-//! The loop with fakes: deadlines are conditions, time is paused.
+//! The loop with fakes: tests wait for conditions with a deadline, and time is paused.
 
 mod abroad;
 mod addresses;
@@ -89,7 +89,7 @@ async fn resting_etcds_are_listened_to_and_not_asked() {
     }
     assert_eq!(asked(), before);
 
-    // An older supervisor does not tell; its etcd is asked, and nobody misses anything.
+    // An older supervisor sends no samples: its etcd is polled instead, and no member counts as missing.
     tell("west", false);
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -144,7 +144,7 @@ async fn a_lost_record_is_asked_back_and_never_invented() {
     let mut sites = Sites::start(&THREE).await;
     sites.until("three voters", 30, |s| s.settled(3)).await;
     let before = sites.get("west").records.stored.lock().unwrap().0.clone().unwrap();
-    // Cut off, it has nobody to ask and says so.
+    // While cut off, it cannot ask other sites, and reports that.
     sites.net.cut.lock().unwrap().insert(site("west"));
     sites.get("west").records.missing.store(true, Ordering::Relaxed);
     sites.restart("west", &THREE).await;
@@ -164,7 +164,7 @@ async fn a_lost_record_is_asked_back_and_never_invented() {
     assert_eq!(after.incarnations[0].id, before.incarnations[0].id, "its etcd runs on");
 }
 
-/// A whole host was put back: only the others know how far its etcd was (rule I5).
+/// A whole host was restored: only the other sites know how far its etcd was (rule I5).
 #[tokio::test(start_paused = true)]
 async fn whoever_asks_before_a_start_hears_what_the_others_have_seen() {
     let mut sites = Sites::start(&THREE).await;
@@ -180,10 +180,10 @@ async fn whoever_asks_before_a_start_hears_what_the_others_have_seen() {
     sites.until("an answer", 2, |s| answers(s).len() == 1).await;
     let (_, _, mark) = answers(&sites)[0];
     assert!(mark.index > written.index, "{mark:?} of the others, {written:?} of its own");
-    // Nobody to ask: what is known here has to do, in time.
+    // Without other sites, the answer comes in time from what is known here.
     sites.net.cut.lock().unwrap().insert(site("west"));
     sites.restart("west", &THREE).await;
-    // The old one knows more, and may do one thing yet before it ends: in this time everybody who can go on does.
+    // The old task knows more, and may still do one thing before it ends: this gives it the time.
     tokio::time::sleep(Duration::from_millis(10)).await;
     sites.get("west").runtime.asks();
     sites.until("an answer", 2, |s| answers(s).len() == 2).await;
@@ -191,7 +191,7 @@ async fn whoever_asks_before_a_start_hears_what_the_others_have_seen() {
     assert!(alone.index < mark.index, "{alone:?}");
 }
 
-/// Its etcd is down for a moment, or its supervisor has not said anything yet: that is no death.
+/// Its etcd is down for a moment, or its supervisor has not reported yet: neither is a loss.
 #[tokio::test(start_paused = true)]
 async fn a_record_that_comes_back_attests_no_death_of_an_etcd_that_starts_again() {
     for process in [Process::Starting, Process::Exited, Process::Unknown] {
@@ -241,7 +241,7 @@ async fn an_agent_comes_back_and_finds_its_members() {
     assert_eq!(sites.net.cluster().calls.len(), calls);
 }
 
-/// It was equal when this leader compared it, and is compared again: after it was away, and every hour.
+/// It was equal when this leader compared it. It is compared again after it was away, and every hour.
 #[tokio::test(start_paused = true)]
 async fn a_voter_whose_data_become_other_ones_is_found() {
     let differs = |s: &Sites| {
@@ -268,7 +268,7 @@ async fn a_voter_whose_data_become_other_ones_is_found() {
     sites.until("the difference", 2_000, differs).await;
 }
 
-/// What a supervisor said before its grant is no proof that the data are lost, however late it says more.
+/// A report from before the grant does not prove that the data are lost, however late the next one arrives.
 #[tokio::test(start_paused = true)]
 async fn a_report_from_before_the_grant_proves_nothing() {
     let mut sites = Sites::none();
@@ -283,8 +283,7 @@ async fn a_report_from_before_the_grant_proves_nothing() {
     assert!(THREE.iter().all(|name| sites.get(name).runtime.kept().is_empty()), "a directory was archived");
 }
 
-/// It is compared first of all, and never answers: the voters have their turn all the same, without whom it could not even
-/// be removed.
+/// It is compared first and never answers. The voters are compared anyway; without that it could not even be removed.
 #[tokio::test(start_paused = true)]
 async fn a_learner_that_nobody_reaches_is_dropped() {
     let mut sites = Sites::start(&THREE).await;
@@ -295,7 +294,7 @@ async fn a_learner_that_nobody_reaches_is_dropped() {
     sites.apply(&["east", "north", "south", "west"], &["east", "north", "south"]).await;
     let listed = |s: &Sites| s.net.cluster().members.iter().any(|m| m.peer_url == url);
     sites.until("the learner", 60, listed).await;
-    // Whoever leads anew compares everybody anew.
+    // A new leader compares all members again.
     sites.net.cluster().term += 1;
     sites.until("its end", 400, |s| !listed(s)).await;
     sites.net.unreachable.lock().unwrap().clear();
@@ -336,7 +335,7 @@ async fn a_leader_whose_agent_is_alone_lets_another_one_execute_and_only_once() 
     sites.until("three voters", 30, |s| s.settled(3)).await;
     let moves =
         |s: &Sites| s.net.cluster().calls.iter().filter(|call| call.starts_with("MoveLeader")).count();
-    // A step is wished (the lost slot is replaced), but the agent beside the leader hears nobody any more.
+    // A step is needed (the lost slot is replaced), but the agent beside the leader is cut off.
     sites.get("west").runtime.wipe();
     sites
         .until("the loss is known", 5, |s| {
@@ -357,7 +356,7 @@ async fn an_older_view_that_comes_later_changes_nothing() {
     let sites = Sites::start(&THREE).await;
     sites.until("three voters", 30, |s| s.settled(3)).await;
     let east = &sites.get("east").handle;
-    // It would say that west holds no spec at all.
+    // It claims that west holds no spec.
     let observation = Arc::new(SiteObservation::empty(site("west")));
     east.tell(Message::View { site: site("west"), observation, age_ms: 0, arrival: 1 }).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -369,7 +368,7 @@ async fn an_older_view_that_comes_later_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn what_was_said_before_the_manifest_came_is_heard_afterwards() {
     let mut sites = Sites::start(&["east", "north"]).await;
-    // The same views are not sent again: only what was kept can tell of them.
+    // The same observations are not sent again: only the stored ones contain them.
     tokio::time::sleep(Duration::from_secs(10)).await;
     sites.join_late("west", &THREE).await;
     sites.until("three voters", 40, |s| s.settled(3)).await;
@@ -421,7 +420,7 @@ async fn timers_are_born_with_the_measured_distance_and_follow_a_steady_change()
     assert_eq!(timing(&sites, "west").rtt_ms, 110);
     let before = sites.get("east").handle.snapshot().status.clone();
     assert_eq!(before.timing.unwrap().election_ms, 2_500);
-    // Shorter than asked for, and gone again: nothing follows.
+    // A change that does not last long enough has no effect.
     sites.net.distance_us.store(40_000, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_millis(PLACEMENT_AFTER_MS - 10_000)).await;
     sites.net.distance_us.store(110_500, Ordering::Relaxed);
@@ -436,14 +435,14 @@ async fn timers_are_born_with_the_measured_distance_and_follow_a_steady_change()
     assert_eq!(after.digest, before.digest);
 }
 
-/// An etcd that was there before: no seed, one learner after the other, leadership off the foreign members before they go,
-/// and the foreign CA is believed until the spec no longer names it.
+/// An external etcd: no seed, one learner after the other, leadership moves away from the external members before they
+/// are removed, and the external CA is trusted until the spec no longer names it.
 #[tokio::test(start_paused = true)]
 async fn a_foreign_etcd_is_taken_over_and_its_members_leave_last() {
     for voters in [1, 3] {
         let mut sites = Sites::none();
         sites.net.cluster().abroad(voters);
-        // West speaks for it, although it neither coordinates nor comes first.
+        // West declares it, although it neither coordinates nor comes first.
         sites.begin_with(&THREE, &adopting(&THREE, "west")).await;
         let ours = |s: &Sites| s.net.cluster().members.iter().all(|m| m.peer_url.slot(&key().name).is_some());
         sites.until("three voters of ours", 120, |s| s.settled(3) && ours(s)).await;
@@ -466,7 +465,7 @@ async fn a_foreign_etcd_is_taken_over_and_its_members_leave_last() {
     }
 }
 
-/// What leads to another etcd changes nothing, and says so.
+/// Endpoints of another etcd than the declared one change nothing, and the status names the problem.
 #[tokio::test(start_paused = true)]
 async fn another_etcd_than_the_declared_one_is_left_alone() {
     let mut sites = Sites::none();

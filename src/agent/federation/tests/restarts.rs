@@ -1,19 +1,21 @@
-//! Planned restarts: one voter at a time, in the order that the timers ask for, the leader last and not as leader.
+//! Planned restarts: one voter at a time, in the order that the timers require, the leader last and not while it leads.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::condition::{ConditionStatus, ConditionType};
 use quorate_core::federation::member::Process;
 use quorate_core::id::SiteName;
-use quorate_core::membership::disruption::TOKEN_MS;
+use quorate_core::membership::disruption::{BEGIN_MS, TOKEN_MS};
+use quorate_core::membership::spare::TURN_S;
 
 use super::specs::key;
 use super::world::{PLACEMENT_AFTER_MS, Sites, site};
 use crate::ports::Runtime as _;
 
 const THREE: [&str; 3] = ["east", "north", "west"];
-/// A new measurement has to be there for so long; five restarts and two moves follow.
+/// A new measurement has to last this long; five restarts and two leader changes follow.
 const LIMIT_S: u64 = PLACEMENT_AFTER_MS / 1_000 + 300;
 
 fn timers(sites: &Sites) -> Vec<(u32, u32)> {
@@ -28,7 +30,7 @@ async fn near() -> Sites {
     sites
 }
 
-/// The new timers of each restart, in turn, without where it was.
+/// The new timers of each restart, in order, without the site.
 fn course(sites: &Sites) -> Vec<String> {
     let cluster = sites.net.cluster();
     let words = |restart: &String| restart.split_once(' ').map(|(_, timers)| timers.to_owned()).unwrap();
@@ -40,7 +42,7 @@ async fn longer_timers_are_a_longer_election_first_and_shorter_ones_a_shorter_he
     let sites = near().await;
     sites.net.distance_us.store(250_500, Ordering::Relaxed);
     sites.until("longer timers", LIMIT_S, |s| timers(s) == [(300, 5_000); 3]).await;
-    // Both followers, then the one that led: nobody is less patient by now.
+    // Both followers, then the former leader: by now all others have the longer election timeout.
     let up = ["100 5000", "100 5000", "300 5000", "300 5000", "300 5000"];
     assert_eq!(course(&sites), up, "{:?}", sites.net.cluster().restarts);
     sites.until("calm", 60, |s| s.settled(3)).await;
@@ -63,9 +65,9 @@ async fn agents_that_come_back_go_on_from_what_members_run_with() {
     sites.net.distance_us.store(250_500, Ordering::Relaxed);
     let restarted = |n: usize| move |s: &Sites| s.net.cluster().restarts.len() == n;
     sites.until("the first restart", LIMIT_S, restarted(1)).await;
-    // The supervisor goes on with what it was told.
+    // The supervisor continues with its grant.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // Whoever executes and whoever is being restarted: a new one knows of no token, and waits for as long as one lives.
+    // A new executor knows of no token, and waits for as long as one could be valid.
     let began = sites.clock.now_ms();
     for name in THREE {
         sites.restart(name, &THREE).await;
@@ -83,7 +85,7 @@ async fn nobody_is_restarted_while_a_voter_is_missed() {
     sites.net.distance_us.store(250_500, Ordering::Relaxed);
     sites.until("the first restart", LIMIT_S, |s| s.net.cluster().restarts.len() == 1).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // The one that does not lead and was not restarted yet.
+    // The one that is not leader and was not restarted yet.
     let first = sites.net.cluster().restarts[0].clone();
     let lost = if first.starts_with("west") { "north" } else { "west" };
     let off = sites.off(lost);
@@ -98,8 +100,8 @@ async fn nobody_is_restarted_while_a_voter_is_missed() {
     assert_eq!(sites.net.cluster().fewest, Some(2));
 }
 
-/// etcd reads peer roots once: whoever started before a site was introduced learns them by a restart, the leader last and not
-/// as leader, and only then that site gets its learner.
+/// etcd reads peer roots once. A voter that started before a site was introduced reads them after a restart, the leader
+/// last and not while it leads. Only then does the new site get its learner.
 #[tokio::test(start_paused = true)]
 async fn a_site_that_was_introduced_later_waits_for_a_restart_of_the_others() {
     let trust = |sites: &Sites, of: &[&str], whom: &[&str]| {
@@ -151,7 +153,7 @@ async fn a_single_voter_pauses_and_says_so() {
     assert!(told, "{:?}", snapshot.events);
 }
 
-/// The sites whose host may take their member away now.
+/// The sites whose host may evict their member now.
 fn admitted(sites: &Sites) -> Vec<&'static str> {
     THREE.into_iter().filter(|name| sites.get(name).runtime.admitted.lock().unwrap().is_some()).collect()
 }
@@ -162,7 +164,7 @@ fn leave(sites: &Sites, name: &str) {
     *runtime.leaving.lock().unwrap() = slots;
 }
 
-/// The site whose member leads.
+/// The site whose member is leader.
 fn leads(sites: &Sites) -> Option<SiteName> {
     let cluster = sites.net.cluster();
     let leader = cluster.leader()?;
@@ -186,7 +188,7 @@ async fn hosts_that_are_drained_at_once_take_their_voters_one_after_the_other() 
         runtime.leaving.lock().unwrap().clear();
         runtime.ends(Process::Unknown);
         sites.until("its host may take nothing any more", 10, |s| admitted(s).is_empty()).await;
-        // Longer than a token lives: the next one waits for this voter, not for the clock.
+        // Longer than a token is valid: the next one waits for this voter, not for the time.
         for _ in 0..60 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert_eq!((admitted(&sites).len(), sites.net.cluster().voters()), (0, 3));
@@ -214,8 +216,69 @@ async fn what_an_agent_permitted_before_it_ended_is_taken_back_by_the_next_one()
     let mut sites = near().await;
     leave(&sites, "west");
     sites.until("west may go", 120, |s| admitted(s) == ["west"]).await;
-    // Nobody drains it any more, and whoever knew what was permitted is gone.
+    // The drain was cancelled, and the agent that knew of the permission has ended.
     sites.get("west").runtime.leaving.lock().unwrap().clear();
     sites.restart("west", &THREE).await;
     sites.until("it is taken back", 5, |s| admitted(s).is_empty()).await;
+}
+
+fn autoscale(sites: &Sites) {
+    for name in THREE {
+        sites.get(name).runtime.autoscaled.store(true, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_autoscaler_may_always_take_one_voter_and_never_two() {
+    let sites = near().await;
+    assert!(admitted(&sites).is_empty());
+    autoscale(&sites);
+    let mut seen = BTreeSet::new();
+    // Three turns; that of the leader is skipped.
+    for _ in 0..3 * TURN_S / 60 {
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        let now = admitted(&sites);
+        assert!(now.len() <= 1, "{now:?}");
+        assert_ne!(leads(&sites).as_ref().map(SiteName::as_str), now.first().copied());
+        seen.extend(now);
+    }
+    assert_eq!(seen.len(), 2, "{seen:?}");
+    assert!(sites.settled(3), "nobody takes it for something to be done");
+    // After an eviction no other member may go until it is back, nor the same one again in this turn.
+    sites.until("the next turn", 2 * TURN_S, |s| !admitted(s).is_empty()).await;
+    let gone = admitted(&sites)[0];
+    sites.get(gone).runtime.ends(Process::Unknown);
+    sites.until("its host may take nothing any more", 10, |s| admitted(s).is_empty()).await;
+    for _ in 0..60 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(admitted(&sites).is_empty());
+    }
+    sites.get(gone).runtime.returns();
+    sites.until("calm", 120, |s| s.settled(3)).await;
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    assert!(admitted(&sites).is_empty(), "one eviction in each turn");
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_is_drained_goes_before_whoever_might_be_taken() {
+    let sites = near().await;
+    autoscale(&sites);
+    sites.until("somebody may go", 2 * TURN_S, |s| !admitted(s).is_empty()).await;
+    let (spare, leader) = (admitted(&sites)[0], leads(&sites).unwrap());
+    let drained = THREE.into_iter().find(|name| *name != spare && *name != leader.as_str()).unwrap();
+    leave(&sites, drained);
+    let took = sites.until("it may go instead", 60, |s| admitted(s) == [drained]).await;
+    assert!(took >= TOKEN_MS - BEGIN_MS, "{took} ms: the other one may have been on its way out");
+}
+
+/// etcd 3.5 does not name the member with different data. If it is the leader, all others differ from it.
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_leader_is_found_although_the_last_writes_come_between_the_comparisons() {
+    let sites = near().await;
+    let leader = leads(&sites).unwrap();
+    let others = sites.net.cluster().members.iter().map(|m| m.peer_url.clone()).collect::<Vec<_>>();
+    let others = others.into_iter().filter(|url| url.slot(&key().name).unwrap().0 != leader);
+    sites.net.divergent.lock().unwrap().extend(others);
+    sites.net.cluster().corrupt = true;
+    sites.until("leadership moves away from it", 60, |s| leads(s).is_some_and(|now| now != leader)).await;
 }

@@ -1,4 +1,4 @@
-//! Record and marks are deleted under running agents.
+//! Record and marks are deleted while agents run.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -58,7 +58,7 @@ async fn a_record_that_another_replica_may_have_written_is_rebuilt_from_the_othe
     sites.until("a status that says so", 5, lost).await;
     sites.until("the record", 30, |s| stored(s, "west")).await;
     assert!(events(&sites, "west").contains("RecordRecovered"));
-    // It counts again: the next step needs the word of every agent.
+    // It counts again: the next step needs the acknowledgement of every agent.
     sites.get("west").runtime.wipe();
     tokio::time::sleep(Duration::from_secs(1)).await;
     sites.until("three voters again", 60, |s| s.settled(3)).await;
@@ -103,7 +103,7 @@ async fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
         ready.reason == "NamespaceTerminating" && ready.message.contains("quorate.dev/orphan=true")
     };
     sites.until("a status with the way out", 5, named).await;
-    // An agent of another version must be able to read what is told of it.
+    // An agent of another version must be able to read the observation.
     let seen = || {
         let view = sites.get("east").handle.snapshot().view.clone().unwrap();
         let west = view.sites.iter().find(|s| s.name == site("west")).unwrap().observation.clone().unwrap();
@@ -111,13 +111,13 @@ async fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     };
     sites.until("word of it", 5, |_| seen() == [Code::HostFault]).await;
 
-    // Deleted everywhere, it ends here without a record, and the FederatedEtcd may go.
+    // Deleted at every site, it ends here without a record, and the FederatedEtcd can be removed.
     for name in ["east", "north"] {
         sites.get(name).handle.tell(Message::Deleted).await;
     }
     sites.until("the end", 30, |s| s.get("west").handle.snapshot().gone).await;
 
-    // The namespace is there again; its volumes are not.
+    // The namespace exists again; its volumes do not.
     sites.get("west").runtime.clear();
     sites.get("west").records.delete(Ok(()));
     sites.apply(&THREE, &THREE).await;

@@ -27,7 +27,7 @@ pub(super) fn manifest_without(sites: &[&str], lost: MemberId) -> Arc<Manifest> 
     of_clusters(&clusters)
 }
 
-/// One voter at one site, with more lines of the spec.
+/// One voter at one site, with additional lines in the spec.
 pub(super) fn of_one(site: &str, more: &str) -> Arc<Manifest> {
     let text = format!(
         "apiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {{name: main, namespace: etcd}}\n\
@@ -45,7 +45,7 @@ fn of_clusters(clusters: &[String]) -> Arc<Manifest> {
     Arc::new(manifest::parse(&text).unwrap().remove(0))
 }
 
-/// A supervisor that has nothing yet.
+/// A supervisor without a grant.
 pub(super) fn waiting(slot: &Slot) -> MemberReport {
     MemberReport {
         dir: Some(DirFacts::Empty),

@@ -1,4 +1,4 @@
-//! Fakes of all ports: several sites in one process, with one etcd between them, and time that only moves when all
+//! Fakes of all ports: several sites in one process with one etcd between them. Time only advances while all tasks
 //! wait.
 
 mod etcd;
@@ -20,7 +20,7 @@ use quorate_core::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, OutsideMark, Process,
 };
 use quorate_core::federation::observed::{
-    self, ListedMember, MemberEndpoint, MemberList, RecordSummary, Sample, Status,
+    self, Alarm, AlarmKind, ListedMember, MemberEndpoint, MemberList, RecordSummary, Sample, Status,
 };
 use quorate_core::federation::spec::Spec;
 use quorate_core::id::{
@@ -50,12 +50,15 @@ use etcd::FakeEtcd;
 use peers::FakePeers;
 use records::FakeRecords;
 
-/// How often supervisors tell of their etcds.
+/// How often supervisors send samples of their etcds.
 const TELLS_MS: u64 = 1_500;
 /// The setting `placementAfter` of all sites.
 pub(super) const PLACEMENT_AFTER_MS: u64 = 60_000;
 
-/// The etcd between all sites.
+/// The alarm of etcd 3.5, which does not name the member with different data.
+const UNNAMED: Alarm = Alarm { member: MemberId(0), kind: AlarmKind::Corrupt };
+
+/// The etcd that all sites share.
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     pub(super) births: u64,
@@ -66,14 +69,18 @@ pub(super) struct Cluster {
     ids: u64,
     /// Membership calls never return.
     pub(super) hang: bool,
-    /// Whether leadership can be moved; to whom it was, then.
+    /// Whether leadership can be moved, and to which member it was.
     pub(super) moves: bool,
     pub(super) moved: Option<MemberId>,
     pub(super) calls: Vec<String>,
     /// Planned restarts: the site, whether it led, and its new timers.
     pub(super) restarts: Vec<String>,
-    /// The fewest voters that ran during one.
+    /// The fewest voters that ran during one of them.
     pub(super) fewest: Option<usize>,
+    /// etcd has found a difference between members, and does not name one.
+    pub(super) corrupt: bool,
+    /// Writes since the first one.
+    pub(super) writes: i64,
 }
 
 impl Cluster {
@@ -97,12 +104,12 @@ impl Cluster {
         self.members.iter().filter(|m| !m.learner).count()
     }
 
-    /// Members that quorate did not create.
+    /// The external members.
     fn foreign(&self) -> impl Iterator<Item = &ListedMember> {
         self.members.iter().filter(|m| m.peer_url.slot(&key().name).is_none())
     }
 
-    /// An etcd that was there before all agents.
+    /// Adds an external etcd that existed before all agents.
     pub(super) fn abroad(&mut self, voters: u64) {
         (self.births, self.term, self.moves) = (1, 2, true);
         for number in 1..=voters {
@@ -150,11 +157,11 @@ pub(super) struct Net {
     pub(super) cluster: Mutex<Cluster>,
     handles: Mutex<BTreeMap<SiteName, Handle>>,
     arrivals: AtomicU64,
-    /// Between any two agents, microseconds.
+    /// Round-trip time between any two agents, microseconds.
     pub(super) distance_us: AtomicU32,
-    /// Agents that hear nobody and are not heard.
+    /// Agents that neither send nor receive.
     pub(super) cut: Mutex<BTreeSet<SiteName>>,
-    /// Peer URLs at which nobody answers.
+    /// Unreachable peer URLs.
     pub(super) unreachable: Mutex<BTreeSet<PeerUrl>>,
     /// Peer URLs of members whose data differ from all others'.
     pub(super) divergent: Mutex<BTreeSet<PeerUrl>>,
@@ -180,27 +187,29 @@ pub(super) struct FakeRuntime {
     archive: Mutex<Vec<String>>,
     /// Volumes without a supervisor.
     vault: Mutex<BTreeMap<Slot, MemberReport>>,
-    /// Slots that have no address any more.
+    /// Slots whose address was released.
     retired: Mutex<BTreeSet<Slot>>,
-    /// Addresses of slots whose voter was to have another one.
+    /// Addresses of slots whose voter had to move.
     addresses: Mutex<BTreeMap<Slot, Address>>,
-    /// Domain and port that the configuration gives to peers.
+    /// The domain and port that the configuration sets for peers.
     pub(super) configured: Mutex<(String, u16)>,
-    /// The sites whose peer roots are there.
+    /// The sites whose peer roots are available.
     pub(super) trusts: Mutex<Vec<SiteName>>,
-    /// The slots whose host wants their member away.
+    /// The slots whose host wants to evict their member.
     pub(super) leaving: Mutex<Vec<Slot>>,
-    /// The slot whose member the host may take away.
+    /// The slot whose member the host may evict.
     pub(super) admitted: Mutex<Option<Slot>>,
-    /// How much later than the answer to a grant the report comes that shows it, ms.
+    /// The host only starts an eviction that is permitted already.
+    pub(super) autoscaled: AtomicBool,
+    /// Delay between the answer to a grant and the report that shows it, ms.
     pub(super) lag_ms: AtomicU64,
     late: Mutex<Option<(u64, MemberReport)>>,
-    /// What the agent vouched for: when, for which incarnation, how far.
+    /// The answers of the agent: when, for which incarnation, and the mark.
     pub(super) vouched: Mutex<Vec<(u64, IncarnationId, Mark)>>,
-    /// Its supervisors tell of their etcds.
+    /// Whether its supervisors send samples.
     pub(super) tells: AtomicBool,
     listened: AtomicBool,
-    /// How often an etcd of the site was asked.
+    /// How often an etcd of the site was polled.
     pub(super) asked: AtomicU64,
     clock: Clock,
 }
@@ -229,13 +238,13 @@ impl FakeRuntime {
         self.addresses.lock().unwrap().get(slot).cloned().unwrap_or(fresh)
     }
 
-    /// What the slots of this site run with: heartbeat and election timeout, ms.
+    /// The timers of the members of this site: heartbeat and election timeout, ms.
     pub(super) fn timers(&self) -> Vec<(u32, u32)> {
         let options = self.reports().into_iter().filter_map(|report| report.options);
         options.map(|o| (o.heartbeat_ms, o.election_ms)).collect()
     }
 
-    /// A running etcd that is granted other settings stops and is back a moment later.
+    /// A running etcd stops if its grant has other settings, and is back a moment later.
     async fn stop_for_restart(&self, grant: &Grant) {
         let Some(report) = self.reports().into_iter().find(|report| report.slot == grant.slot) else {
             return;
@@ -260,12 +269,12 @@ impl FakeRuntime {
         self.reports.lock().unwrap().get(slot)?.incarnation.as_ref()?.member
     }
 
-    /// Whether the supervisors tell of their etcds, and are asked to.
+    /// Whether the supervisors send samples, and are asked to.
     fn told(&self) -> bool {
         self.tells.load(Ordering::Relaxed) && self.listened.load(Ordering::Relaxed)
     }
 
-    /// What the etcd of a slot says of itself.
+    /// The status of the etcd of a slot.
     fn status(&self, slot: &Slot) -> Option<Status> {
         let cluster = self.net.cluster();
         let abroad = cluster.foreign().map(|m| m.id).find(|id| Slot::external(&slot.site, *id) == *slot);
@@ -279,12 +288,12 @@ impl FakeRuntime {
             term: Term(cluster.term),
             index: Index(cluster.index),
             applied: Index(cluster.index),
-            revision: Revision(1),
+            revision: Revision(1 + cluster.writes),
             db_size: 4096,
             version: observed::Version { major: 3, minor: 6, patch: 16 },
             learner,
-            alarm: false,
-            alarms: Vec::new(),
+            alarm: cluster.corrupt,
+            alarms: cluster.corrupt.then_some(UNNAMED).into_iter().collect(),
             faulty: false,
             list: (!learner).then(|| cluster.list().digest()),
             ready: true,
@@ -292,7 +301,7 @@ impl FakeRuntime {
         })
     }
 
-    /// Members that run here.
+    /// Number of members that run here.
     pub(super) fn running(&self) -> usize {
         let reports = self.reports.lock().unwrap();
         reports.values().filter(|report| report.process == Process::Running).count()
@@ -303,7 +312,7 @@ impl FakeRuntime {
         self.archive.lock().unwrap().clone()
     }
 
-    /// All processes of the site end, or run again as far as they may.
+    /// Stops all processes of the site, or starts them again as far as they may run.
     pub(super) fn power(&self, on: bool) {
         let mut cluster = self.net.cluster();
         for report in self.reports.lock().unwrap().values() {
@@ -318,7 +327,7 @@ impl FakeRuntime {
         }
     }
 
-    /// The etcd of the first slot ends, and what its supervisor says from now on.
+    /// Stops the etcd of the first slot; its supervisor reports this process from now on.
     pub(super) fn ends(&self, process: Process) {
         let mut report = self.reports().remove(0);
         let id = self.member(&report.slot);
@@ -329,14 +338,14 @@ impl FakeRuntime {
         self.set(report);
     }
 
-    /// The supervisor of the first slot asks before it starts etcd again.
+    /// The supervisor of the first slot asks before it restarts etcd.
     pub(super) fn asks(&self) {
         let report = self.reports().remove(0);
         let starts = report.starts + 1;
         self.set(MemberReport { asks: true, process: Process::Unknown, starts, ..report });
     }
 
-    /// The etcd of the first slot runs again.
+    /// Restarts the etcd of the first slot.
     pub(super) fn returns(&self) {
         let mut report = self.reports().remove(0);
         self.net.cluster().running.extend(self.member(&report.slot));
@@ -344,17 +353,17 @@ impl FakeRuntime {
         self.set(report);
     }
 
-    /// How many slots gave their address back.
+    /// Number of slots whose address was released.
     pub(super) fn retired(&self) -> usize {
         self.retired.lock().unwrap().len()
     }
 
-    /// The volumes of slots that have no supervisor are deleted.
+    /// Deletes the volumes of slots without a supervisor.
     pub(super) fn clear(&self) {
         self.vault.lock().unwrap().clear();
     }
 
-    /// The data directory of a slot is wiped; its guard refuses it.
+    /// Wipes the data directory of a slot; its guard refuses it.
     pub(super) fn wipe(&self) {
         self.ends(Process::Quarantined(Code::DataLost.into()));
     }
@@ -526,6 +535,10 @@ impl Runtime for FakeRuntime {
         self.leaving.lock().unwrap().clone()
     }
 
+    fn autoscaled(&self) -> bool {
+        self.autoscaled.load(Ordering::Relaxed)
+    }
+
     async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         *self.admitted.lock().unwrap() = slot.cloned();
         Ok(())
@@ -552,6 +565,10 @@ pub(super) struct FakeClock(Clock);
 impl ports::Clock for FakeClock {
     fn now_ms(&self) -> u64 {
         self.0.now_ms()
+    }
+
+    fn unix_s(&self) -> u64 {
+        self.0.now_ms() / 1_000
     }
 }
 
@@ -598,7 +615,7 @@ impl Sites {
         Self { net: Arc::default(), clock: Clock::start(), running: BTreeMap::new() }
     }
 
-    /// All sites run and hold the same manifest.
+    /// Starts all sites with the same manifest.
     pub(super) async fn start(names: &[&str]) -> Self {
         let mut all = Self::none();
         all.begin(names).await;
@@ -618,7 +635,7 @@ impl Sites {
         }
     }
 
-    /// A site whose agent hears the others before it has a manifest; then all get one that names it.
+    /// Adds a site whose agent receives observations before it has a manifest; then all get one that names it.
     pub(super) async fn join_late(&mut self, name: &str, names: &[&str]) {
         self.add(name, Arc::default(), None).await;
         for other in names.iter().filter(|other| **other != name) {
@@ -632,25 +649,25 @@ impl Sites {
         &self.running[&site(name)]
     }
 
-    /// A site whose agent runs, without any manifest.
+    /// Adds a site whose agent runs without a manifest.
     pub(super) async fn spare(&mut self, name: &str) {
         self.add(name, Arc::default(), None).await;
     }
 
-    /// A site gets a manifest of a single voter, with one more line of the spec.
+    /// Gives a site a manifest with a single voter, and one more line in the spec.
     pub(super) async fn single(&self, site: &str, more: &str) {
         let manifest = of_one(site, &if more.is_empty() { String::new() } else { format!("  {more}") });
         self.get(site).handle.tell(Message::Spec(Some(manifest))).await;
     }
 
-    /// All these sites get a manifest over `names`.
+    /// Gives all these sites a manifest over `names`.
     pub(super) async fn apply(&self, to: &[&str], names: &[&str]) {
         for site in to {
             self.get(site).handle.tell(Message::Spec(Some(manifest(names)))).await;
         }
     }
 
-    /// The machine of a site is switched off, members and all.
+    /// Switches the machine of a site off, including its members.
     pub(super) fn off(&mut self, name: &str) -> Site {
         let old = self.running.remove(&site(name)).unwrap();
         old.drain.start();
@@ -659,13 +676,13 @@ impl Sites {
         old
     }
 
-    /// It is switched on again.
+    /// Switches it on again.
     pub(super) async fn on(&mut self, name: &str, old: Site) {
         old.runtime.power(true);
         self.add(name, old.records, Some(old.runtime)).await;
     }
 
-    /// The agent of a site dies and comes back; its members go on.
+    /// Restarts the agent of a site; its members keep running.
     pub(super) async fn restart(&mut self, name: &str, names: &[&str]) {
         let old = self.running.remove(&site(name)).unwrap();
         old.drain.start();
@@ -673,7 +690,7 @@ impl Sites {
         self.get(name).handle.tell(Message::Spec(Some(manifest(names)))).await;
     }
 
-    /// The same, without its manifest being read yet.
+    /// The same, before its manifest is read.
     pub(super) async fn restart_bare(&mut self, name: &str) {
         let old = self.running.remove(&site(name)).unwrap();
         old.drain.start();
@@ -694,6 +711,7 @@ impl Sites {
             trusts: Mutex::default(),
             leaving: Mutex::default(),
             admitted: Mutex::default(),
+            autoscaled: AtomicBool::default(),
             lag_ms: AtomicU64::new(0),
             late: Mutex::default(),
             vouched: Mutex::default(),
@@ -731,7 +749,7 @@ impl Sites {
         self.running.insert(me, Site { handle, runtime, records, adoption, metrics, drain });
     }
 
-    /// Waits until something holds; the milliseconds that it took.
+    /// Waits until a condition holds; returns the milliseconds that it took.
     pub(super) async fn until(&self, what: &str, limit_s: u64, holds: impl Fn(&Self) -> bool) -> u64 {
         let began = self.clock.now_ms();
         while !holds(self) {
@@ -744,13 +762,13 @@ impl Sites {
         self.clock.now_ms() - began
     }
 
-    /// Three voters, and everybody says that all is as wished.
+    /// Whether all voters are alive, and every site has an empty plan.
     pub(super) fn settled(&self, voters: usize) -> bool {
         let names: Vec<&str> = self.running.keys().map(SiteName::as_str).collect();
         self.settled_at(&names, voters)
     }
 
-    /// The same, of these sites.
+    /// The same for these sites.
     pub(super) fn settled_at(&self, names: &[&str], voters: usize) -> bool {
         let done = |name: &&str| {
             let status = &self.get(name).handle.snapshot().status;

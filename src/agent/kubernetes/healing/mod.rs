@@ -1,6 +1,6 @@
-//! What somebody deletes or changes comes back: the metadata of everything that the agent makes are watched, and whatever the
-//! agent has not done itself asks for a reconcile of the federation. That applies what is desired at that moment, so nothing
-//! comes back that is not wanted any more.
+//! Restores objects that other clients have deleted or changed. The agent watches the metadata of everything that it
+//! creates, and a change that it did not make itself triggers a reconcile of the federation. That applies the current
+//! desired state, so an object that is no longer desired does not come back.
 
 mod objects;
 mod schedule;
@@ -33,7 +33,7 @@ use super::index::PAGE;
 use super::names;
 use crate::registry::Registry;
 
-/// While nothing is to be reconciled.
+/// The sleep while no reconcile is scheduled.
 const IDLE: Duration = Duration::from_hours(1);
 
 /// See the module; cheap to clone.
@@ -43,7 +43,7 @@ pub(super) struct Healing(Arc<State>);
 struct State {
     clock: Clock,
     schedule: Mutex<Schedule>,
-    /// Objects that the agent itself deletes: their end is no reason.
+    /// Objects that the agent itself deletes: that triggers no reconcile.
     deleting: Mutex<BTreeSet<Object>>,
     wake: Notify,
 }
@@ -52,7 +52,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The labels of everything that belongs to a federation, and what else has to be true of some kinds.
+/// The label selector for the objects of federations, with further requirements for some kinds.
 fn ours(more: &str) -> String {
     format!("{}={},{}{more}", names::MANAGED_BY, names::QUORATE, names::FEDERATION)
 }
@@ -67,22 +67,22 @@ impl Healing {
         }))
     }
 
-    /// The agent deletes an object.
+    /// Announces that the agent deletes an object.
     pub(super) fn deletes(&self, kind: &'static str, namespace: &str, name: &str) {
         lock(&self.0.deleting).insert((kind, namespace.into(), name.into()));
     }
 
-    /// It was not there, or could not be deleted. Whether it was expected to go.
+    /// Withdraws the announcement: the deletion failed or is complete. Returns whether there was one.
     pub(super) fn stays(&self, kind: &'static str, namespace: &str, name: &str) -> bool {
         lock(&self.0.deleting).remove(&(kind, namespace.into(), name.into()))
     }
 
-    /// A record was deleted, as the watch of their content says.
+    /// Processes the deletion of a record, which the ledger's watch has seen.
     pub(super) fn record_deleted(&self, record: Place, federation: &str) {
         self.strayed(Secret::KIND, Strayed { place: record, federation: federation.into(), deleted: true });
     }
 
-    /// Somebody else has changed or deleted an object of a federation.
+    /// Schedules a reconcile after another client has changed or deleted an object of a federation.
     fn strayed(&self, kind: &'static str, strayed: Strayed) {
         let Strayed { place: (namespace, name), federation, deleted } = strayed;
         if deleted && self.stays(kind, &namespace, &name) {
@@ -98,9 +98,9 @@ impl Healing {
         self.0.wake.notify_one();
     }
 
-    /// Watches the namespaces of the configuration, and asks for what follows, until dropped.
+    /// Watches the configured namespaces and triggers reconciles, until dropped.
     pub(super) async fn follow(&self, client: &Client, section: &Kubernetes, registry: &Registry) {
-        // Records have a watch of their own, with their content.
+        // The ledger watches the records, with their content.
         let no_record = format!(",{}!=record", names::KIND);
         let theirs = ",endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io";
         let mut all = vec![
@@ -155,7 +155,7 @@ impl Healing {
                         tracing::warn!(
                             kind = K::KIND,
                             error,
-                            "cannot be watched; what is deleted comes back later"
+                            "cannot be watched; deleted objects are restored later"
                         );
                     }
                     continue;
@@ -181,7 +181,7 @@ impl Healing {
         }
     }
 
-    /// Asks the federations for a reconcile when their time has come.
+    /// Triggers the scheduled reconciles when they are due.
     async fn reconcile(&self, registry: &Registry) {
         loop {
             let now = self.0.clock.now_ms();
@@ -190,7 +190,7 @@ impl Healing {
                 (schedule.take(now), schedule.next())
             };
             for (federation, due) in due {
-                tracing::info!(%federation, why = due.why.join(", "), "reconciled: this agent has not done that");
+                tracing::info!(%federation, why = due.why.join(", "), "reconciling changes by other clients");
                 registry.reconcile(&federation).await;
             }
             let wait = next.map_or(IDLE, |at| Duration::from_millis(at.saturating_sub(now)));

@@ -11,11 +11,11 @@ use crate::kubernetes::names;
 /// Namespace and name.
 pub(super) type Place = (Box<str>, Box<str>);
 
-/// What the agent owns of an object, by its entry in `managedFields`.
+/// The fields of an object that the agent owns, from its entry in `managedFields`.
 ///
-/// The API server moves the entry's time only when its owner writes. A change by somebody else takes the changed fields
-/// out of the entry and leaves the time as it was: so the two are told apart without knowing what was applied. Status
-/// updates, annotations of clouds and everything else that the agent does not set leave the entry alone.
+/// The API server updates the entry's time only when its owner writes. A change by another client removes the changed
+/// fields from the entry and keeps the time, so both are distinguished without knowing what was applied. Status
+/// updates, annotations of clouds and other fields that the agent does not set leave the entry unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Owned {
     /// Made by server-side apply; a plain write has an entry of its own.
@@ -43,7 +43,7 @@ impl Owned {
         })
     }
 
-    /// Whether somebody else has changed what was owned `before`.
+    /// Whether another client has changed fields that were owned `before`.
     fn lost(before: Self, now: Option<Self>) -> bool {
         now.is_none_or(|now| {
             (now.applied, now.written) == (before.applied, before.written) && now.fields != before.fields
@@ -51,13 +51,13 @@ impl Owned {
     }
 }
 
-/// An object that the agent has made.
+/// An object that the agent has created.
 #[derive(Debug)]
 struct Known {
     /// The name of its federation.
     federation: Box<str>,
     owned: Owned,
-    /// Named by the list that is being read.
+    /// The list that is being read contains it.
     listed: bool,
 }
 
@@ -70,8 +70,8 @@ pub(super) struct Strayed {
     pub(super) deleted: bool,
 }
 
-/// The objects of one watch. Only those are remembered that the agent has made: controllers copy the labels of a Service
-/// to the `EndpointSlice`s that they make for it.
+/// The objects of one watch. Only those that the agent has created are tracked: controllers copy the labels of a
+/// Service to the `EndpointSlice`s that they create for it.
 #[derive(Debug, Default)]
 pub(super) struct Objects(BTreeMap<Place, Known>);
 
@@ -81,18 +81,18 @@ fn place(metadata: &ObjectMeta) -> Place {
 }
 
 impl Objects {
-    /// The whole list is read again: what it does not name was deleted while nobody watched.
+    /// A new list begins: objects missing from it were deleted while the watch was interrupted.
     pub(super) fn list_begins(&mut self) {
         self.0.values_mut().for_each(|known| known.listed = false);
     }
 
-    /// It is read.
+    /// The list is complete. Returns the objects that were missing from it.
     pub(super) fn list_ends(&mut self) -> Vec<Strayed> {
         let gone = self.0.extract_if(.., |_, known| !known.listed);
         gone.map(|(place, known)| Strayed { place, federation: known.federation, deleted: true }).collect()
     }
 
-    /// An object is there, new or changed.
+    /// Processes a new or changed object. Returns it if another client has changed it.
     pub(super) fn applied(&mut self, metadata: &ObjectMeta) -> Option<Strayed> {
         let federation = metadata.labels.as_ref()?.get(names::FEDERATION)?;
         let (now, leaves) = (Owned::of(metadata), metadata.deletion_timestamp.is_some());
@@ -107,14 +107,14 @@ impl Objects {
                 known.listed = true;
                 let lost = Owned::lost(known.owned, now);
                 known.owned = now.unwrap_or(known.owned);
-                // What is being deleted cannot be put back before it is gone.
+                // An object that is being deleted can be restored only after it is gone.
                 let federation = (lost && !leaves).then(|| known.federation.clone())?;
                 Some(Strayed { place: entry.key().clone(), federation, deleted: false })
             }
         }
     }
 
-    /// An object is gone, or has lost the labels by which it is watched.
+    /// Processes the end of an object: it was deleted, or has lost the labels of the watch.
     pub(super) fn deleted(&mut self, metadata: &ObjectMeta) -> Option<Strayed> {
         let (place, known) = self.0.remove_entry(&place(metadata))?;
         Some(Strayed { place, federation: known.federation, deleted: true })

@@ -1,25 +1,25 @@
-//! When the federation of a changed object is reconciled: once for changes that come together, and ever later for an object
-//! that somebody changes again and again. Pure.
+//! Schedules the reconcile after a changed object: one for changes that come together, and with growing delays for an
+//! object that is changed again and again. Pure.
 
 use std::collections::BTreeMap;
 
 use quorate_core::id::FederationKey;
 
-/// Changes within this are one.
+/// Changes within this time are combined.
 const GATHER_MS: u64 = 1_000;
-/// The longest that an object waits that is changed again and again.
+/// The longest delay for an object that is changed again and again.
 const LONGEST_MS: u64 = 5 * 60 * 1_000;
-/// An object that was left alone for so long begins with the shortest wait again.
+/// After this time without a change an object starts with the shortest delay again.
 const FORGET_MS: u64 = 10 * 60 * 1_000;
 
 /// Kind, namespace and name.
 pub(super) type Object = (&'static str, Box<str>, Box<str>);
 
-/// A reconcile that is to come.
+/// A scheduled reconcile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Due {
     at: u64,
-    /// The objects behind it, for the log.
+    /// The changed objects, for the log.
     pub(super) why: Vec<String>,
 }
 
@@ -27,16 +27,16 @@ pub(super) struct Due {
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     due: BTreeMap<FederationKey, Due>,
-    /// How often each object was changed in the last time, and when it was last.
+    /// How often each object was changed recently, and the time of the last change.
     often: BTreeMap<Object, (u32, u64)>,
 }
 
 impl Schedule {
-    /// An object was changed or deleted.
+    /// Schedules a reconcile, because an object was changed or deleted.
     pub(super) fn ask(&mut self, now: u64, federation: FederationKey, object: Object, why: String) {
         self.often.retain(|_, (_, last)| now.saturating_sub(*last) < FORGET_MS);
         let (times, last) = self.often.entry(object).or_insert((0, now));
-        // The second time is as good as the first: an operator tries whether it comes back.
+        // The second change waits no longer than the first: an operator may be testing whether the object is restored.
         let wait = GATHER_MS.saturating_mul(1 << times.saturating_sub(1).min(16)).min(LONGEST_MS);
         (*times, *last) = (times.saturating_add(1), now);
         let due = self.due.entry(federation).or_insert_with(|| Due { at: u64::MAX, why: Vec::new() });
@@ -46,12 +46,12 @@ impl Schedule {
         }
     }
 
-    /// The federations whose time has come.
+    /// Takes the reconciles that are due.
     pub(super) fn take(&mut self, now: u64) -> Vec<(FederationKey, Due)> {
         self.due.extract_if(.., |_, due| due.at <= now).collect()
     }
 
-    /// When the next one's comes.
+    /// When the next reconcile is due.
     pub(super) fn next(&self) -> Option<u64> {
         self.due.values().map(|due| due.at).min()
     }

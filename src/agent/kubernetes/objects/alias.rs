@@ -1,7 +1,7 @@
-//! A member of another site, under the same name as there: a Service without selector, and slices with its real
-//! addresses. An address that changes edits a slice, never the membership of etcd.
+//! Makes a member of another site available under the same name as there: a Service without selector, and slices with
+//! its real addresses. A changed address updates a slice, never the membership of etcd.
 //!
-//! Each such member also stands by behind the Service for clients, for the time when no local one is ready.
+//! Each such member is also a fallback behind the client Service, for the time when no local one is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ pub(in super::super) fn service(owner: &Owner<'_>, told: &MemberEndpoint) -> Ser
     let spec = ServiceSpec {
         type_: Some("ClusterIP".to_owned()),
         ports: Some(ports.to_vec()),
-        // The other cluster may begin with the other family.
+        // The other Kubernetes cluster may prefer the other IP family.
         ip_family_policy: Some(super::service::BOTH_FAMILIES.to_owned()),
         ..ServiceSpec::default()
     };
@@ -42,25 +42,25 @@ pub(in super::super) fn service(owner: &Owner<'_>, told: &MemberEndpoint) -> Ser
     }
 }
 
-/// What the slices of a remote member are for.
+/// The purpose of a remote member's slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// Its own name, for peers.
+    /// Its own Service, for peers.
     Peers,
-    /// Its own name, for clients that have a list of members.
+    /// Its own Service, for clients that have a list of members.
     Clients,
-    /// The Service for clients. Endpoints that are not ready, but serve and are about to end, are used by the proxies of a
-    /// cluster if no ready one is there: so the members here always come first, and no agent has to switch anything.
+    /// The client Service. Proxies use endpoints that are not ready, but serving and terminating, only if there is no
+    /// ready one. So local members always take precedence, and no agent has to switch over.
     Fallback,
 }
 
-/// The slices behind the name of a remote member: a slice has one port and one family. The sequence number stands on each, so
-/// that what is older is known as such after a restart too.
+/// The slices of a remote member's Service: each has one port and one IP family. Each contains the sequence number, so
+/// that outdated addresses are recognized after a restart too.
 pub(in super::super) fn slices(owner: &Owner<'_>, told: &MemberEndpoint) -> Vec<EndpointSlice> {
     [sliced(owner, told, Purpose::Peers), sliced(owner, told, Purpose::Clients)].concat()
 }
 
-/// The slices by which a remote member stands by for the clients here.
+/// The slices that make a remote member a fallback for local clients.
 pub(in super::super) fn fallback(owner: &Owner<'_>, told: &MemberEndpoint) -> Vec<EndpointSlice> {
     sliced(owner, told, Purpose::Fallback)
 }
@@ -107,7 +107,7 @@ fn slice(
     EndpointSlice {
         metadata,
         address_type: family.to_owned(),
-        // An endpoint is one place: each of several addresses is its own.
+        // The addresses of one endpoint count as one place, so each address gets its own endpoint.
         endpoints: addresses.into_iter().map(endpoint).collect(),
         ports: Some(vec![EndpointPort {
             name: Some(port_name.to_owned()),

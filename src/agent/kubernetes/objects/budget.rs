@@ -1,4 +1,4 @@
-//! What the drain of a node may take: no member, until the federation can spare it (networking.md 9).
+//! The disruption budgets: a node drain evicts no member until the federation can tolerate it (docs/design/rules.md).
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -8,10 +8,10 @@ use quorate_core::id::Slot;
 use super::Owner;
 use crate::kubernetes::names;
 
-/// The budget of one member: one for each, since the token that permits an eviction is for one voter and no other.
+/// The budget of one member. Each has its own, since the token that permits an eviction is for exactly one voter.
 ///
-/// A budget of the cluster cannot know of voters elsewhere, so it permits nothing by itself. While a member may go it may
-/// also go if it is not ready: a drain would else wait for ever for a broken one.
+/// Kubernetes does not know the voters at other sites, so a budget permits nothing by default. While an eviction is
+/// permitted it includes a member that is not ready: otherwise a drain would wait permanently for a broken one.
 pub(in super::super) fn member(owner: &Owner<'_>, slot: &Slot, admitted: bool) -> PodDisruptionBudget {
     let name = &owner.federation.name;
     PodDisruptionBudget {

@@ -1,4 +1,4 @@
-//! The Services through which other sites reach the members of this one.
+//! The Services through which other sites reach the local members.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use quorate_core::id::{ObjectName, Slot};
 use super::{Owner, port};
 use crate::kubernetes::names;
 
-/// The first port for applications of other sites behind a shared address; peers have those from 2380 on.
+/// The first port for applications of other sites behind a shared address; the ports for peers start at 2380.
 const SHARED_CLIENTS: u16 = 2480;
 
-/// A port of a member that other sites reach.
+/// A port of a member that is exposed to other sites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Port {
-    /// Of etcd, for its peers.
+    /// etcd's port for peers.
     Peer,
-    /// Of the supervisor, for applications.
+    /// The supervisor's port for applications.
     Client,
 }
 
 impl Port {
-    /// Those that a site exposes.
+    /// The ports that a site exposes.
     pub(in super::super) fn of(exposure: &Exposure) -> &'static [Self] {
         match exposure.clients {
             ClientScope::Federation => &[Self::Peer, Self::Client],
@@ -31,7 +31,7 @@ impl Port {
         }
     }
 
-    /// Its name in the pod: a shared Service leads each of its ports to the one pod that has a port of that name.
+    /// Its name in the pod: a shared Service routes each of its ports to the one pod that has a port of that name.
     pub(in super::super) fn name(self, slot: &Slot) -> String {
         let kind = match self {
             Self::Peer => "peer",
@@ -48,8 +48,8 @@ impl Port {
         }
     }
 
-    /// Its number in the Service that exposes the member: behind one shared address each member has its own, and a slot keeps
-    /// its ports permanently, since two members at one address and port would be taken for one.
+    /// Its number in the Service that exposes the member. Behind a shared address each member has its own port, which a
+    /// slot keeps permanently: two members at one address and port could not be told apart.
     pub(in super::super) fn exposed(self, exposure: &Exposure, slot: &Slot) -> u16 {
         let shared = matches!(exposure.mode, ExposureMode::SharedLoadBalancer | ExposureMode::External);
         let ordinal = if shared { u16::try_from(slot.ordinal).unwrap_or(u16::MAX) } else { 0 };
@@ -62,7 +62,7 @@ impl Port {
     }
 }
 
-/// The Service that exposes a slot, by name; none if no Service does.
+/// The name of the Service that exposes a slot; none if no Service does.
 pub(in super::super) fn exposing(
     exposure: &Exposure,
     federation: &ObjectName,
@@ -112,7 +112,7 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
         type_: Some(if balanced { "LoadBalancer" } else { "NodePort" }.to_owned()),
         selector: Some(selector),
         ports: Some(ports.collect()),
-        // A joiner is dialled before it is ready.
+        // Peers connect to a joining member before it is ready.
         publish_not_ready_addresses: Some(true),
         ip_family_policy: Some(super::service::BOTH_FAMILIES.to_owned()),
         load_balancer_class: exposure.load_balancer_class.clone().filter(|_| balanced),

@@ -1,4 +1,4 @@
-//! What stands in the cluster for one federation: pure functions from what is wanted to objects.
+//! Pure functions that build the Kubernetes objects of one federation from its desired state.
 
 mod alias;
 mod budget;
@@ -22,17 +22,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use quorate_core::id::FederationKey;
 
-/// Whose objects these are.
+/// The federation that objects belong to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner<'a> {
     /// The federation.
     pub(super) federation: &'a FederationKey,
-    /// Its `FederatedEtcd`, if there is one: what it owns goes with it.
+    /// The reference to its `FederatedEtcd`, if that exists: objects are deleted with their owner.
     pub(super) reference: Option<&'a OwnerReference>,
 }
 
 impl Owner<'_> {
-    /// The metadata of an object that goes with the `FederatedEtcd`.
+    /// The metadata of an object that is deleted together with the `FederatedEtcd`.
     pub(super) fn metadata(&self, name: String, labels: BTreeMap<String, String>) -> ObjectMeta {
         ObjectMeta {
             name: Some(name),
@@ -48,14 +48,14 @@ impl Owner<'_> {
 pub(super) mod port {
     use quorate_api::config::MemberPorts;
 
-    /// See design.md 9.
+    /// The ports of the supervisor and of etcd.
     pub(in super::super) const MEMBER: MemberPorts =
         MemberPorts { member: 8444, http: 8080, client: 2379, peer: 2380, metrics: 2381 };
-    /// Where applications of other sites are let in, by the supervisor.
+    /// The supervisor's port for applications of other sites.
     pub(in super::super) const REMOTE: u16 = 2382;
-    /// Where clients ask for backups, if the site offers that.
+    /// The port for backup requests of clients, if the site offers it.
     pub(in super::super) const BACKUPS: u16 = 8445;
-    /// The same in the Service for clients: the port of etcd-backup-restore.
+    /// The same in the client Service: the port of etcd-backup-restore.
     pub(super) const SNAPSHOTS: u16 = 8080;
 }
 

@@ -1,4 +1,4 @@
-//! Who may talk to the members of a federation, for clusters that forbid what is not allowed.
+//! The NetworkPolicy for the members of a federation, for Kubernetes clusters that deny traffic by default.
 
 use std::collections::BTreeMap;
 
@@ -24,15 +24,15 @@ fn rule(ports: &[u16], from: Vec<NetworkPolicyPeer>) -> NetworkPolicyIngressRule
         protocol: Some("TCP".to_owned()),
         end_port: None,
     };
-    // No peers at all mean anywhere.
+    // Without peers the rule permits traffic from anywhere.
     NetworkPolicyIngressRule {
         ports: Some(ports.iter().map(port).collect()),
         from: (!from.is_empty()).then_some(from),
     }
 }
 
-/// The policy: peers and applications from where other sites are, the agent on every port, clients by their label in any namespace, and
-/// probes and metrics from anywhere.
+/// The policy permits peers and applications from the networks of other sites, the agent on every port, clients by
+/// their label in any namespace, and probes and metrics from anywhere.
 pub(in super::super) fn members(owner: &Owner<'_>, peers: &[String], section: &Kubernetes) -> NetworkPolicy {
     let name = &owner.federation.name;
     let members = LabelSelector { match_labels: Some(service::members(name)), match_expressions: None };

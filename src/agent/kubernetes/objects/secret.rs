@@ -9,7 +9,7 @@ use quorate_core::id::Slot;
 use super::Owner;
 use crate::kubernetes::names;
 
-/// What a supervisor has to know, mounted into its pod: `member.json` and its certificates with their keys.
+/// The Secret that is mounted into the pod of a supervisor: `member.json` and its certificates with their keys.
 pub(in super::super) fn member(
     owner: &Owner<'_>,
     slot: &Slot,
@@ -22,7 +22,7 @@ pub(in super::super) fn member(
     Secret { metadata, data: Some(files), type_: Some("Opaque".to_owned()), ..Secret::default() }
 }
 
-/// What an application mounts to be a client of this etcd.
+/// The Secret that an application mounts to connect to this etcd.
 pub(in super::super) fn client(owner: &Owner<'_>, files: BTreeMap<String, ByteString>) -> Secret {
     let name = &owner.federation.name;
     let mut labels = names::labels(name);

@@ -11,7 +11,7 @@ use quorate_core::id::{ObjectName, Slot};
 use super::{Owner, port};
 use crate::kubernetes::names;
 
-/// Slices of a family that their Service does not have are ignored by the proxies.
+/// Both IP families: proxies ignore the slices of a family that their Service does not have.
 pub(super) const BOTH_FAMILIES: &str = "PreferDualStack";
 
 fn ports(ports: impl IntoIterator<Item = (&'static str, u16)>) -> Vec<ServicePort> {
@@ -35,8 +35,8 @@ fn cluster_ip(selector: BTreeMap<String, String>, ports: Vec<ServicePort>) -> Se
     }
 }
 
-/// The Service of a local member: the host of its peer URL, and where the agent reaches it. It has an address before its
-/// pod has one, since a joiner's peers have to resolve it within 30 s (networking.md 2.2).
+/// The Service of a local member: the host of its peer URL, and the address for the agent. It resolves before the pod
+/// is ready, since the peers of a joining member have to resolve it within 30 s (docs/design/networking.md).
 pub(in super::super) fn member(owner: &Owner<'_>, slot: &Slot) -> Service {
     let name = &owner.federation.name;
     let mut spec = cluster_ip(names::selector(name, slot), ports(port::MEMBER.named()));
@@ -46,23 +46,23 @@ pub(in super::super) fn member(owner: &Owner<'_>, slot: &Slot) -> Service {
     Service { metadata, spec: Some(spec), ..Service::default() }
 }
 
-/// What chooses the pods of all members here.
+/// The selector for the pods of all local members.
 pub(super) fn members(federation: &ObjectName) -> BTreeMap<String, String> {
     BTreeMap::from([(names::FEDERATION.to_owned(), federation.to_string())])
 }
 
-/// The same of those that clients are led to.
+/// The selector for the pods that clients are routed to.
 fn serving(federation: &ObjectName) -> BTreeMap<String, String> {
     let mut selector = members(federation);
     selector.insert(names::COMPONENT.to_owned(), names::SERVING.to_owned());
     selector
 }
 
-/// The Service for clients in this cluster: all local members that are ready, and where to ask for backups if that is offered.
+/// The client Service: all ready members here, and the port for backup requests if the site offers it.
 pub(in super::super) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Service {
     let name = &owner.federation.name;
     let backups = section.backup_endpoints;
-    // The names stand in certificates.
+    // The names are used in certificates only.
     let ClientService { kind, labels, annotations, load_balancer_class, names: _ } = &section.client_service;
     let mut all = labels.clone().unwrap_or_default();
     all.extend(names::labels(name));

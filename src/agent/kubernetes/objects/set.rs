@@ -1,4 +1,4 @@
-//! The StatefulSet of one member: never more than one replica, so that any member can be taken out, not only the last.
+//! The StatefulSet of one member: always one replica, so that any member can be removed, not only the last.
 
 use std::collections::BTreeMap;
 
@@ -26,17 +26,17 @@ use crate::kubernetes::{names, paths};
 
 /// The container with etcd and its supervisor.
 pub(in super::super) const ETCD: &str = "etcd";
-/// The init container that brings the supervisor.
+/// The init container that installs the supervisor.
 const BRING: &str = "quorate";
-/// Nobody in particular, as the distroless images have it.
+/// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
-/// Five seconds until new connections go elsewhere, ten for etcd to end, and a few more.
+/// Five seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
 const GRACE_SECONDS: i64 = 30;
-/// How long a member that is stopped goes on after its pod said that it is not ready: two failed probes, one second each, and a
-/// little for the controllers and proxies of the cluster. Clients that dial anew find another member from then on.
+/// How long a stopping member keeps serving after its pod reports not ready: two failed probes, one second each, and a
+/// margin for the controllers and proxies of the Kubernetes cluster. From then on new connections reach another member.
 const HAND_OVER_SECONDS: u8 = 5;
 
-/// The volumes of the pod beside that of the member.
+/// The volumes of the pod in addition to the member's data volume.
 mod volume {
     pub(super) const PROGRAM: &str = "program";
     pub(super) const CONFIG: &str = "config";
@@ -85,8 +85,8 @@ fn quantities(map: &BTreeMap<String, String>) -> Option<BTreeMap<String, Quantit
     (!map.is_empty()).then(|| map.iter().map(quantity).collect())
 }
 
-/// The same for both containers: a quota for a namespace wants each of them to say what it needs, and a pod needs no more for it, since
-/// one ends before the other begins.
+/// The same for both containers: a ResourceQuota requires a value for each of them. The pod needs no more in total,
+/// since the init container ends before the other one starts.
 fn resources(section: &Kubernetes) -> ResourceRequirements {
     ResourceRequirements {
         requests: quantities(&section.resources.requests),
@@ -95,7 +95,7 @@ fn resources(section: &Kubernetes) -> ResourceRequirements {
     }
 }
 
-/// Copies the supervisor beside etcd: the image of etcd stays as its project made it.
+/// Installs the supervisor next to etcd, so that the official etcd image is used unmodified.
 fn bring(section: &Kubernetes) -> Container {
     Container {
         name: BRING.to_owned(),
@@ -120,7 +120,7 @@ fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {
     let own = own.map(|(name, port)| (name.to_owned(), port));
     let exposed = [Port::Peer, Port::Client].map(|port| (port.name(slot), port.in_pod()));
     let command = [paths::PROGRAM, "member", "--config", paths::MEMBER].map(str::to_owned);
-    // Not in the file beside them: a supervisor of an earlier version, which may start again in an old pod, would not read it.
+    // Flags, not fields in `member.json`: earlier supervisors, which may restart in old pods, reject new fields.
     let remote = [format!("--remote-clients={}", port::REMOTE), format!("--hand-over={HAND_OVER_SECONDS}")];
     Container {
         name: ETCD.to_owned(),
@@ -136,9 +136,9 @@ fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {
             mount(volume::HIGHWATER, paths::HIGHWATER, true),
             mount(volume::SCRATCH, "/tmp", false),
         ]),
-        // The supervisor is alive whatever becomes of etcd: a pod is never killed because a quorum is lost.
+        // The supervisor is alive regardless of etcd: a pod is never killed because of a lost quorum.
         liveness_probe: Some(probe("/livez", 10, 6)),
-        // Clients go to another member as soon as this one does not answer.
+        // Frequent probes, so that clients are soon routed to another member when this one does not answer.
         readiness_probe: Some(probe("/readyz", 1, 2)),
         security_context: Some(restricted()),
         ..Container::default()
@@ -162,7 +162,7 @@ fn empty(name: &str) -> Volume {
     Volume { name: name.to_owned(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() }
 }
 
-/// A slot of a zone has to run there, or the loss of a zone would take more than its share.
+/// A slot has to run in its zone; otherwise the loss of one zone could stop more members than planned.
 fn in_zone(slot: &Slot, wanted: Option<Affinity>) -> Option<Affinity> {
     if slot.zone == default_zone() {
         return wanted;
@@ -178,15 +178,15 @@ fn in_zone(slot: &Slot, wanted: Option<Affinity>) -> Option<Affinity> {
     if required.node_selector_terms.is_empty() {
         required.node_selector_terms.push(NodeSelectorTerm::default());
     }
-    // One of these terms is enough for the scheduler, so each has to say it.
+    // The scheduler needs to match only one of these terms, so each of them gets the requirement.
     for term in &mut required.node_selector_terms {
         term.match_expressions.get_or_insert_default().push(requirement.clone());
     }
     Some(affinity)
 }
 
-/// Members of one federation on different nodes, as far as there are any: one node more or less must not decide about a quorum. The
-/// scheduler's own way to spread pods looks at the Services that match them, and that of a member matches no other pod.
+/// Spreads members over different nodes if possible, so that the quorum does not depend on one node. The scheduler's
+/// default spreading uses the Services that match a pod, and a member's Service matches no other pod.
 fn apart() -> TopologySpreadConstraint {
     TopologySpreadConstraint {
         max_skew: 1,
@@ -196,7 +196,7 @@ fn apart() -> TopologySpreadConstraint {
     }
 }
 
-/// One that does not say which pods are spread is about those of this federation.
+/// Constraints without a label selector apply to the members of this federation.
 fn spread(
     federation: &ObjectName,
     wanted: Option<&Vec<Native<TopologySpreadConstraint>>>,
@@ -213,7 +213,7 @@ fn spread(
 fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
     let slot_name = &slot.name(federation);
     let pull = |name: &String| LocalObjectReference { name: name.clone() };
-    // Labels and annotations stand in the template.
+    // Labels and annotations are set in the template.
     let Pods {
         node_selector,
         tolerations,
@@ -251,7 +251,7 @@ fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) 
             run_as_user: Some(USER),
             run_as_group: Some(USER),
             fs_group: Some(USER),
-            // A large volume is not walked through at each start.
+            // Avoids a recursive change of permissions on a large volume at each start.
             fs_group_change_policy: Some("OnRootMismatch".to_owned()),
             seccomp_profile: Some(SeccompProfile {
                 type_: "RuntimeDefault".to_owned(),
@@ -286,8 +286,8 @@ fn claim(section: &Kubernetes, labels: BTreeMap<String, String>) -> PersistentVo
     }
 }
 
-/// The StatefulSet of a slot, with this image of etcd. A changed template alone restarts nothing (`OnDelete`): the agent
-/// deletes the pod when the federation can spare it.
+/// The StatefulSet of a slot, with this etcd image. A changed template alone restarts nothing (`OnDelete`): the agent
+/// deletes the pod when the federation can tolerate it.
 pub(in super::super) fn member(
     owner: &Owner<'_>,
     section: &Kubernetes,
@@ -297,7 +297,7 @@ pub(in super::super) fn member(
     let name = &owner.federation.name;
     let slot_name = slot.name(name);
     let labels = names::slot_labels(name, slot);
-    // What we need to know a pod by is ours.
+    // The labels that identify the pod take precedence.
     let mut pod_labels = section.pods.labels.clone().unwrap_or_default();
     pod_labels.extend(labels.clone());
     let mut annotations = section.pods.annotations.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What is applied, as goldens: a change of it is seen as a diff.
+//! Snapshots of the applied objects, so that every change of them shows up as a diff.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -91,7 +91,7 @@ fn a_slot_of_the_only_zone_may_run_anywhere() {
     assert_eq!(pod.automount_service_account_token, Some(false));
 }
 
-/// Everything that a federation may say of its own members.
+/// All settings that a federation may override for its members.
 const OWN: &str = r#"{
     "storage": {"class": "local", "size": "20Gi"},
     "resources": {"requests": {"cpu": 2}},

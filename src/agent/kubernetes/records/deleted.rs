@@ -1,15 +1,15 @@
-//! The record was deleted while the agent runs.
+//! Handles the deletion of the record while the agent runs.
 //!
-//! The copy in memory may be written again only if it is what lay there last: whoever wrote something newer has promised it
-//! to other sites, and a site that forgets a promise could acknowledge two membership changes at once (rules I1 and I18).
-//! Being the active replica does not prove it, since one that was paused may write before it notices that it is not active
-//! any more. What proves it:
+//! The copy in memory may be written again only if it is the latest version. A newer one may contain promises to other
+//! sites, and a site that forgets a promise could acknowledge two membership changes at once (rules I1 and I18). Being
+//! the active replica is no proof: a replica that was paused may write before it notices that another one is active.
+//! The proof:
 //!
-//! 1. A Secret without a record is created, which fails if there is one. Nobody takes it for a record: an agent that starts
-//!    now asks the other sites.
-//! 2. The watch of the records has told every version up to that very Secret, in order and without a gap. The last record
-//!    among them is the newest that any replica has written, and it is compared with what this replica read or wrote last.
-//! 3. The record goes over exactly that version of the Secret. Whoever has written meanwhile makes this fail.
+//! 1. A Secret without a record is created, which fails if there is one. An agent that starts now does not mistake it
+//!    for a record, and asks the other sites.
+//! 2. The watch has delivered every version up to that Secret, in order and without a gap. The last record among them
+//!    is the latest that any replica has written. It is compared with what this replica read or wrote last.
+//! 3. The record replaces exactly that version of the Secret. This fails if another client has written meanwhile.
 //!
 //! In every other case the record counts as lost, and is rebuilt from those of the other sites.
 
@@ -23,13 +23,13 @@ use crate::kubernetes::names;
 use crate::ports::{Fault, Loaded};
 
 impl SecretRecords {
-    /// Whether the Secret that this agent knows of is not there any more.
+    /// Whether the Secret that this agent knows was deleted.
     pub(super) fn is_gone(&self, state: &State) -> bool {
         let (namespace, name) = (self.federation.namespace.as_str(), names::record(&self.federation.name));
         state.gone || state.at.as_ref().is_some_and(|at| self.ledger.is_deleted(namespace, &name, &at.uid))
     }
 
-    /// Writes the record again if that is right, see the module; else it is missing.
+    /// Writes the record again if it is proven to be the latest (see the module); otherwise it counts as missing.
     pub(super) async fn write_again(&self, record: &Record, forgets: bool) -> Result<Loaded, Fault> {
         let mut state = self.state.lock().await;
         if forgets && self.absent().await.map_err(|error| refusal(&error))? == Loaded::Fresh {
@@ -43,7 +43,7 @@ impl SecretRecords {
         let at = At::of(&secret).ok_or_else(|| Fault::new("a Secret without uid and version"))?;
         let (namespace, name) = (self.federation.namespace.as_str(), names::record(&self.federation.name));
         let newest = match data(secret.data, RECORD_KEY) {
-            // Somebody was faster: an operator with a copy, or another agent.
+            // An operator with a copy, or another agent, has written a record first.
             Some(there) if !ours(Digest::of(&there)) => return Err(self.end()),
             Some(_) => true,
             None => self.ledger.last(namespace, &name, &at.uid, PATIENCE).await.is_some_and(ours),
@@ -58,13 +58,13 @@ impl SecretRecords {
                 *state = State { count, at, text: Some(Digest::of(&text)), unsure: None, gone: false };
                 Ok(Loaded::Found(Box::new(record.clone()), count))
             }
-            // Whoever it was is met when this is tried again.
+            // The next attempt reads what the other client has written.
             Sent::Conflict => Err(Fault::new("the record is changed while it is restored")),
             Sent::Gone => Err(Fault::new(super::DELETED)),
         }
     }
 
-    /// The Secret that is there, or a new one without a record.
+    /// The existing Secret, or a new one without a record.
     async fn place_held(&self) -> Result<Secret, Fault> {
         let name = names::record(&self.federation.name);
         let empty = self.secret(&name, "record", None);

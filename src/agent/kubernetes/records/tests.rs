@@ -1,4 +1,4 @@
-//! Two replicas with one API server, which somebody deletes the record from.
+//! Two replicas with one API server, while another client deletes the record.
 
 use std::sync::{Arc, PoisonError};
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::kubernetes::healing::Healing;
 
-/// An API server that knows Secrets, as far as records need it.
+/// An API server that implements Secrets, as far as records need it.
 #[derive(Clone, Default)]
 struct Server(Arc<std::sync::Mutex<Inner>>);
 
@@ -165,7 +165,7 @@ async fn a_replica_that_slept_writes_nothing_old() {
     assert_eq!(new.load().await, found(&record(1), 0));
     new.store(&record(2), 0).await.unwrap();
     server.delete();
-    // Its own is not what lay there last: it has to ask the other sites, and whoever starts meanwhile too.
+    // The old replica lacks the latest record: it has to ask the other sites, like any agent that starts now.
     assert_eq!(old.restore(&record(1), false).await, Ok(Loaded::Missing));
     assert!(matches!(server.replica().0.load().await, Loaded::Unreadable(_)));
     assert_eq!(new.restore(&record(2), false).await, Ok(found(&record(2), 1)));
@@ -185,7 +185,7 @@ async fn what_the_watch_has_not_told_is_not_assumed() {
     records.store(&record(2), version).await.unwrap_err();
     assert!(records.gone().await, "a write has noticed it");
     assert_eq!(records.restore(&record(1), false).await, Ok(Loaded::Missing));
-    // Rebuilt from the other sites it is stored over the Secret that kept the place.
+    // The record that is rebuilt from the other sites replaces the placeholder Secret.
     records.store(&record(1), 0).await.unwrap();
     assert!(!drain.started());
 }

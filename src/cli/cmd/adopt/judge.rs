@@ -1,4 +1,4 @@
-//! What stands against taking over an etcd, from what was seen of it. Pure.
+//! What prevents the adoption of an external etcd. Pure.
 
 use quorate_api::config::SiteConfig;
 use quorate_api::manifest::Manifest;
@@ -16,22 +16,22 @@ use serde::Serialize;
 use super::look::{self, Facts, Found, PeerAnswer, Seen};
 use super::settings;
 
-/// The oldest patch of each minor whose membership changes are known to be sound (etcd-facts.md 8).
+/// The oldest patch of each minor whose membership changes are known to be sound (docs/design/etcd.md).
 const OLDEST: [(u16, u16, u16); 3] = [(3, 5, 30), (3, 6, 11), (3, 7, 0)];
 
 /// How a check ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Verdict {
-    /// It is as it should be.
+    /// Passed.
     Ok,
-    /// Only a person can tell.
+    /// Only the operator can check it.
     Warn,
-    /// It has to be put right first.
+    /// It has to be corrected first.
     Missing,
 }
 
-/// One thing that was looked at.
+/// One check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Check {
     pub(super) what: &'static str,
@@ -41,7 +41,7 @@ pub(super) struct Check {
     pub(super) remedy: String,
 }
 
-/// A member, for people.
+/// A member, for the report.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Member {
@@ -74,7 +74,7 @@ fn all_of(what: &'static str, good: impl Into<String>, found: Vec<String>, remed
     found.into_iter().map(|found| missing(what, found, remedy)).collect()
 }
 
-/// Everything that was checked, in the order in which it is put right.
+/// All checks, in the order in which faults are corrected.
 pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key: bool) -> Vec<Check> {
     let remedy = "check the URL, --cacert, --cert and --key";
     let silent = facts.silent.iter().map(|(url, error)| format!("{url}: {error}")).collect();
@@ -99,16 +99,16 @@ pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key
             "see docs/how-to/adopt: requests wait in the adopt folder of this site",
         ));
     }
-    let found = "nothing of ours can fence what else changes the members of this etcd";
+    let found = "quorate cannot fence other software that changes the members of this etcd";
     all.push(warn(
         "others",
         found,
-        "stop its operator, its scripts and whatever restarts its members anew, before --yes",
+        "before --yes, stop its operator, its scripts and everything that re-creates its members",
     ));
     all
 }
 
-/// The same obstacles that the agent looks for before it takes anything over.
+/// The same checks that the agent makes before the adoption.
 fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
     let statuses = seen.members.iter().filter_map(|m| m.status.as_ref());
     let statuses: Vec<Status> = statuses.map(|s| words::status(s, None, true)).collect();
@@ -137,13 +137,13 @@ fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
 /// A listed member that did not respond. It still counts for the quorum of the etcd.
 fn silent(member: &Found) -> Check {
     let client::Member { id, name, peer_urls, client_urls, .. } = &member.listed;
-    // A member tells its name when it starts for the first time.
+    // A member publishes its name at its first start.
     if name.is_empty() {
         let found = format!("member {id:x} at {} was added and never started", peer_urls.join(", "));
-        return missing("members", found, format!("start it, or take it back: etcdctl member remove {id:x}"));
+        return missing("members", found, format!("start it, or remove it: etcdctl member remove {id:x}"));
     }
     let found = format!("member {id:x} ({name}) does not respond at {}", client_urls.join(", "));
-    let remedy = "start it, or name a client URL that leads to it in --endpoints; if its host is gone for good: etcdctl member remove";
+    let remedy = "start it, or name a client URL that leads to it in --endpoints; if its host is permanently lost: etcdctl member remove";
     missing("members", found, format!("{remedy} {id:x}"))
 }
 
@@ -159,13 +159,13 @@ fn health(seen: &Seen) -> Vec<Check> {
         if commit.saturating_sub(status.applied_index) > MAX_LAG {
             found.push(format!("member {id:x} is {} entries behind", commit - status.applied_index));
         }
-        let troubles = status.errors.iter().filter(|error| !error.contains("alarm:"));
-        found.extend(troubles.map(|error| format!("member {id:x} says {error}")));
+        let errors = status.errors.iter().filter(|error| !error.contains("alarm:"));
+        found.extend(errors.map(|error| format!("member {id:x} reports {error}")));
         if status.downgrade_to.is_some() {
             found.push(format!("member {id:x} is in a downgrade"));
         }
     }
-    let mut all = all_of("health", "one leader, nobody behind", found, "bring the etcd to health first");
+    let mut all = all_of("health", "one leader, all members up to date", found, "repair the etcd first");
     let alarms = seen.alarms.iter().map(|alarm| format!("{:?} of member {}", alarm.kind, alarm.member));
     all.extend(all_of("alarms", "none", alarms.collect(), "see docs/runbooks/alarm"));
     all
@@ -198,7 +198,7 @@ fn data(seen: &Seen) -> Vec<Check> {
     if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !look::is_small(status)) {
         return vec![ok(
             "data",
-            "not read, which would stop the writes of so large an etcd; the agents compare them one by one",
+            "not compared: reading them would block writes of such a large etcd; the agents compare one member at a time",
         )];
     }
     let hashes: Vec<(u32, i64)> = voters.iter().filter_map(|m| m.hash).collect();
@@ -226,35 +226,33 @@ fn authentication(seen: &Seen) -> Vec<Check> {
         Some((true, true)) => ok("authentication", "on, and the user of --cert has the role root"),
         Some((true, false)) => missing(
             "authentication",
-            "it is on, and the user of --cert has not the role root",
+            "on, but the user of --cert does not have the role root",
             "etcdctl user grant-role USER root, where USER is the common name of that certificate",
         ),
         None => warn(
             "authentication",
-            "could not be asked",
-            "it must be off, or the user of --cert have the role root",
+            "unknown: the etcd did not answer",
+            "it must be off, or the user of --cert must have the role root",
         ),
     }]
 }
 
-/// Members of one etcd should have the same settings, and ours get them from the spec.
+/// Members of one etcd should have the same settings; the new ones get them from the spec.
 fn kept(seen: &Seen) -> Vec<Check> {
     const WHAT: &str = "settings";
     let lines = seen.members.iter().filter_map(|m| Some((m.listed.id, m.command_line.as_ref()?)));
     let read: Vec<_> = lines.map(|(id, line)| (id, settings::of(line))).collect();
     let Some((_, (first, lost))) = read.first() else {
         let remedy = "compare the flags of the old members with spec.etcd";
-        return vec![warn(WHAT, "the members do not tell how they were started", remedy)];
+        return vec![warn(WHAT, "the members do not report their flags", remedy)];
     };
     let names = flags::of(first).join(", ");
-    let mut all = vec![ok(WHAT, if names.is_empty() { "those of etcd itself" } else { &names })];
-    let remedy = "spec.etcd has no word for it: do without, before the old members go";
+    let mut all = vec![ok(WHAT, if names.is_empty() { "defaults" } else { &names })];
+    let remedy = "spec.etcd has no such field: do without the flag before the old members are removed";
     all.extend(lost.iter().map(|flag| warn(WHAT, format!("{flag} cannot be kept"), remedy)));
     let others = read.iter().filter(|(_, (settings, _))| settings != first);
-    let remedy = "choose what all are to have";
-    all.extend(
-        others.map(|(id, _)| warn(WHAT, format!("member {id:x} was started with other ones"), remedy)),
-    );
+    let remedy = "choose one set of flags for all members";
+    all.extend(others.map(|(id, _)| warn(WHAT, format!("member {id:x} has other flags"), remedy)));
     all
 }
 
@@ -263,7 +261,7 @@ fn peers(facts: &Facts, ca_key: bool) -> Vec<Check> {
         PeerAnswer::Closed(why) => Some(format!("{url}: {why}")),
         PeerAnswer::Open | PeerAnswer::Vouched => None,
     };
-    let good = if ca_key { "let certificates of --peer-ca in" } else { "are vouched for by --peer-ca" };
+    let good = if ca_key { "accept certificates of --peer-ca" } else { "have certificates of --peer-ca" };
     let found = facts.peer_ports.iter().filter_map(closed).collect();
     all_of(
         "peer ports",
@@ -275,7 +273,7 @@ fn peers(facts: &Facts, ca_key: bool) -> Vec<Check> {
 
 fn reach(facts: &Facts) -> Vec<Check> {
     if let Some(error) = &facts.agent {
-        let found = format!("the agent of this site cannot ask the others ({error})");
+        let found = format!("the agent of this site did not answer ({error})");
         return vec![warn("reach", found, "start the agents, and run this again")];
     }
     let closed = facts.reach.iter().flat_map(|(url, sites)| {
@@ -291,17 +289,19 @@ fn reach(facts: &Facts) -> Vec<Check> {
     )
 }
 
-/// What cannot be tried from here.
+/// What cannot be tested from here.
 pub(super) fn names(wanted: &Manifest, site: &SiteConfig) -> Vec<Check> {
     let own = wanted.layout.slots.iter().find(|slot| slot.site == site.site);
     let example = own.map(|slot| format!("{}.{}", slot.name(&wanted.key.name), site.peer_domain));
     let found = match example {
         Some(example) => {
-            format!("the hosts of the etcd must resolve and reach {example} and its like at all sites")
+            format!(
+                "the hosts of the etcd must resolve and reach {example} and the same names of the other sites"
+            )
         }
         None => "the hosts of the etcd must resolve and reach the peer URLs of all sites".to_owned(),
     };
-    vec![warn("way back", found, "a learner that they do not reach is dropped after five minutes")]
+    vec![warn("way back", found, "a learner that they do not reach is removed after five minutes")]
 }
 
 /// The minor that they run.
@@ -311,7 +311,7 @@ pub(super) fn minor(seen: &Seen) -> Option<String> {
     Some(format!("{}.{}", version.major, version.minor))
 }
 
-/// The members, for people.
+/// The members, for the report.
 pub(super) fn members(seen: &Seen) -> Vec<Member> {
     let member = |m: &Found| Member {
         id: format!("{:x}", m.listed.id),

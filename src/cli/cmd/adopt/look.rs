@@ -1,4 +1,4 @@
-//! Looks at a foreign etcd: its members through their client ports, their peer ports, and both from every site. Only reads.
+//! Examines an external etcd: its members, their peer ports, and whether each site reaches these ports. Read-only.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,44 +17,44 @@ use crate::client::Client;
 use crate::cmd::foreign::endpoints;
 use crate::failure::{Exit, Failure};
 
-/// A member that needs longer is not well.
+/// Time limit for a response of a member.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// Hashing reads the whole database.
+/// Time limit for HashKV, which reads the whole database.
 const HASH: Duration = Duration::from_mins(2);
-/// A federation has this name in the probe's certificate before it has a uid.
+/// The federation's uid in the certificate of the probe, before the federation exists.
 const NOBODY: &str = "00000000-0000-4000-8000-000000000000";
 
-/// Everything that was found out.
+/// The results.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     /// PEM of the root that was given for the peer ports.
     pub(super) peer_ca: String,
-    /// Client URLs that gave no answer, and why.
+    /// Client URLs that did not respond, and why.
     pub(super) silent: Vec<(String, String)>,
-    /// What the others said; none if nobody answered.
+    /// The etcd according to the other URLs; none if no URL responded.
     pub(super) seen: Option<Seen>,
-    /// What a peer port said, by peer URL.
+    /// Result of the probe of each peer port, by peer URL.
     pub(super) peer_ports: BTreeMap<String, PeerAnswer>,
-    /// What is in the way to a peer port, by peer URL and site.
+    /// Why a site cannot reach a peer port, by peer URL and site; none = it can.
     pub(super) reach: BTreeMap<String, BTreeMap<String, Option<String>>>,
-    /// Why this site's agent could not be asked.
+    /// Why this site's agent did not respond.
     pub(super) agent: Option<String>,
-    /// Why this site has no etcd of that minor; none = it has one, or nobody knows which minor.
+    /// Why this site has no etcd of that minor version; none = it has one, or the check was not possible.
     pub(super) no_binary: Option<String>,
 }
 
-/// A foreign etcd.
+/// An external etcd.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// The cluster id.
     pub(super) cluster: u64,
     /// The members by id; the list is linearizable.
     pub(super) members: Vec<Found>,
-    /// Why there is no linearizable list, if there is none: then `members` is what one member has.
+    /// Why there is no linearizable list; `members` is then the local list of one member.
     pub(super) stale: Option<String>,
     /// Alarms that are raised.
     pub(super) alarms: Vec<Alarm>,
-    /// Authentication: whether it is on, and whether the agents' user may do everything.
+    /// Authentication: whether it is enabled, and whether the agents' user has full access.
     pub(super) auth: Option<(bool, bool)>,
 }
 
@@ -62,23 +62,23 @@ pub(super) struct Seen {
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) listed: client::Member,
-    /// The client URL that leads to it.
+    /// The client URL at which it responds.
     pub(super) endpoint: Option<String>,
-    /// How it was started; none if it does not tell.
+    /// The command line that started it; none if it is not available.
     pub(super) command_line: Option<Vec<String>>,
     pub(super) status: Option<client::Status>,
-    /// HashKV and the compacted revision, all at one revision; none if it could not be had.
+    /// HashKV and compact revision, at the same revision for all members; none if not available.
     pub(super) hash: Option<(u32, i64)>,
 }
 
-/// What a peer port said to us.
+/// Result of the probe of a peer port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PeerAnswer {
-    /// It let a certificate of its CA in.
+    /// It accepted a certificate of its CA.
     Open,
-    /// Its certificate is vouched for; whether it lets ours in cannot be tried without the CA's key.
+    /// Its certificate is trusted. Whether it accepts ours cannot be tested without the CA's key.
     Vouched,
-    /// It lets certificates of this CA not in, or is none that --peer-ca vouches for, or does not answer.
+    /// It rejects certificates of this CA, its own certificate is not from --peer-ca, or it does not respond.
     Closed(String),
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn look(args: &Args, site: &SiteConfig, agent: &Client) -> Resu
             Err(error) => facts.silent.push((endpoint.clone(), error)),
         }
     }
-    // What members tell their clients may lead to those that were not named.
+    // The advertised client URLs may lead to members that --endpoints does not contain.
     for listed in &others {
         for url in listed.client_urls.iter().filter(|_| !clients.contains_key(&listed.id)) {
             if let Ok((client, status)) = status_of(url, &tls).await
@@ -170,16 +170,16 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
     };
     seen.alarms = client.alarms().await.unwrap_or_default();
     if let Ok(enabled) = client.auth_enabled().await {
-        // Only who has the role root may ask for that of another user.
+        // Only a user with the role root may query the roles of another user.
         let may = client.roles_of(ETCD_ROOT).await.is_ok_and(|roles| !roles.is_empty());
         seen.auth = Some((enabled, may));
     }
-    // All of them at a revision that each has.
+    // All hashes are of a revision that every member has.
     let revision = clients.values().map(|(_, _, status)| status.header.revision).min().unwrap_or_default();
     for listed in list {
         let known = clients.get(&listed.id);
         let hash = match known {
-            // A large one would apply no write while it reads all of its data.
+            // A member with a large database would apply no writes while it is hashed.
             Some((_, client, status)) if !listed.is_learner && is_small(status) => {
                 client.with_deadline(HASH).hash_kv(revision).await.ok()
             }
@@ -196,12 +196,12 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
     seen
 }
 
-/// Whether nobody notices that a member reads all of its data.
+/// Whether the database is small enough to hash it without an effect on clients.
 pub(super) fn is_small(status: &client::Status) -> bool {
     comparison::is_small(status.db_size.cast_unsigned())
 }
 
-/// Knocks at the peer ports, with a certificate of their CA if its key is here.
+/// Probes the peer ports, with a certificate of their CA if --peer-ca-key is given.
 async fn look_at_peers(
     args: &Args,
     site: &SiteConfig,
@@ -222,7 +222,7 @@ async fn look_at_peers(
             peers.install(&leaf, &probe, &chain).map_err(usage)?;
         }
     }
-    // Without the key the client certificate is shown: it will be refused, but after the port has shown its own.
+    // Without the key it presents the client certificate. The port rejects that, but first presents its own one.
     let ours = Pair { cert: args.cert.clone(), key: args.key.clone() };
     let shown = if args.peer_ca_key.is_some() { probe } else { ours };
     let tls = foreign(&args.peer_ca, shown)?;
@@ -230,7 +230,7 @@ async fn look_at_peers(
         let answer = match PeerPort::new(url, tls.clone()) {
             Ok(port) => match tokio::time::timeout(PATIENCE, port.probe()).await {
                 Ok(Ok(found)) if found.cluster_id == seen.cluster => PeerAnswer::Open,
-                Ok(Ok(_)) => PeerAnswer::Closed("another cluster answers there".to_owned()),
+                Ok(Ok(_)) => PeerAnswer::Closed("another etcd cluster responds there".to_owned()),
                 Ok(Err(peer_port::Error::Connection(_))) if args.peer_ca_key.is_none() => PeerAnswer::Vouched,
                 Ok(Err(error)) => PeerAnswer::Closed(error.to_string()),
                 Err(_) => PeerAnswer::Closed(format!("no answer within {PATIENCE:?}")),

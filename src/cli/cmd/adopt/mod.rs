@@ -1,5 +1,5 @@
-//! `quorate adopt`: looks at an etcd that quorate did not create, says what is missing and what will be done, and on request
-//! writes what the agents need. Deciding and doing it step by step is theirs.
+//! `quorate adopt`: checks an external etcd, shows what is missing and the planned steps, and on request writes the files that
+//! the agents need. The agents decide and perform the steps.
 
 mod judge;
 mod look;
@@ -25,11 +25,11 @@ use crate::output::progress::Spinner;
 use crate::output::{Plain, json, print};
 use judge::{Check, Verdict};
 
-/// Take over an etcd that quorate did not create: stretch it into the sites by learners, then let its members go.
+/// Adopt an external etcd: add members at the sites, then remove the old members.
 ///
-/// Without --yes nothing is changed: every check is shown, and the steps that the agents would take. With it the credentials
-/// go into the adopt folder of this site and the FederatedEtcd into its manifests; apply the same FederatedEtcd at the other
-/// sites, and the agents do the rest.
+/// Without --yes nothing is changed: it shows every check and the steps that the agents would take. With --yes it writes the
+/// credentials into the adopt folder of this site and the FederatedEtcd into its manifests. Then apply the same FederatedEtcd
+/// at the other sites; the agents do the rest.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -39,7 +39,7 @@ Examples:
 pub(super) struct Args {
     /// NAMESPACE/NAME that the federation will have
     federation: String,
-    /// Client URLs of the etcd; those that its members tell are tried too
+    /// Client URLs of the etcd; those that its members advertise are tried too
     #[arg(long, required = true, value_delimiter = ',', value_name = "URLS")]
     endpoints: Vec<String>,
     /// The root of the etcd's client ports
@@ -57,7 +57,7 @@ pub(super) struct Args {
     /// The key of that root, which then stays at this site; without it the requests of all sites are signed by hand
     #[arg(long, value_name = "FILE")]
     peer_ca_key: Option<PathBuf>,
-    /// The configuration of this site's agent, which will speak for the members of the etcd
+    /// The configuration of this site's agent, which will manage the old members
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The sites of the federation (default: this one and all its peers)
@@ -72,21 +72,21 @@ pub(super) struct Args {
     /// The election timeout of the etcd, if it is not 1000 ms
     #[arg(long, value_name = "MS")]
     election_ms: Option<u32>,
-    /// The quota of the etcd; from 3.6 on it is asked
+    /// The quota of the etcd; 3.6 and newer report it
     #[arg(long, value_name = "BYTES")]
     quota_bytes: Option<u64>,
-    /// Do it
+    /// Write the files
     #[arg(long)]
     yes: bool,
     /// Change nothing, even with --yes
     #[arg(long)]
     dry_run: bool,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
 
-/// What came of it.
+/// The result.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Report {
@@ -108,7 +108,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let site = load(&args.config, &[])?;
     let clusters = clusters(&args, &site)?;
     let facts = {
-        let _spinner = Spinner::start("looking at the etcd and its ports");
+        let _spinner = Spinner::start("checking the etcd and its ports");
         look::look(&args, &site, &Client::new(site.socket())).await?
     };
     let mut checks = judge::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
@@ -163,19 +163,20 @@ fn clusters(args: &Args, site: &SiteConfig) -> Result<Vec<SiteName>, Failure> {
     if args.clusters.is_empty() {
         return Ok(known);
     }
-    if let Some(stranger) = args.clusters.iter().find(|cluster| !known.contains(cluster)) {
-        let message = format!("{stranger} is no peer of {} in {}", site.site, args.config.display());
+    if let Some(unknown) = args.clusters.iter().find(|cluster| !known.contains(cluster)) {
+        let message = format!("{unknown} is no peer of {} in {}", site.site, args.config.display());
         return Err(Failure::message(Exit::Usage, message)
-            .hint("name this site and its peers; `quorate mesh invite` brings in a new one"));
+            .hint("name this site and its peers; `quorate mesh invite` adds a new one"));
     }
     if !args.clusters.contains(&site.site) {
-        let message = format!("{} is not in --clusters, but it has to speak for the etcd", site.site);
+        let message =
+            format!("{} is not in --clusters, but its agent has to manage the old members", site.site);
         return Err(Failure::message(Exit::Usage, message).hint("run this at one of the sites that you name"));
     }
     Ok(args.clusters.clone())
 }
 
-/// What the agents will read; a mistake in it is one of the arguments.
+/// Parses the manifest as the agents will; an error in it comes from the arguments.
 fn read(text: &str) -> Result<Manifest, Failure> {
     let problems = match manifest::parse(text) {
         Ok(mut found) if found.len() == 1 => return Ok(found.remove(0)),

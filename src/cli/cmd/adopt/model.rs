@@ -1,5 +1,5 @@
-//! The steps that the agents will take, from the planner itself, on a model in which every site is there and every
-//! preparation done. Pure.
+//! The steps that the agents will take, computed by the planner on a model in which every site is reachable and every
+//! preparation is done. Pure.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use quorate_core::node;
 use super::judge;
 use super::look::Seen;
 
-/// Longer than anything that a rule asks for.
+/// Longer than any time that a rule requires.
 const LONG_MS: u64 = 60_000;
 
 pub(super) fn plan(seen: &Seen, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
@@ -23,7 +23,7 @@ pub(super) fn plan(seen: &Seen, wanted: &Manifest, site: &SiteName) -> Vec<PlanL
     let (steps, _) = plan::plan(&view, &wish(wanted));
     let mut lines = plan_lines(&steps);
     for line in &mut lines {
-        // The URLs of other sites are theirs to say.
+        // The URLs of this model are not real: other sites choose their own.
         if let Some((step, _)) = line.step.split_once(" https://") {
             line.step = step.to_owned();
         }

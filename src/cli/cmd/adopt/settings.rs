@@ -1,9 +1,9 @@
-//! What the old members were started with, as far as it is more than the place where they are. Pure.
+//! The settings on the command lines of the old members that also apply to new members. Pure.
 
 use quorate_core::federation::flags;
 use quorate_core::federation::spec::{CompactionMode, EtcdSettings};
 
-/// Beginnings of flags that every member has for itself, or that quorate sets to the same end: nobody misses them.
+/// Prefixes of flags that are specific to one member, or that quorate sets itself. They are ignored.
 const OWN: &[&str] = &[
     "name",
     "data-dir",
@@ -32,13 +32,13 @@ const OWN: &[&str] = &[
     "feature-gates",
 ];
 
-/// Settings from a command line, and the flags that `spec.etcd` has no word for.
+/// The settings on a command line, and the flags that `spec.etcd` cannot express.
 pub(super) fn of(command_line: &[String]) -> (EtcdSettings, Vec<String>) {
     let mut settings = EtcdSettings::default();
     let mut lost = Vec::new();
     let mut arguments = command_line.iter().skip(1).peekable();
     while let Some(argument) = arguments.next() {
-        // Go's flags have one hyphen or two, and their value behind `=` or in the next word.
+        // Flags of Go programs start with one or two hyphens; the value follows after `=` or in the next argument.
         let text = argument.trim_start_matches('-');
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, value.to_owned()),
@@ -64,7 +64,7 @@ pub(super) fn of(command_line: &[String]) -> (EtcdSettings, Vec<String>) {
     (settings, lost)
 }
 
-/// Whether a setting was taken.
+/// Adds a setting; false if `spec.etcd` cannot express it.
 fn set(settings: &mut EtcdSettings, name: &str, value: &str) -> bool {
     let before = settings.clone();
     match name {
@@ -90,7 +90,7 @@ fn set(settings: &mut EtcdSettings, name: &str, value: &str) -> bool {
         }
         _ => return false,
     }
-    // Its retention may come later.
+    // The retention may follow later on the command line.
     let unfinished = name == "auto-compaction-mode";
     if *settings == before || (!unfinished && !flags::errors(settings).is_empty()) {
         *settings = before;

@@ -1,4 +1,4 @@
-//! The FederatedEtcd that is written, and the report for people. Pure.
+//! The FederatedEtcd that is written, and the report as text. Pure.
 
 use std::fmt::Write as _;
 
@@ -50,7 +50,7 @@ pub(super) fn manifest(
     text
 }
 
-/// What the old members were started with: members of one etcd must have the same.
+/// The settings of the old members: members of one etcd must have the same.
 fn settings(args: &Args, seen: &Seen) -> String {
     let asked =
         seen.members.iter().filter_map(|m| m.status.as_ref()).map(|s| s.db_quota).find(|quota| *quota > 0);
@@ -72,9 +72,9 @@ fn settings(args: &Args, seen: &Seen) -> String {
     if given.is_empty() { String::new() } else { format!("  etcd: {{{}}}\n", given.join(", ")) }
 }
 
-/// The report for people.
+/// The report as text.
 pub(super) fn report(report: &Report, clusters: &[SiteName], site: &SiteName, missing: usize) -> String {
-    let mut text = format!("{}: take over an etcd\n\n", report.federation);
+    let mut text = format!("{}: adopt an external etcd\n\n", report.federation);
     let rows = report.members.iter().map(|m| {
         let role = if m.learner {
             "learner"
@@ -98,7 +98,7 @@ pub(super) fn report(report: &Report, clusters: &[SiteName], site: &SiteName, mi
     for check in &report.checks {
         let mark = match check.verdict {
             Verdict::Ok => "ok",
-            Verdict::Warn => "look",
+            Verdict::Warn => "check",
             Verdict::Missing => "MISSING",
         };
         let line = format!("{:<8} {:<15} {}", mark, check.what, check.found);
@@ -108,7 +108,7 @@ pub(super) fn report(report: &Report, clusters: &[SiteName], site: &SiteName, mi
         }
     }
     for (i, line) in report.plan.iter().enumerate() {
-        let head = if i == 0 { "\n  the agents will do, one after the other:\n" } else { "" };
+        let head = if i == 0 { "\n  the agents will take these steps:\n" } else { "" };
         let _ = write!(text, "{head}\n  {}. {}   ({})\n", i + 1, line.step, line.operation);
         let _ = write!(text, "       before  {}\n       after   {}\n", line.before, line.after);
     }
@@ -123,7 +123,7 @@ fn wrap_from(line: &str, indent: usize) -> String {
 
 fn next(report: &Report, clusters: &[SiteName], site: &SiteName, missing: usize) -> String {
     if missing > 0 {
-        return format!("\n  nothing was changed: {missing} things have to be put right first\n");
+        return format!("\n  nothing was changed: correct {missing} of the above first\n");
     }
     let Some(manifest) = &report.manifest else { return String::new() };
     let others: Vec<&str> = clusters.iter().filter(|other| *other != site).map(SiteName::as_str).collect();

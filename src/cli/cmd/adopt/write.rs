@@ -1,5 +1,5 @@
-//! Writes what the agents need: credentials into the adopt folder of this site, the FederatedEtcd into its manifests. The
-//! manifest comes last: from then on the agent acts.
+//! Writes the files that the agents need: credentials into the adopt folder of this site, the FederatedEtcd into its
+//! manifests. The manifest comes last, because the agent starts the adoption when it appears.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ pub(super) fn write(
     Ok(files.into_iter().map(|(path, ..)| path).collect())
 }
 
-/// A federation of that name that says something else is not overwritten.
+/// Refuses to overwrite a different federation with the same name.
 fn refuse_other(folder: &Path, file: &Path, key: &FederationKey, manifest: &str) -> Result<(), Failure> {
     let entries = std::fs::read_dir(folder).map_err(|error| {
         let error = anyhow::Error::new(error).context(format!("cannot read {}", folder.display()));
@@ -48,9 +48,9 @@ fn refuse_other(folder: &Path, file: &Path, key: &FederationKey, manifest: &str)
         let same = path == file && found == manifest;
         let documents = quorate_api::manifest::parse_each(&found).unwrap_or_default();
         if !same && documents.iter().flatten().any(|document| document.key == *key) {
-            let message = format!("{key} is described in {} already", path.display());
+            let message = format!("{key} is already defined in {}", path.display());
             return Err(Failure::message(Exit::Unsafe, message)
-                .hint("choose another name, or move that file away if nothing of it runs"));
+                .hint("choose another name, or move that file away if none of its members runs"));
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What a file would bring about, for people and for programs.
+//! The effect of a file, as text and as JSON.
 
 use std::fmt::Write as _;
 
@@ -25,21 +25,21 @@ pub(in crate::cmd) struct Preview {
     pub(in crate::cmd) digest: Digest,
     pub(super) document: String,
     pub(super) place: Place,
-    /// The file says what the agent's file says, and that is in force.
+    /// The agent has this very spec already, and it is effective.
     pub(super) unchanged: bool,
-    /// The own site is not among the clusters.
-    stranger: bool,
+    /// The local site is not among the clusters.
+    left_out: bool,
     site: String,
     sites: Vec<SiteName>,
-    /// Named sites that this agent does not know, or does not hear.
+    /// Named sites that this agent does not know, or does not reach.
     doubtful: Vec<Reason>,
     /// Sites whose agents hold this very spec.
     holders: Vec<String>,
     /// The first member, if there is no etcd yet.
     seed: Option<Slot>,
-    /// The site that speaks for a foreign etcd, if one is to be taken over.
+    /// The site that adopts an external etcd, if the spec asks for it.
     adopts: Option<SiteName>,
-    /// Generation and digest in force.
+    /// The effective generation and digest.
     running: Option<(u64, Digest)>,
     /// What changes in the spec; empty = nothing.
     pub(in crate::cmd) diff: String,
@@ -70,7 +70,7 @@ impl Preview {
         let plan = condition::plan_lines(&steps);
         let status = report.map(|report| &report.status);
         let members = status.map(|status| status.members.as_slice()).unwrap_or_default();
-        // Which operation a refusal stands against is not in the reason, and an exception names exactly one.
+        // The reason does not contain the refused operation, and an exception names exactly one.
         let paste = end.reason().and_then(|reason| paste_for(reason, members, None));
         let before = report.and_then(|report| report.effective.as_deref());
         let old = before.and_then(|spec| spec.layout().ok()).map(|layout| layout.slots).unwrap_or_default();
@@ -87,7 +87,7 @@ impl Preview {
             seed: (alive.is_none() && spec.adopt.is_none()).then(|| layout.seed.clone()),
             adopts: spec.adopts().filter(|_| alive.is_none()).cloned(),
             unchanged: own == Some(digest) && running.is_some_and(|(_, running)| running == digest),
-            stranger: !spec.sites().any(|name| name.as_str() == site.site),
+            left_out: !spec.sites().any(|name| name.as_str() == site.site),
             site: site.site.clone(),
             doubtful: spec.sites().filter_map(|name| doubt(site, name)).collect(),
             sites: spec.sites().cloned().collect(),
@@ -107,7 +107,7 @@ impl Preview {
         }
     }
 
-    /// The rule that stands against the end of the plan.
+    /// The reason why the plan cannot be completed.
     pub(super) fn refusal(&self) -> Option<&Reason> {
         match &self.end {
             Decision::Refuse(reason) => Some(reason),
@@ -115,7 +115,7 @@ impl Preview {
         }
     }
 
-    /// Sites that the file names and that do not hold it; this one counts as soon as it is written.
+    /// Sites that the file names and that do not hold it yet. The local one gets it from this command.
     fn needed(&self) -> Vec<&str> {
         let names = self.sites.iter().map(SiteName::as_str);
         names.filter(|name| *name != self.site && !self.holders.iter().any(|holder| holder == name)).collect()
@@ -127,7 +127,7 @@ impl Preview {
             None => "a new federation".to_owned(),
             Some(_) if self.unchanged => "unchanged".to_owned(),
             Some((generation, digest)) if digest == self.digest => {
-                format!("generation {generation}, in force already; only the file of this site changes")
+                format!("generation {generation}, already effective; only the file of this site changes")
             }
             Some((generation, _)) => format!("generation {generation} -> {}", generation + 1),
         };
@@ -143,9 +143,9 @@ impl Preview {
         }
         text.push_str(&self.plan_text());
         let _ = writeln!(text, "\n  afterwards it {}", survives(self.survives));
-        if self.stranger {
+        if self.left_out {
             let remark = format!(
-                "the file does not name site {}: its member is removed last of all, its volume stays",
+                "the file does not name site {}: its member is removed last, its volume stays",
                 self.site
             );
             let _ = writeln!(text, "\n  note: {}", wrap(&remark, 8, 110).trim_start());
@@ -163,17 +163,17 @@ impl Preview {
             let _ = writeln!(text, "\nplan: {}", count(self.plan.len(), "step"));
         }
         if let Some(seed) = &self.seed {
-            let birth = format!(
-                "first it is born with one member, {seed}, as soon as every site holds the file and has voted"
+            let bootstrap = format!(
+                "first it is bootstrapped with one member, {seed}, once every site holds the file and has voted"
             );
-            let _ = writeln!(text, "\n  {}", wrap(&birth, 2, 110).trim_start());
+            let _ = writeln!(text, "\n  {}", wrap(&bootstrap, 2, 110).trim_start());
         }
         if let Some(site) = &self.adopts {
-            let taken = format!(
-                "first a foreign etcd is taken over by {site}, as soon as every site holds the file and has voted; it \
-                 is shown with one member here, and `quorate adopt` looks at it"
+            let adopted = format!(
+                "first {site} adopts the external etcd, once every site holds the file and has voted; the plan below \
+                 assumes that it has one member, and `quorate adopt` checks it"
             );
-            let _ = writeln!(text, "\n  {}", wrap(&taken, 2, 110).trim_start());
+            let _ = writeln!(text, "\n  {}", wrap(&adopted, 2, 110).trim_start());
         }
         text.push_str(&steps(&self.plan));
         match &self.end {
@@ -188,7 +188,7 @@ impl Preview {
             }
             Decision::Step(_) => text.push_str("\n  and more\n"),
             Decision::Done if self.plan.is_empty() => {
-                text.push_str("\nplan: nothing to do, the members are as wished\n");
+                text.push_str("\nplan: up to date: the members match the file\n");
             }
             Decision::Done => {}
         }
@@ -196,11 +196,11 @@ impl Preview {
         text
     }
 
-    /// Who holds the file, and who needs it.
+    /// The sites that hold the file, and those that still need it.
     pub(in crate::cmd) fn places(&self, dry_run: bool) -> String {
         let needed = self.needed();
         let mut text = String::new();
-        let list = |names: &[&str]| if names.is_empty() { "nobody".to_owned() } else { names.join(", ") };
+        let list = |names: &[&str]| if names.is_empty() { "no site".to_owned() } else { names.join(", ") };
         let holders: Vec<&str> = self.holders.iter().map(String::as_str).collect();
         let _ = writeln!(text, "\n  this file is held by: {}", list(&holders));
         if !needed.is_empty() {
@@ -247,7 +247,7 @@ impl Preview {
     }
 }
 
-/// Whether the site's agent will be able to do its part.
+/// Why the site's agent may not be able to take part.
 fn doubt(site: &SiteReport, name: &SiteName) -> Option<Reason> {
     if name.as_str() == site.site {
         return None;
@@ -273,7 +273,7 @@ fn reason_json(reason: &Reason) -> Value {
     })
 }
 
-/// What changes in the spec, as a unified difference with all of its lines: specs are short.
+/// The change of the spec, as a unified difference with all lines: specs are short.
 fn diff(before: Option<&Spec>, after: &Spec) -> String {
     let yaml = |spec: &Spec| serde_saphyr::to_string(spec).unwrap_or_default();
     let (old, new) = (before.map(yaml).unwrap_or_default(), yaml(after));
@@ -298,6 +298,6 @@ fn survives(survives: Option<Survive>) -> &'static str {
         Some(Survive::Member) => {
             "survives the loss of any one member, but not of every cluster or zone (QuorumAtRisk)"
         }
-        None => "survives the loss of nothing",
+        None => "has no fault tolerance",
     }
 }

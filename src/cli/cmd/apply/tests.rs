@@ -3,7 +3,7 @@ use quorate_core::id::Generation;
 use quorate_core::report::{FederationReport, PeerReport, SiteReport};
 
 use super::preview::Preview;
-use super::wait::{Stand, stand};
+use super::wait::{Progress, progress};
 use super::*;
 use crate::cmd::status::tests::{fixture, moving, unborn};
 
@@ -43,7 +43,7 @@ fn a_new_federation_shows_its_way_to_three_voters() {
 }
 
 #[test]
-fn a_foreign_etcd_is_taken_over_and_no_seed_is_born() {
+fn an_external_etcd_is_adopted_and_no_seed_is_bootstrapped() {
     let adopt = "  adopt:\n    cluster: east\n    clusterId: \"c1\"\n    endpoints: [\"https://old:2379\"]\n    peerCA: |\n      \
                  -----BEGIN CERTIFICATE-----\n";
     let preview = preview(None, &format!("{THREE}{adopt}"));
@@ -67,30 +67,30 @@ fn two_sites_are_warned_of() {
 }
 
 #[test]
-fn the_wait_tells_who_lacks_the_file_and_what_goes_on() {
+fn the_wait_shows_sites_without_the_file_and_the_progress() {
     let status = fixture(|_| {});
     let digest = status.digest.unwrap();
-    let how = |status: &quorate_core::condition::Status, digest| match stand(Some(status), digest) {
-        Stand::Done(text) => format!("done: {text}"),
-        Stand::Underway(text) => text,
+    let how = |status: &quorate_core::condition::Status, digest| match progress(Some(status), digest) {
+        Progress::Done(text) => format!("done: {text}"),
+        Progress::Underway(text) => text,
     };
     assert_eq!(
         how(&fixture(|s| s.decision = "Done".into()), digest),
-        "done: generation 2 is in force, 3 of 3 voters alive"
+        "done: generation 2 is effective, 3 of 3 voters alive"
     );
     let other: quorate_core::id::Digest = quorate_core::id::Digest([9; 32]);
     let mut held = fixture(|_| {});
     held.sites[0].spec_digest = Some(other.to_string());
-    assert_eq!(how(&held, other), "generation 2 is still in force; without this file: north, west");
+    assert_eq!(how(&held, other), "generation 2 is still effective; without this file: north, west");
     let mut moves = moving();
     moves.generation = Generation(3);
     assert!(how(&moves, digest).starts_with("3 of 3 voters alive; AddLearner"), "{}", how(&moves, digest));
     assert!(how(&unborn(), digest).contains("WaitingForClusters"));
-    assert_eq!(stand(None, digest), Stand::Underway("the agent has not read the file yet".to_owned()));
+    assert_eq!(progress(None, digest), Progress::Underway("the agent has not read the file yet".to_owned()));
 }
 
 #[test]
-fn without_a_terminal_nobody_is_asked() {
+fn without_a_terminal_there_is_no_confirmation() {
     let refused = confirm(false, Plain::Json).unwrap_err();
     assert_eq!(refused.exit, Exit::Usage);
     assert!(refused.to_string().contains("--yes"), "{refused}");

@@ -1,4 +1,4 @@
-//! Waits until the members are as a file wishes, and says meanwhile what goes on.
+//! Waits until the members match a file, and shows the progress.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::table::count;
 
-/// Looks again this often; the agent answers from memory.
-const LOOK: Duration = Duration::from_millis(500);
+/// The status is polled this often; the agent answers from memory.
+const POLL: Duration = Duration::from_millis(500);
 
-/// How one federation stands on its way.
+/// The progress of one federation.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Stand {
-    /// As wished.
+pub(super) enum Progress {
+    /// Up to date.
     Done(String),
-    /// On its way: what goes on.
+    /// In progress, with a description.
     Underway(String),
 }
 
-/// Where a federation is on the way to the spec with this digest.
-pub(super) fn stand(status: Option<&Status>, digest: Digest) -> Stand {
+/// The progress of a federation towards the spec with this digest.
+pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
     let Some(status) = status else {
-        return Stand::Underway("the agent has not read the file yet".to_owned());
+        return Progress::Underway("the agent has not read the file yet".to_owned());
     };
     let text = digest.to_string();
     let ready = |kind| status.conditions.iter().any(|c| c.kind == kind && c.status == ConditionStatus::True);
@@ -35,11 +35,11 @@ pub(super) fn stand(status: Option<&Status>, digest: Digest) -> Stand {
     let now = &status.arithmetic;
     let voters = format!("{} of {} alive", now.alive, count(now.voters, "voter"));
     if effective && status.decision == "Done" && ready(ConditionType::Ready) {
-        return Stand::Done(format!("generation {} is in force, {voters}", status.generation));
+        return Progress::Done(format!("generation {} is effective, {voters}", status.generation));
     }
     let waits = status.reason.as_ref().map(ToString::to_string);
     if status.members.is_empty() {
-        return Stand::Underway(waits.unwrap_or_else(|| "the first member is being started".to_owned()));
+        return Progress::Underway(waits.unwrap_or_else(|| "the first member is being started".to_owned()));
     }
     if !effective {
         let lacking = status.sites.iter().filter(|site| site.spec_digest.as_deref() != Some(text.as_str()));
@@ -49,14 +49,14 @@ pub(super) fn stand(status: Option<&Status>, digest: Digest) -> Stand {
         } else {
             format!("; without this file: {}", names.join(", "))
         };
-        return Stand::Underway(format!("generation {} is still in force{names}", status.generation));
+        return Progress::Underway(format!("generation {} is still effective{names}", status.generation));
     }
     let next = match (waits, status.plan.first()) {
         (Some(reason), _) => format!("waits: {reason}"),
         (None, Some(line)) => format!("{} ({} of them left)", line.step, count(status.plan.len(), "step")),
         (None, None) => status.decision.clone(),
     };
-    Stand::Underway(format!("{voters}; {next}"))
+    Progress::Underway(format!("{voters}; {next}"))
 }
 
 /// Waits for all; gives one line for each.
@@ -73,24 +73,27 @@ pub(super) async fn all(
         loop {
             let status = match client.one(namespace, name).await {
                 Ok(status) => status,
-                // An agent that restarts is nothing to end a wait for.
+                // The wait continues while the agent restarts.
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,
                 Err(failure) => return Err(failure),
             };
-            match stand(status.as_ref(), preview.digest) {
-                Stand::Done(how) => {
+            match progress(status.as_ref(), preview.digest) {
+                Progress::Done(how) => {
                     lines.push(format!("{}: {how}", preview.key));
                     break;
                 }
-                Stand::Underway(what) if clock.elapsed() >= timeout => {
-                    let message =
-                        format!("{} is not as wished after {} s: {what}", preview.key, timeout.as_secs());
-                    let hint = "it goes on by itself; `quorate plan` shows what it waits for, `quorate apply` again waits again";
+                Progress::Underway(what) if clock.elapsed() >= timeout => {
+                    let message = format!(
+                        "timed out after {} s: {} has not reached the desired state: {what}",
+                        timeout.as_secs(),
+                        preview.key
+                    );
+                    let hint = "the agents continue without this command; `quorate plan` shows what blocks them, `quorate apply` waits again";
                     return Err(Failure::message(Exit::Timeout, message).hint(hint));
                 }
-                Stand::Underway(what) => spinner.say(&format!("{}: {what}", preview.key)),
+                Progress::Underway(what) => spinner.say(&format!("{}: {what}", preview.key)),
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
         }
     }
     Ok(lines)

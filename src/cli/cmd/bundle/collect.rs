@@ -1,4 +1,4 @@
-//! What goes into a bundle, and what does not.
+//! Collects the files of a bundle, and lists what was left out.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,10 +19,10 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::output::table::bytes;
 
-/// The end of a log is where the trouble is.
+/// Only the end of each log is included: older lines are rarely the cause.
 const TAIL: u64 = 512 * 1024;
 
-/// See the module.
+/// The files of a bundle.
 pub(super) struct Bundle {
     /// The site, for the name.
     pub(super) site: String,
@@ -30,7 +30,7 @@ pub(super) struct Bundle {
     pub(super) files: BTreeMap<String, Vec<u8>>,
 }
 
-/// What is being collected.
+/// A bundle in progress.
 #[derive(Default)]
 struct Basket {
     files: BTreeMap<String, Vec<u8>>,
@@ -50,7 +50,7 @@ impl Basket {
         Ok(())
     }
 
-    /// What could not be had is a finding too.
+    /// Unwraps the answer to a query. A failed query is listed in the README.
     fn asked<T>(&mut self, what: &str, answer: Result<T, Failure>) -> Option<T> {
         answer.map_err(|failure| self.failed.push(format!("{what}: {failure}"))).ok()
     }
@@ -143,7 +143,7 @@ async fn federation(basket: &mut Basket, client: &Client, report: &FederationRep
     Ok(())
 }
 
-/// Records, marks and logs of the state folder, and a list of all its files. Gives what was left out.
+/// Adds JSON files, logs and certificates of the state folder, and a list of all its files. Returns what was left out.
 fn state_folder(basket: &mut Basket, state_dir: &Path) -> Vec<String> {
     let mut list = String::new();
     let mut left_out = Vec::new();
@@ -166,7 +166,7 @@ fn state_folder(basket: &mut Basket, state_dir: &Path) -> Vec<String> {
         let end = path.extension().unwrap_or_default().to_string_lossy().into_owned();
         let to = format!("state/{}", inside.display());
         if part("data") || part("archive") {
-            // Listed as a whole below.
+            // User data: state-folder.txt only lists the names of these files.
         } else if end == "key" {
             left_out.push(format!("{}: a private key", inside.display()));
         } else if name.starts_with("etcd.log") {
@@ -184,7 +184,7 @@ fn walk(folder: &Path, see: &mut dyn FnMut(&Path, &fs::Metadata)) {
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {
-        // Links are not followed: they may lead anywhere.
+        // Links are not followed: they may point outside the folder.
         let Ok(meta) = fs::symlink_metadata(&path) else { continue };
         if meta.is_dir() {
             walk(&path, see);
@@ -202,20 +202,18 @@ fn readme(site: &str, basket: &Basket, left_out: &[String]) -> String {
     }
     text.push_str(
         "\n## Left out, and why\n\n\
-         - etcd's data directories (`data/`) and old ones (`archive/`): they hold the data of users; `state-folder.txt` lists \
+         - etcd's data directories (`data/`) and old ones (`archive/`): they contain user data; `state-folder.txt` lists \
          their files.\n\
-         - All but the last 512 KiB of each log: what is older is rarely the cause.\n",
+         - All but the last 512 KiB of each log: older lines are rarely the cause.\n",
     );
     for what in left_out {
         let _ = writeln!(text, "- {what}.");
     }
+    let _ =
+        writeln!(text, "- {keys} private keys and {tokens} join tokens inside of texts: they grant access.");
     let _ = writeln!(
         text,
-        "- {keys} private keys and {tokens} join tokens inside of texts, wherever they stood: they give power."
-    );
-    let _ = writeln!(
-        text,
-        "- {values} values and {lines} lines of etcd's log: requests, responses and traces, which may hold keys of users."
+        "- {values} values and {lines} lines of etcd's log: requests, responses and traces, which may contain user data."
     );
     if !basket.failed.is_empty() {
         text.push_str("\n## Could not be had\n\n");

@@ -1,29 +1,29 @@
-//! What must not leave the site: private keys, join tokens, and keys of users that etcd prints into its log.
+//! Removes what must not leave the site: private keys, join tokens, and the users' keys in etcd's log.
 
 use serde_json::{Map, Value};
 
-/// Stands where something was.
+/// Replaces removed text.
 const GONE: &str = "(left out)";
 
-/// How often something was left out of texts.
+/// How much was removed from texts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// Private keys.
     pub(super) keys: usize,
     /// Join tokens.
     pub(super) tokens: usize,
-    /// Values in etcd's log that may hold keys of users.
+    /// Values in etcd's log that may contain user data.
     pub(super) values: usize,
     /// Whole lines of etcd's log.
     pub(super) lines: usize,
 }
 
-/// Takes private keys and join tokens out of any text.
+/// Removes private keys and join tokens from any text.
 pub(super) fn scrub(text: &str, counts: &mut Counts) -> String {
     tokens(&keys(text, counts), counts)
 }
 
-/// PEM blocks of private keys, also where line breaks are escaped, as in JSON.
+/// Removes PEM blocks of private keys, also with escaped line breaks, as in JSON.
 fn keys(text: &str, counts: &mut Counts) -> String {
     const BEGIN: &str = "-----BEGIN ";
     let mut out = String::with_capacity(text.len());
@@ -43,14 +43,14 @@ fn keys(text: &str, counts: &mut Counts) -> String {
         counts.keys += 1;
         out.push_str(GONE);
         let end = format!("-----END {label}-----");
-        // A key that is cut off takes everything with it.
+        // If the end of a key is missing, the rest of the text is removed.
         rest = block.split_once(end.as_str()).map_or("", |(_, after)| after);
     }
     out.push_str(rest);
     out
 }
 
-/// `quorate1.…`: whoever holds it before it is used can join the mesh.
+/// Removes join tokens (`quorate1.…`): with an unused one, an attacker could join the mesh.
 fn tokens(text: &str, counts: &mut Counts) -> String {
     const PREFIX: &str = "quorate1.";
     let mut out = String::with_capacity(text.len());
@@ -68,8 +68,8 @@ fn tokens(text: &str, counts: &mut Counts) -> String {
     out
 }
 
-/// etcd's own log: numbers stay, texts only where their names say that they are about the cluster. Requests, responses and
-/// traces can hold keys of users.
+/// Redacts etcd's log. Numbers stay; strings stay only in fields that are known to describe the cluster. Requests,
+/// responses and traces can contain keys of users.
 pub(super) fn etcd_log(text: &str, counts: &mut Counts) -> String {
     let mut out = String::with_capacity(text.len());
     for line in text.lines() {
@@ -81,7 +81,7 @@ pub(super) fn etcd_log(text: &str, counts: &mut Counts) -> String {
                     .collect();
                 out.push_str(&Value::Object(fields).to_string());
             }
-            // A panic and its stack, which holds places in the code only.
+            // A panic and its stack trace, which contains only locations in the code.
             _ if ["panic:", "fatal error:", "goroutine ", "\t", "created by "]
                 .iter()
                 .any(|start| line.starts_with(start)) =>

@@ -9,12 +9,12 @@ use super::redact::{Counts, etcd_log, scrub};
 use super::write::write;
 use crate::client::{Client, socket_in};
 
-/// Where the secret number stands in the DER of a P-256 key (PKCS #8). Its public key follows, and is in certificates too.
+/// Position of the secret number in the DER of a P-256 key (PKCS #8). The public key follows, as in certificates.
 const SECRET: Range<usize> = 36..68;
-/// So many bytes are in one line of PEM.
+/// Number of bytes in one line of PEM.
 const LINE: usize = 48;
 
-/// Every form in which the secret of a private key could be found again: its bytes, and the lines of base64 with a part of it.
+/// Every form in which a private key could leak: the bytes of its secret, and the base64 lines with a part of it.
 fn secrets_of(pem: &str) -> Vec<Vec<u8>> {
     let lines: Vec<&str> = pem.lines().filter(|line| !line.starts_with("-----")).collect();
     let der = base64::engine::general_purpose::STANDARD.decode(lines.concat()).unwrap();
@@ -24,7 +24,7 @@ fn secrets_of(pem: &str) -> Vec<Vec<u8>> {
     all
 }
 
-/// The same of all keys below a folder.
+/// The same for all keys below a folder.
 fn secrets(folder: &Path) -> Vec<Vec<u8>> {
     let keys =
         crate::cmd::doctor::host::find(folder, &|path| path.extension().is_some_and(|end| end == "key"));
@@ -90,7 +90,7 @@ async fn no_private_key_no_token_and_no_key_of_a_user_is_in_a_bundle() {
     for text in ["quorate1.eyJ", "/users/ann", "the data of a user"] {
         assert!(!holds(&tar, text.as_bytes()), "{text} is in the bundle");
     }
-    // What helps is in it.
+    // Everything that is useful for a diagnosis is included.
     for text in [
         "panic: bad",
         "apply request took too long",

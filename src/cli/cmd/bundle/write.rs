@@ -9,7 +9,7 @@ use quorate_link::clock::Clock;
 
 use super::collect::Bundle;
 
-/// Good for text, and quick.
+/// Compression level of zstd: good for text, and fast.
 const LEVEL: i32 = 6;
 
 pub(super) fn write(bundle: &Bundle, output: &Path) -> io::Result<()> {
@@ -21,7 +21,7 @@ pub(super) fn write(bundle: &Bundle, output: &Path) -> io::Result<()> {
     }
 }
 
-/// A new file; what goes in may hold more than everybody should read.
+/// Creates a file that only its owner can read, because the content may be confidential.
 pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }

@@ -1,4 +1,4 @@
-//! What can be found out on this machine without the agent: disk, certificates, etcds, and the peer ports from here.
+//! Checks on this machine that need no agent: disk, certificates, etcd programs, and whether peer ports are reachable.
 
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -14,9 +14,9 @@ use quorate_link::etcd::peer_port;
 use quorate_link::pki::{self, Pair};
 use quorate_link::tls::EtcdTls;
 
-/// Where etcd is looked for if the configuration names no folder; the agent looks there too.
+/// The agent's default folder for etcd programs.
 const ETCD_DIR: &str = "/usr/local/bin";
-/// So many synced writes; the median tells.
+/// Number of synced writes; their median is reported.
 const WRITES: usize = 9;
 const PROBE: Duration = Duration::from_secs(3);
 
@@ -33,7 +33,7 @@ pub(super) async fn look(
     };
     let in_pod = config.is_some_and(|config| config.kubernetes.is_some());
     let mut peer_ports = Vec::new();
-    // Only the pods of members resolve the names of members elsewhere; what the agent itself reaches is in its view.
+    // Only pods of members resolve the names of members at other sites. The agent's own probes are in its view.
     for report in federations.iter().filter(|_| !in_pod) {
         peer_ports.extend(probe(state_dir, report).await);
     }
@@ -50,7 +50,7 @@ pub(super) async fn look(
     }
 }
 
-/// The folder that the supervisors here use; the configuration may not be at hand.
+/// The folder that the supervisors on this machine use, in case there is no configuration.
 fn known_etcd_dir(state_dir: &Path) -> Option<PathBuf> {
     let members = find(&state_dir.join("federations"), &|path| path.ends_with("member.json"));
     let text = std::fs::read_to_string(members.first()?).ok()?;
@@ -67,7 +67,7 @@ fn disk(folder: &Path) -> Option<Disk> {
 fn fsync(folder: &Path) -> io::Result<Vec<u64>> {
     let path = folder.join(format!(".doctor.{}.tmp", std::process::id()));
     let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-    // It has a name only for a moment; what is written needs none.
+    // Removed immediately: the open file needs no name, and nothing is left behind.
     std::fs::remove_file(&path)?;
     let mut times = Vec::new();
     for _ in 0..WRITES {
@@ -80,7 +80,7 @@ fn fsync(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(times)
 }
 
-/// `<folder>/etcd` and `<folder>/etcd-<minor>/etcd`, as the supervisors look for them.
+/// Finds `<folder>/etcd` and `<folder>/etcd-<minor>/etcd`, the paths that supervisors use, and their versions.
 async fn etcds(folder: &Path) -> Vec<Binary> {
     let mut paths = vec![folder.join("etcd")];
     if let Ok(entries) = std::fs::read_dir(folder) {
@@ -106,7 +106,7 @@ async fn etcds(folder: &Path) -> Vec<Binary> {
     found
 }
 
-/// All certificates below the state folder; keys are not even opened.
+/// All certificates below the state folder. Keys are not opened.
 fn certificates(state_dir: &Path) -> Vec<File> {
     let is_certificate = |path: &Path| path.extension().is_some_and(|end| end == "crt");
     let mut paths = find(&state_dir.join("pki"), &is_certificate);
@@ -128,7 +128,7 @@ fn certificates(state_dir: &Path) -> Vec<File> {
     paths.into_iter().map(file).collect()
 }
 
-/// All files below `folder` that are wanted; data directories are not entered.
+/// All files below `folder` that match `wanted`, except those in data directories.
 pub(in crate::cmd) fn find(folder: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let Ok(entries) = std::fs::read_dir(folder) else { return found };
@@ -145,7 +145,7 @@ pub(in crate::cmd) fn find(folder: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec
     found
 }
 
-/// Dials every peer port as the agent does, with the probe certificate that it made.
+/// Probes every peer port like the agent, with the agent's probe certificate.
 async fn probe(state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
     let FederationReport { status, view, .. } = report;
     let folder = state_dir.join("federations").join(format!("{}.{}", status.namespace, status.name));
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!((host.fsync_us.len(), host.unwritable), (WRITES, None));
         assert!(host.disk.is_some_and(|disk| disk.total >= disk.free && disk.free > 0));
         let roots = host.certificates.iter().filter(|file| file.root).count();
-        // agent, peer and client root, and the trust in ourselves.
+        // The agent, peer and client root, each also in the list of trusted sites.
         assert_eq!(roots, 6, "{:?}", host.certificates);
         let bad: Vec<_> = host.certificates.iter().filter(|file| file.problem.is_some()).collect();
         assert_eq!(bad.len(), 1);

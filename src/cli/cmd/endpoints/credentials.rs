@@ -1,4 +1,4 @@
-//! What a client of etcd shows, and whom it believes: files as in the Secret of a Kubernetes cluster.
+//! Certificate and trusted roots of an etcd client, in the same files as in the Secret of a Kubernetes cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -10,16 +10,16 @@ use quorate_link::tls::EtcdTls;
 
 use crate::failure::{Exit, Failure};
 
-/// Where the certificate of this machine's operator is, below the state folder. Nothing else there looks at it, so it may end
-/// while nobody uses it.
+/// Folder with the certificate of this machine's operator, below the state folder. Only this command renews it, so it
+/// may expire while it is not used.
 const FOLDER: &str = "operator";
-/// The one user that etcd has whenever it asks for users.
+/// The user that exists in every etcd with authentication.
 const USER: &str = "root";
 
 /// The files of a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Credentials {
-    /// The roots that vouch for the members.
+    /// Trusted roots for the members' certificates.
     pub(super) root: PathBuf,
     /// The certificate of the user.
     pub(super) pair: Pair,
@@ -31,14 +31,15 @@ impl Credentials {
         Self { root: folder.join("ca.crt"), pair }
     }
 
-    /// Those of a folder, if they can be used now.
+    /// Reads them from a folder and checks that they are valid now.
     pub(super) fn given(folder: &Path) -> Result<Self, Failure> {
         let unfit = |error: anyhow::Error| {
             let error = error.context(format!("the certificate in {} cannot be used", folder.display()));
-            Failure::new(Exit::Usage, error)
-                .hint("--certs names a folder with ca.crt, tls.crt and tls.key, as the Secret NAME-client-tls has them")
+            Failure::new(Exit::Usage, error).hint(
+                "--certs needs a folder with ca.crt, tls.crt and tls.key, as in the Secret NAME-client-tls",
+            )
         };
-        // The shell may change its folder.
+        // Absolute, because the shell may change its working directory.
         let folder = std::path::absolute(folder).map_err(|error| unfit(error.into()))?;
         let found = Self::at(&folder);
         EtcdTls::load(found.root.clone(), found.pair.clone()).map_err(|error| unfit(error.into()))?;
@@ -48,12 +49,12 @@ impl Credentials {
         Ok(found)
     }
 
-    /// Those of the operator of a site, made if they are missing or due.
+    /// Those of the operator of this site; they are created if missing, and renewed if due.
     pub(super) fn of_root(state_dir: &Path) -> Result<Self, Failure> {
         let unmade = |error: anyhow::Error| {
-            let error = error.context("cannot make a certificate for etcd's user root");
+            let error = error.context("cannot create a certificate for etcd's user root");
             Failure::new(Exit::Usage, error)
-                .hint("run this as the user of the agent on the machine of a site, or name a certificate with --certs")
+                .hint("run this as the user of the agent on the machine of a site, or use an existing certificate with --certs")
         };
         let Fixed { site, trust_domain, .. } = Fixed::read(state_dir)
             .map_err(|error| unmade(error.into()))?

@@ -1,4 +1,4 @@
-//! The endpoints while no agent answers: etcd itself has a list.
+//! The endpoints from etcd's own member list, for use while the agent is down.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::cmd::doctor::host::find;
 /// How long a member may take to answer.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// What the members on this machine list; none if no member answers, or if it is not clear which federation is meant.
+/// The endpoints according to a member on this machine; none if no member answers, or if the federation is ambiguous.
 pub(super) async fn listed(state_dir: &Path, wanted: Option<&str>) -> Option<Known> {
     let files = find(&state_dir.join("federations"), &|path| path.ends_with(options::FILE));
     let mut members: BTreeMap<String, Vec<Options>> = BTreeMap::new();

@@ -27,7 +27,7 @@ fn one_url_a_line_or_an_object() {
 fn a_shell_takes_them_as_they_are() {
     let folder = tempfile::tempdir().unwrap();
     let trap = folder.path().join("trap");
-    // What a site says of its members is evaluated here.
+    // A shell evaluates the URLs that a site reports.
     let hostile = format!("https://x'; touch {}; '$(exit 1)`exit 1`", trap.display());
     let known = known(&["https://10.0.1.1:2379", &hostile]);
     let credentials = state(folder.path(), "it's");
@@ -67,7 +67,7 @@ fn the_certificate_of_the_operator_is_made_once_and_can_be_named() {
     assert_eq!(std::fs::read(&made.pair.cert).unwrap(), first);
     assert_eq!(Credentials::given(&folder.path().join("state/operator")).unwrap(), made);
 
-    // Nobody looked for half a year.
+    // The certificate was not used for half a year and has expired.
     let pki = SitePki::open(&folder.path().join("state"), "east", "quorate.test").unwrap();
     let past = Clock::wall() - Duration::from_hours(180 * 24);
     pki.issue_at(&Leaf::User { name: "root".to_owned() }, &made.pair, past).unwrap();

@@ -1,5 +1,5 @@
-//! Where a cluster reaches the agents of another one whose address the chart's values do not name: a Service of its own, which
-//! leads to the other cluster's load balancer. The chart lets the agents call that Service.
+//! The address of another cluster's agents if the chart values contain none: a Service in this cluster that leads to
+//! the load balancer of the other one. The chart configures this Service as their endpoint.
 
 use std::net::IpAddr;
 
@@ -9,11 +9,11 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Who writes the objects.
+/// Field manager of the objects.
 pub(super) const MANAGER: &str = "kubectl-quorate";
 /// The port of the mesh Service in every cluster.
 const PORT: u16 = 8443;
-/// The families of addresses, as EndpointSlices have them: each needs a slice of its own.
+/// Address families; each one needs its own EndpointSlice.
 const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 
 /// The address of a load balancer.
@@ -24,7 +24,7 @@ pub(super) enum Address {
 }
 
 impl Address {
-    /// That of a Service, once its cloud has given it one.
+    /// The address of a Service, once its cloud provider has assigned one.
     pub(super) fn of(service: &Service) -> Option<Self> {
         let balancer = service.status.as_ref()?.load_balancer.as_ref()?;
         let ingress = balancer.ingress.as_deref().unwrap_or_default();
@@ -35,7 +35,7 @@ impl Address {
         ingress.iter().find_map(|one| one.hostname.clone()).map(Self::Name)
     }
 
-    /// The Service `name` that leads there.
+    /// The Service `name` that leads to this address.
     fn service(&self, name: &str) -> Value {
         let spec = match self {
             Self::Name(host) => json!({"type": "ExternalName", "externalName": host}),
@@ -47,7 +47,7 @@ impl Address {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": labels()}, "spec": spec})
     }
 
-    /// What stands behind it, in one family.
+    /// The EndpointSlice of that Service for one address family.
     fn slice(&self, name: &str, family: &str) -> Option<Value> {
         let Self::Ips(all) = self else { return None };
         let ips: Vec<_> = all.iter().filter(|ip| ip.is_ipv4() == (family == "IPv4")).collect();
@@ -85,12 +85,12 @@ fn slice_name(service: &str, family: &str) -> String {
     format!("{service}-{}", family.to_lowercase())
 }
 
-/// The Service that leads to a site. The chart has the same name.
+/// Name of the Service that leads to a site. The chart uses the same name.
 pub(super) fn name(release: &str, site: &str) -> String {
     format!("{release}-peer-{site}")
 }
 
-/// Whether the agents of a cluster call that Service, by their configuration.
+/// Whether the agents of a cluster are configured to use that Service.
 pub(super) fn is_wanted(config: &ConfigMap, release: &str, site: &str) -> bool {
     #[derive(Deserialize)]
     struct Known {
@@ -110,7 +110,7 @@ pub(super) fn is_wanted(config: &ConfigMap, release: &str, site: &str) -> bool {
     })
 }
 
-/// The objects of a cluster among which the Services are.
+/// Clients for the Services and EndpointSlices of a cluster.
 #[derive(Debug)]
 pub(super) struct Objects {
     pub(super) services: Api<Service>,
@@ -118,7 +118,7 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// Leads the Service `name` there.
+    /// Makes the Service `name` lead to an address.
     pub(super) async fn lead(&self, name: &str, address: &Address) -> kube::Result<()> {
         let parameters = PatchParams::apply(MANAGER).force();
         self.services.patch(name, &parameters, &Patch::Apply(address.service(name))).await?;
@@ -128,7 +128,7 @@ impl Objects {
                 self.slices.patch(&of_family, &parameters, &Patch::Apply(slice)).await?;
                 continue;
             }
-            // It had such an address before.
+            // An earlier address may have been of this family.
             match self.slices.delete(&of_family, &DeleteParams::default()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 result => drop(result?),

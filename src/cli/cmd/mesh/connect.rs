@@ -1,4 +1,4 @@
-//! `kubectl quorate mesh connect`: each cluster learns the roots of the others, and where they are. No key moves.
+//! `kubectl quorate mesh connect`: copies root certificates and addresses between clusters. No key is copied.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,63 +16,63 @@ use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::{Plain, json as output, print};
 
-/// Let the clusters of these contexts trust each other: copy the roots that each agent shows to all others.
+/// Establish trust between Kubernetes clusters: copy the root certificates of each one to all others
 ///
-/// Root certificates are copied and nothing else: no key and no kubeconfig leaves a cluster. A cluster that already trusts
-/// other roots for a site is left as it is, and told.
+/// It copies root certificates only: no key and no kubeconfig leaves a cluster. A cluster that already trusts other
+/// roots for a site is not changed, but reported.
 ///
-/// Where the values of a cluster name no endpoint for another one, its agents are led to the load balancer of that cluster's
-/// Service. Run this again when that gets another address.
+/// If the chart values of a cluster contain no endpoint for another one, its agents use the load balancer of that
+/// cluster's Service. Run this command again when the load balancer gets another address.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh connect --context east --context west --context north
   $ quorate mesh connect --context east --context west -n quorate-system --dry-run")]
 pub(super) struct Args {
-    /// The contexts of the clusters, at least two
+    /// Contexts of the Kubernetes clusters, at least two
     #[arg(long = "context", value_name = "CONTEXT", required = true)]
     contexts: Vec<String>,
-    /// The kubeconfig [default: as kubectl finds it]
+    /// Kubeconfig file [default: the one that kubectl uses]
     #[arg(long, value_name = "FILE", env = "KUBECONFIG", hide_env_values = true)]
     kubeconfig: Option<PathBuf>,
     /// The namespace of the agents
     #[arg(short, long, value_name = "NAMESPACE", default_value = "quorate-system")]
     namespace: String,
-    /// The name of the agents' Service, which is that of the release
+    /// Name of the agents' Service, which is the name of the Helm release
     #[arg(long, value_name = "NAME", default_value = "quorate")]
     service: String,
-    /// Say what would be done
+    /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
 
-/// One cluster, as it stands.
+/// The current state of a cluster.
 struct Cluster {
     context: String,
     maps: Api<ConfigMap>,
-    /// The site, and the roots that it shows.
+    /// The site, and the roots that it publishes.
     site: String,
     roots: SiteRoots,
-    /// The roots that it was given of others.
+    /// The roots that it trusts, by site.
     given: BTreeMap<String, SiteRoots>,
-    /// Where its load balancer is.
+    /// Address of its load balancer.
     address: Option<Address>,
-    /// How its agents are configured.
+    /// Configuration of its agents.
     config: ConfigMap,
     objects: Objects,
 }
 
-/// What a cluster is to learn.
+/// Whether a cluster trusts the roots of a site.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Lesson {
     context: String,
     site: String,
     state: State,
-    /// Where its agents find that site, if they learn it here.
+    /// Address at which its agents reach that site, if this command sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     address: Option<String>,
 }
@@ -82,13 +82,13 @@ struct Lesson {
 enum State {
     /// It trusts these roots already.
     Known,
-    /// It learns them.
+    /// They are copied to it.
     New,
-    /// It trusts other roots for that site: a person has to look.
+    /// It trusts other roots for that site: the operator has to decide.
     Other,
 }
 
-/// What each cluster has to learn of each other one. Pure.
+/// Compares the roots that each cluster trusts with those of all other sites. Pure.
 fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]) -> Vec<Lesson> {
     let mut found = Vec::new();
     for (context, own, _, given) in clusters {
@@ -96,7 +96,7 @@ fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]
             let state = match given.get(site) {
                 None => State::New,
                 Some(known) if known == roots => State::Known,
-                // Introduced by an earlier version, without the client root.
+                // Copied by an earlier version, without the client root.
                 Some(known) if known.client.is_none() && known.agrees(roots) => State::New,
                 Some(_) => State::Other,
             };
@@ -109,10 +109,7 @@ fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { contexts, kubeconfig, namespace, service, dry_run, output } = args;
     if contexts.len() < 2 {
-        return Err(Failure::message(
-            Exit::Usage,
-            "one cluster has nobody to trust; name at least two contexts",
-        ));
+        return Err(Failure::message(Exit::Usage, "this command needs at least two contexts"));
     }
     let mut clusters: Vec<Cluster> = Vec::new();
     for context in contexts {
@@ -161,10 +158,10 @@ pub(super) async fn run(args: Args) -> Outcome {
             let map = bundle_of(&service, site);
             Err(Failure::message(
                 Exit::Unsafe,
-                format!("{context} trusts other roots for site {site} already"),
+                format!("{context} already trusts other roots for site {site}"),
             )
             .hint(format!(
-                "if {site} was made anew, delete ConfigMap {namespace}/{map} there and run this again"
+                "if {site} was reinstalled, delete ConfigMap {namespace}/{map} there and run this again"
             )))
         }
     }
@@ -173,11 +170,11 @@ pub(super) async fn run(args: Args) -> Outcome {
 fn no_address(pupil: &Cluster, teacher: &Cluster, namespace: &str, service: &str) -> Failure {
     let (Cluster { site: own, .. }, Cluster { site, context, .. }) = (pupil, teacher);
     let message = format!(
-        "{own} knows no endpoint of site {site}: its chart names none, and Service {namespace}/{service} of {context} has no load \
-         balancer with an address"
+        "{own} has no endpoint for site {site}: its chart values contain none, and Service {namespace}/{service} of {context} has \
+         no load balancer with an address"
     );
     Failure::message(Exit::Unreachable, message).hint(format!(
-        "run this again once it has one, or set `endpoint` of {site} in mesh.peers of the chart of {own}"
+        "run this again once it has one, or set `endpoint` of {site} in mesh.peers of the chart values of {own}"
     ))
 }
 
@@ -208,7 +205,7 @@ fn bundle_of(service: &str, site: &str) -> String {
 }
 
 fn unreachable(context: &str, error: kube::Error) -> Failure {
-    let error = anyhow::Error::new(error).context(format!("cluster {context} does not answer as it should"));
+    let error = anyhow::Error::new(error).context(format!("request to cluster {context} failed"));
     Failure::new(Exit::Unreachable, error)
 }
 
@@ -238,8 +235,9 @@ async fn look(
     let shown = own.and_then(|map| roots_in(&map).into_iter().next());
     let Some((site, roots)) = shown else {
         let message = format!("no ConfigMap {namespace}/{name} with roots in cluster {context}");
-        return Err(Failure::message(Exit::Unreachable, message)
-            .hint("install the chart there first; its agent shows the roots of the site within seconds"));
+        return Err(Failure::message(Exit::Unreachable, message).hint(
+            "install the chart there first; its agent publishes the roots of the site within seconds",
+        ));
     };
     let given = maps.list(&kube::api::ListParams::default().labels("quorate.dev/kind=peer-bundle")).await;
     let given = given.map_err(|error| unreachable(&context, error))?;

@@ -16,28 +16,28 @@ use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::{Plain, json, print};
 
-/// Make the roots of this site, the leaf of its agent, its state folder and a first configuration.
+/// Initialize a site: create its root certificates, agent certificate, state folder and configuration
 ///
-/// Nothing that exists is replaced; the keys of the roots never leave this site.
+/// Existing files are not replaced. The keys of the roots never leave this site.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh init --site east --trust-domain example.com --address 10.0.1.1
   $ quorate mesh init --site west --trust-domain example.com --address 10.0.2.1 --mesh 6f0c8d1e-0000-4000-8000-000000000001")]
 pub(super) struct Args {
-    /// This site's name, for ever
+    /// Name of this site; it cannot be changed later
     #[arg(long)]
     site: SiteName,
-    /// The trust domain; the same at all sites
+    /// Trust domain; the same at all sites
     #[arg(long, value_name = "DOMAIN")]
     trust_domain: String,
-    /// The address on which agent, members and etcd listen
+    /// Address on which agent, members and etcd listen
     #[arg(long, value_name = "IP")]
     address: IpAddr,
-    /// The mesh id; leave it out at the first site only
+    /// Mesh id that the first site printed; omit it at the first site only
     #[arg(long, value_name = "UUID")]
     mesh: Option<String>,
-    /// Where the agent keeps what it must not forget
+    /// State folder of the agent
     #[arg(
         long,
         value_name = "DIR",
@@ -46,13 +46,13 @@ pub(super) struct Args {
         default_value = "/var/lib/quorate"
     )]
     state_dir: PathBuf,
-    /// The folder for FederatedEtcd files
+    /// Folder for FederatedEtcd files
     #[arg(long, value_name = "DIR", default_value = "/etc/quorate/federations")]
     manifests: PathBuf,
-    /// Where the configuration is written
+    /// Configuration file to create
     #[arg(long, value_name = "FILE", default_value = "/etc/quorate/quorate.yaml")]
     config: PathBuf,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -60,9 +60,10 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Outcome {
     let Args { site, trust_domain, address, mesh, state_dir, manifests, config, output } = args;
     if config.exists() {
-        let message = format!("{} exists already; it is not replaced", config.display());
-        return Err(Failure::message(Exit::Usage, message)
-            .hint("name another file with --config, or remove that one"));
+        let message = format!("{} already exists; it is not replaced", config.display());
+        return Err(
+            Failure::message(Exit::Usage, message).hint("use another file with --config, or remove that one")
+        );
     }
     let first = mesh.is_none();
     let mesh = match mesh {
@@ -70,7 +71,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         None => new_mesh(),
     };
     let text = configuration(args, &mesh);
-    // What we are about to write must be a configuration, before anything is made.
+    // Validates the configuration before anything is created.
     config::parse(&text).map_err(|error| Failure::new(Exit::Usage, error))?;
 
     let fixed = Fixed { site: site.clone(), mesh: mesh.clone(), trust_domain: trust_domain.clone() };
@@ -96,8 +97,8 @@ pub(super) fn run(args: &Args) -> Outcome {
         String::new()
     };
     print(&format!(
-        "site {site} is ready at {address}, mesh {mesh}\n  {state}/pki   the roots of this site; keep it safe, it stays here\n  \
-         {config}   read it, and set etcdDir\nnext:\n{join}  quorate mesh invite --config {config}   # then accept at the other site\n  \
+        "site {site} is ready at {address}, mesh {mesh}\n  {state}/pki   the root certificates and keys of this site; keep them safe, and never copy the keys to another site\n  \
+         {config}   check it, and set etcdDir\nnext:\n{join}  quorate mesh invite --config {config}   # then accept at the other site\n  \
          quorate agent --config {config}\n"
     ));
     Ok(ExitCode::SUCCESS)
@@ -115,7 +116,7 @@ fn configuration(args: &Args, mesh: &str) -> String {
 # The configuration of one site. Precedence: flags, environment QUORATE_*, this file, defaults.
 # `quorate agent --config FILE --print-config` shows the result.
 
-# Fixed for ever in {state_dir}/site.json:
+# These cannot be changed later; they are recorded in {state_dir}/site.json:
 site: {site}
 trustDomain: {trust_domain}
 mesh: {mesh}
@@ -129,21 +130,21 @@ address: {address}
 # etcd's peer URLs are https://<slot>.<peerDomain>:<peer port>; every site must be able to resolve these names.
 peerDomain: {site}.{trust_domain}
 
-# Where this site is; zones are used by federations that spread over them.
+# Location of this site; federations can spread their members over the zones.
 #region: eu-1
 #zones: [a, b, c]
 
 # The folder with the etcd binary.
 #etcdDir: /opt/etcd
 
-# The agents of the other sites; `quorate mesh invite` and `accept` print the lines.
+# The agents of the other sites; `quorate mesh invite` and `accept` print these lines.
 peers: []
 #  - {{site: west, endpoint: \"west.example.com:8443\"}}
 
-# Where other agents and members may be; default: anywhere.
+# Networks of the other agents and members; default: any.
 #peerCIDRs: [\"10.0.0.0/8\"]
 
-# Another member of this site takes 10 more on each.
+# Each further member of this site uses ports that are higher by 10.
 #ports: {{agent: 8443, member: 8444, http: 8080, client: 2379, peer: 2380, metrics: 2381}}
 
 logLevel: info
@@ -173,7 +174,7 @@ mod tests {
         let config = config::parse(&text).unwrap();
         assert_eq!(config.peer_domain, "east.quorate.test");
         assert!(config.manifests.is_dir() && config.state_dir.join("pki/agent-ca.key").exists());
-        // The commented lines are good too.
+        // The lines in comments are valid too.
         let uncommented: String = text
             .lines()
             .filter(|line| *line != "peers: []")
@@ -191,7 +192,7 @@ mod tests {
         run(&args("east", "second.yaml")).unwrap();
         let other = run(&args("west", "third.yaml")).unwrap_err();
         assert_eq!(other.exit, Exit::Unsafe);
-        assert!(other.to_string().contains("says site \"east\""), "{other}");
+        assert!(other.to_string().contains("contains site \"east\""), "{other}");
         assert!(!folder.path().join("third.yaml").exists());
     }
 

@@ -17,67 +17,67 @@ use crate::failure::{Exit, Failure};
 use crate::output::print;
 use crate::output::progress::Spinner;
 
-/// Print a join token for one other site, and wait until it is accepted.
+/// Print a join token for one other site, and wait until it is accepted
 ///
-/// The token goes to stdout, everything else to stderr. Whoever holds the token before it is used or has expired can
-/// join the mesh: hand it over as you would a password.
+/// The token goes to stdout, everything else to stderr. Until the token is used or expires, anyone who has it can join
+/// the mesh: protect it like a password.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh invite --config quorate.yaml
   $ quorate mesh invite --config quorate.yaml --listen 0.0.0.0:8445 --advertise east.example.com:8445")]
 pub(super) struct Invite {
-    /// The configuration of this site
+    /// Configuration file of this site
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
     config: PathBuf,
-    /// Where to wait for the other site [default: port 8445 on the address of this site]
+    /// Address on which to wait for the other site [default: port 8445 on the address of this site]
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<String>,
-    /// What the other site has to dial [default: what is listened on]
+    /// Address to which the other site connects [default: the one of --listen]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// How the other site's agent reaches ours [default: the agent port on the address of this site]
+    /// Address at which the other site reaches this site's agent [default: the agent port on the address of this site]
     #[arg(long, value_name = "HOST:PORT")]
     agent_endpoint: Option<String>,
     /// Minutes until the token expires, at most 15
     #[arg(long, value_name = "MINUTES", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
     minutes: u64,
-    /// With json, one line with the token at once and one when it was accepted
+    /// Output format; json prints one line with the token, and another one when it is accepted
     #[arg(short, long, value_enum, default_value_t)]
     output: Lines,
 }
 
-/// Accept the token of another site: both sites trust each other afterwards.
+/// Accept the join token of another site; afterwards both sites trust each other
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh accept --config quorate.yaml quorate1.eyJt...
-  $ quorate mesh accept --config quorate.yaml - < token       # not on the command line, where others could see it")]
+  $ quorate mesh accept --config quorate.yaml - < token       # keeps the token out of the process list")]
 pub(super) struct Accept {
-    /// The configuration of this site
+    /// Configuration file of this site
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
     config: PathBuf,
-    /// How the other site's agent reaches ours [default: the agent port on the address of this site]
+    /// Address at which the other site reaches this site's agent [default: the agent port on the address of this site]
     #[arg(long, value_name = "HOST:PORT")]
     agent_endpoint: Option<String>,
     /// The token, or - to read it from stdin
     token: String,
-    /// With json, one line when both trust each other
+    /// Output format; json prints one line when both sites trust each other
     #[arg(short, long, value_enum, default_value_t)]
     output: Lines,
 }
 
-/// Something is printed as soon as it is known, so the forms are those of lines.
+/// The output formats; both print each line as soon as it is known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 enum Lines {
-    /// For people.
+    /// Text
     #[default]
     Text,
-    /// One JSON object per line.
+    /// One JSON object per line
     Json,
 }
 
-/// The port of an invitation; none of the agent's or a member's.
+/// Default port of an invitation. Agents and members do not use it.
 const PORT: u16 = 8445;
 
 pub(super) async fn invite(args: Invite) -> Outcome {
@@ -87,7 +87,7 @@ pub(super) async fn invite(args: Invite) -> Outcome {
     let listener = TcpListener::bind(&listen).await.map_err(|error| {
         let error = anyhow::Error::new(error).context(format!("cannot listen on {listen}"));
         Failure::new(Exit::Usage, error)
-            .hint("name another address with --listen, and with --advertise how it is reached")
+            .hint("use another address with --listen; --advertise is the address for the other site")
     })?;
     let endpoint = match advertise {
         Some(endpoint) => endpoint,
@@ -122,7 +122,7 @@ pub(super) async fn accept(args: Accept) -> Outcome {
     };
     let token: Token = token.parse().map_err(|error| failure(error, &config))?;
     let here = local(&site, agent_endpoint)?;
-    let spinner = Spinner::start("asking the other site");
+    let spinner = Spinner::start("connecting to the other site");
     let card = invite::accept(&token, &here).await;
     drop(spinner);
     let card = card.map_err(|error| failure(error, &config))?;
@@ -132,7 +132,7 @@ pub(super) async fn accept(args: Accept) -> Outcome {
 
 fn local(site: &SiteConfig, agent_endpoint: Option<String>) -> Result<LocalSite, Failure> {
     let pki = SitePki::open(&site.state_dir, site.site.as_str(), &site.trust_domain).map_err(|error| {
-        Failure::new(Exit::Usage, error).hint("`quorate mesh init` makes the roots of this site")
+        Failure::new(Exit::Usage, error).hint("`quorate mesh init` creates the roots of this site")
     })?;
     let own = || std::net::SocketAddr::new(site.address, site.ports.agent).to_string();
     Ok(LocalSite { pki, mesh: site.mesh.clone(), agent_endpoint: agent_endpoint.unwrap_or_else(own) })
@@ -149,13 +149,16 @@ fn joined(site: &SiteConfig, card: &SiteCard, output: Lines) {
     let known = site.peers.iter().find(|peer| peer.site.as_str() == card.site);
     let next = match known {
         Some(peer) if peer.endpoint == card.agent_endpoint => {
-            "it is in peers of the configuration already".to_owned()
+            "`peers` in the configuration already contains it".to_owned()
         }
         Some(peer) => {
-            format!("peers of the configuration has {}, it says {}", peer.endpoint, card.agent_endpoint)
+            format!(
+                "`peers` in the configuration contains {}, but the site reports {}",
+                peer.endpoint, card.agent_endpoint
+            )
         }
         None => format!(
-            "add to peers of the configuration:\n  - {{site: {}, endpoint: {:?}}}",
+            "add to `peers` in the configuration:\n  - {{site: {}, endpoint: {:?}}}",
             card.site, card.agent_endpoint
         ),
     };
@@ -172,6 +175,7 @@ fn failure(error: Error, config: &std::path::Path) -> Failure {
         | Error::OtherSite { .. }
         | Error::Pki(_) => Exit::Unsafe,
         Error::Token(_)
+        | Error::Used
         | Error::Expired(_)
         | Error::OwnToken(_)
         | Error::OwnName(_)
@@ -182,11 +186,11 @@ fn failure(error: Error, config: &std::path::Path) -> Failure {
         Error::Message(_) | Error::TooLong(_) | Error::Tls(_) | Error::Random => Exit::Bug,
     };
     let hint = match &error {
-        Error::Unreachable { .. } => {
-            Some("is `quorate mesh invite` still waiting at the other site? its port must be open".to_owned())
-        }
+        Error::Unreachable { .. } => Some(
+            "`quorate mesh invite` must still run at the other site, and its port must be open".to_owned(),
+        ),
         Error::OtherMesh { .. } | Error::OtherTrustDomain { .. } => Some(format!(
-            "set mesh and trustDomain in {} as at the other site, before the first start",
+            "before the first start, set mesh and trustDomain in {} to those of the other site",
             config.display()
         )),
         _ => None,

@@ -1,4 +1,4 @@
-//! `quorate mesh`: a working mesh without cert-manager.
+//! `quorate mesh`: sets up a mesh without cert-manager.
 
 mod address;
 mod connect;
@@ -9,7 +9,7 @@ use clap::Subcommand;
 
 use super::Outcome;
 
-/// Set up the mesh: the roots of this site, and the trust between two sites.
+/// Set up the mesh: root certificates, and trust between sites
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A mesh of two sites:

@@ -1,4 +1,4 @@
-//! The lines of a restore in a FederatedEtcd that is there: in the text of a person, everything else stays as it is.
+//! Inserts the lines of a restore into an existing FederatedEtcd; the rest of the operator's text stays unchanged.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::cmd::apply;
 use crate::failure::{Exit, Failure};
 
-/// The document with the restore in it: that of the file of this site, or one for the objects of clusters.
+/// The document with the restore in it: the file of this site, or an object for the Kubernetes clusters.
 pub(super) fn with(
     report: &FederationReport,
     clients: &[Client],
@@ -19,7 +19,7 @@ pub(super) fn with(
 ) -> Result<String, Failure> {
     let status = &report.status;
     let missing = || {
-        let text = format!("nothing declares {}/{} at this site", status.namespace, status.name);
+        let text = format!("this site has no FederatedEtcd {}/{}", status.namespace, status.name);
         Failure::message(Exit::Usage, text).hint("apply its FederatedEtcd first, the one of the other sites")
     };
     if clients.iter().any(|client| client.pod().is_some()) {
@@ -36,7 +36,7 @@ pub(super) fn with(
     let name = serde_json::json!({"namespace": status.namespace, "name": status.name});
     let key: FederationKey = serde_json::from_value(name).map_err(anyhow::Error::from)?;
     apply::document(&text, &key).and_then(|document| inserted(&document, restore)).ok_or_else(|| {
-        let text = format!("{} is written in a way that cannot be added to", file.display());
+        let text = format!("cannot insert the restore into {}", file.display());
         Failure::message(Exit::Usage, text).hint(format!("add these lines yourself:\n{}", indented(restore)))
     })
 }
@@ -51,12 +51,13 @@ fn lines(restore: &RestoreSpec, indent: &str) -> String {
     text
 }
 
-/// The lines as a person would add them.
+/// The lines as the operator would add them.
 pub(super) fn indented(restore: &RestoreSpec) -> String {
     format!("  spec:\n{}", lines(restore, "    "))
 }
 
-/// The document with these lines first in its spec, instead of those of an earlier restore. None if that does not give what is meant.
+/// The document with these lines first in its spec, instead of those of an earlier restore. None if the new text does
+/// not parse to the old spec with this restore.
 pub(super) fn inserted(document: &str, restore: &RestoreSpec) -> Option<String> {
     let blanks = |line: &str| line.len() - line.trim_start().len();
     let says = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
@@ -71,7 +72,7 @@ pub(super) fn inserted(document: &str, restore: &RestoreSpec) -> Option<String> 
         if says(line) && blanks(line) <= indent {
             old = blanks(line) == indent && line.trim_start().starts_with("restore:");
         }
-        // What a person wrote between two keys belongs to the second.
+        // Comments between two keys belong to the second.
         if !old || !says(line) && blanks(line) <= indent {
             text.push_str(line);
         }

@@ -19,7 +19,7 @@ fn the_lines_go_into_the_text_of_a_person() {
     let text = document::inserted(&format!("{head}spec:\n{spec}"), &first).unwrap();
     let lines = "    restore:\n      mode: Survivors\n      confirm: 6f0c8d1e-0000-4000-8000-000000000001/2\n      lostSites: [north]\n";
     assert_eq!(text, format!("{head}spec:\n{lines}{spec}"));
-    // The next disaster.
+    // A second recovery replaces the lines of the first.
     let second = restore("6f0c8d1e-0000-4000-8000-000000000001/3");
     assert_eq!(document::inserted(&text, &second).unwrap(), text.replace("01/2", "01/3"));
     assert_eq!(document::inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first), None);
@@ -55,9 +55,9 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
     let loss = Loss::of(&dead, &[&west(Some(4_711))], None).unwrap();
     assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, Some(0), Epoch(2)));
     let text = loss.text("etcd/main");
-    assert!(text.contains("revision 4711, saved 2023-11-14T22:13:20Z"), "{text}");
+    assert!(text.contains("revision 4711, made 2023-11-14T22:13:20Z"), "{text}");
     let nothing = Loss::of(&dead, &[&west(None)], None).unwrap_err();
-    assert!(nothing.to_string().contains("no site that is heard holds a backup"), "{nothing}");
+    assert!(nothing.to_string().contains("no reachable site holds a backup"), "{nothing}");
     assert_eq!(Loss::of(&dead, &[], Some(Origin::Nothing)).unwrap().mode, RestoreMode::Empty);
 
     let mut left = west(Some(4_711));
@@ -80,7 +80,7 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
         silent.to_string().contains("west/a-0") && silent.to_string().contains("does not run"),
         "{silent}"
     );
-    // Whatever goes further.
+    // The more recent data are used.
     for (revision, mode, lost) in
         [(4_712, RestoreMode::Survivors, None), (4_710, RestoreMode::Snapshot, Some(0))]
     {
@@ -90,8 +90,8 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
     }
     let loss = Loss::of(&dead, &[&left], Some(Origin::Survivors)).unwrap();
     let text = loss.text("etcd/main").replace('\n', " ");
-    assert!(text.contains("revision 4710, and what its log has after"), "{text}");
+    assert!(text.contains("revision 4710 and everything after it in its log"), "{text}");
 
     let healthy = Loss::of(&fixture(|_| {}), &[&left], None).unwrap_err();
-    assert!(healthy.to_string().contains("has its majority"), "{healthy}");
+    assert!(healthy.to_string().contains("has quorum"), "{healthy}");
 }

@@ -13,8 +13,9 @@ use crate::cmd::Outcome;
 use crate::output::print;
 use crate::output::progress::Bar;
 
-/// Make one small snapshot of a backup and its changes, as if etcd had been compacted and defragmented. Without --keep-from, the
-/// history stays that the living etcd had.
+/// Write a backup as one small snapshot, as if etcd had been compacted and defragmented
+///
+/// It includes the incremental backups. Without --keep-from, the history that etcd had is kept.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -23,16 +24,20 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The file to make; one called .qseg is compressed, and `zstd -dc` unpacks it
+    /// File to create; with the extension .qseg it is compressed, and `zstd -dc` unpacks it
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Forget what was overwritten before this revision; `latest` keeps only what is there now
+    /// Compact at this revision, which drops older versions of each key; `latest` keeps only the current ones
     #[arg(long, value_name = "REVISION", value_parser = from)]
     keep_from: Option<u64>,
 }
 
 fn from(text: &str) -> Result<u64, String> {
-    if text == "latest" { Ok(u64::MAX) } else { text.parse().map_err(|_| "a revision or latest".to_owned()) }
+    if text == "latest" {
+        Ok(u64::MAX)
+    } else {
+        text.parse().map_err(|_| "use a revision or latest".to_owned())
+    }
 }
 
 pub(super) async fn run(args: Args) -> Outcome {

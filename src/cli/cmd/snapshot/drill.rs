@@ -1,4 +1,4 @@
-//! `quorate snapshot drill`: a restore from beginning to end, with a real etcd on it.
+//! `quorate snapshot drill`: a complete restore, with a real etcd on the restored data.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,8 +16,10 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
 use crate::output::{Plain, json, print};
 
-/// Restore a backup for a moment and start a real etcd on it: it has to answer, to have the same data, and to take a write. Only this
-/// program reaches it, and nothing is left of it afterwards. This is what `verify` cannot prove; run it every week.
+/// Test a restore: start a real etcd on the restored data, compare the data, and write a key
+///
+/// Only this program can reach the etcd, and everything is deleted afterwards. `verify` cannot prove that etcd starts:
+/// run a drill every week.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -26,10 +28,10 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The program to start: of the same minor as the etcd of the backup, or the next one
+    /// The etcd program to start, of the same minor version as the etcd of the backup, or the next one
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     etcd: PathBuf,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -37,12 +39,12 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Outcome {
     let damaged =
         |error: anyhow::Error| Failure::new(Exit::Usage, error.context(args.source.name().to_owned()));
-    // For this user alone, and gone with the end of this.
+    // Only this user can read it; it is removed at the end.
     let scratch = tempfile::tempdir()?;
     let data = scratch.path().join("data");
     let (folder, until) = (data.clone(), args.source.wish().until());
     let built = args.source.with(Bar::start("restoring"), move |chain| {
-        // Nobody has seen it before and nobody will: revisions can stay, and so the hash does.
+        // No other client uses this etcd, so the revisions need no bump, and the hash stays the same.
         let members = vec![("default".to_owned(), vec![NOWHERE.to_owned()])];
         let whom = Whom { members, name: "default".to_owned(), token: "drill".to_owned() };
         let order = Order { folder: &folder, wal: None, whom: &|_| whom.clone(), until, bump: 0 };
@@ -61,7 +63,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let answer = drill.run().await.map_err(|error| damaged(error.into()))?;
     let (hash, expected) = ((answer.hash.hash, answer.hash.compact_revision), facts.hash);
     if hash != (expected.hash, expected.compact_revision) {
-        let text = format!("etcd started and has other data: its HashKV is {hash:?}, not {expected:?}");
+        let text = format!("etcd started, but its data differ: HashKV {hash:?} instead of {expected:?}");
         return Err(damaged(anyhow::anyhow!(text)));
     }
     let value = json!({
@@ -72,7 +74,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Json => json::json(&value)?,
         Plain::Yaml => json::yaml(&value)?,
         Plain::Table => format!(
-            "etcd {} started on it after {} ms, has everything up to revision {}, and took a write\n",
+            "etcd {} started in {} ms, has everything up to revision {}, and accepted a write\n",
             answer.version,
             answer.took.as_millis(),
             built.revision,

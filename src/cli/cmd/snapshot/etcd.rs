@@ -1,4 +1,4 @@
-//! How to reach the etcd: with the flags and variables that etcdctl has.
+//! Connects to an etcd member, with the flags and environment variables of etcdctl.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use super::source::room;
 use crate::cmd::foreign::endpoints;
 use crate::failure::{Exit, Failure};
 
-/// How long one of several endpoints may take to say how it is.
+/// Time limit for the status of one endpoint.
 const LOOK: Duration = Duration::from_secs(4);
 
-/// Which member to ask.
+/// Selects the member, and the credentials for it.
 #[derive(Debug, clap::Args)]
 pub(super) struct Member {
-    /// Client URL of the member. With several, the healthiest one is used; for `follow` each must lead to a single member
+    /// Client URL of the member. Of several, the healthiest is used; for `follow` each must lead to a single member
     #[arg(
         long,
         alias = "endpoints",
@@ -30,36 +30,37 @@ pub(super) struct Member {
         default_value = "http://127.0.0.1:2379"
     )]
     endpoint: String,
-    /// Whom to trust for its certificate: roots, or the certificate itself [default: the roots of this host]
+    /// Trusted CA certificates for the member, or the member's certificate itself [default: the CAs of this host]
     #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Our certificate, if it wants one
+    /// Client certificate, if etcd requires one
     #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its key
+    /// Key of the client certificate
     #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
     /// Accept any server certificate, for example an expired one. The server then receives the password unverified
     #[arg(long, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
     insecure_skip_tls_verify: bool,
-    /// Name and password, if etcd wants them: it has to be a user with the root role
+    /// Name and password of a user with the role root, if authentication is enabled
     #[arg(long, env = "ETCDCTL_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
     user: Option<String>,
-    /// The password, if it is not behind the name
+    /// Password, if --user contains only the name
     #[arg(long, env = "ETCDCTL_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
     password: Option<String>,
-    /// Its data directory, if that is on this host: a full snapshot is read from there, several times faster and without work for etcd
+    /// Data directory of the member, if it is on this host: full snapshots are read from there, several times faster
+    /// and without load on etcd
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
 }
 
-/// How well a member can be saved: one that follows a leader has everything.
+/// Ranks a member as the source of a backup: one with a leader has all data.
 fn rank(answer: &Result<Status, etcd::Error>) -> u8 {
     match answer {
         Ok(status) if status.is_learner => 1,
         Ok(status) if status.leader == 0 => 2,
         Ok(_) => 3,
-        // It answers: what it wants is told when it is asked for more.
+        // It responds. A later request reports what it requires.
         Err(etcd::Error::Auth { .. }) => 1,
         Err(_) => 0,
     }
@@ -107,20 +108,20 @@ impl Member {
 
     fn user(&self) -> Result<Option<(String, String)>, Failure> {
         let Some(user) = &self.user else { return Ok(None) };
-        // As etcdctl has it: with a password of its own all of the other one is the name.
+        // As in etcdctl: with --password, all of --user is the name.
         let pair = match &self.password {
             Some(password) => Some((user.as_str(), password.as_str())),
             None => user.split_once(':'),
         };
         let missing = || {
-            Failure::message(Exit::Usage, format!("there is no password for {user:?}"))
-                .hint("say --user NAME:PASSWORD, or set ETCDCTL_PASSWORD")
+            Failure::message(Exit::Usage, format!("no password for {user:?}"))
+                .hint("use --user NAME:PASSWORD, or set ETCDCTL_PASSWORD")
         };
         pair.map(|(name, password)| Some((name.to_owned(), password.to_owned()))).ok_or_else(missing)
     }
 }
 
-/// Why no endpoint could be used, each with its own cause.
+/// The failure if no endpoint can be used, with the cause for each one.
 fn nobody(silent: &[(&String, etcd::Error)]) -> Failure {
     let text: Vec<_> = silent.iter().map(|(endpoint, error)| format!("{endpoint}: {error}")).collect();
     let exit = silent.first().map_or(Exit::Usage, |(_, error)| exit(error));
@@ -138,24 +139,24 @@ fn exit(error: &etcd::Error) -> Exit {
 fn hint(error: Option<&etcd::Error>) -> &'static str {
     match error {
         Some(etcd::Error::Unreachable { refused: true, .. }) => {
-            "--cacert has to vouch for the server (or be its certificate), and the server for --cert and --key"
+            "--cacert must contain the server's CA or its certificate, and the server must trust --cert"
         }
-        Some(etcd::Error::Auth { .. }) => "--user NAME:PASSWORD of a user with the role root",
-        Some(etcd::Error::Unknown { .. }) => "an etcd with TLS wants https://, and one without http://",
-        _ => "is that the client port of a member that runs?",
+        Some(etcd::Error::Auth { .. }) => "use --user NAME:PASSWORD with a user that has the role root",
+        Some(etcd::Error::Unknown { .. }) => "use https:// for an etcd with TLS, and http:// for one without",
+        _ => "check that this is the client port of a running member",
     }
 }
 
-const AUTHORITY: &str = "the certificate there is signed by an authority that this machine does not know: name a PEM file with that \
-                         authority in SSL_CERT_FILE";
+const AUTHORITY: &str = "the server's certificate is signed by a CA that this machine does not trust: set SSL_CERT_FILE to a PEM file \
+                         with that CA";
 
-/// Whether a store shows a certificate that nobody here vouches for. The causes are those of several crates.
+/// Whether a store has a certificate from an untrusted CA. Several crates report this, so it searches the texts.
 fn is_stranger(error: &store::Error) -> bool {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     causes.into_iter().any(|cause| cause.to_string().contains("UnknownIssuer"))
 }
 
-/// What went wrong with a backup, with the exit code of its kind.
+/// The failure for an error of a backup, with its exit code and hint.
 pub(super) fn failed(error: backup::Error) -> Failure {
     use etcd::Error::{Auth, Unreachable};
     let (exit, hint) = match &error {

@@ -1,4 +1,4 @@
-//! `quorate snapshot export`: one file that etcd's own tools take.
+//! `quorate snapshot export`: one snapshot file for etcd's own tools.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
@@ -17,7 +17,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::print;
 use crate::output::progress::Bar;
 
-/// Make one snapshot file of a backup and its changes: what `etcdutl snapshot restore` takes.
+/// Write a backup as one snapshot file for `etcdutl snapshot restore`, including the incremental backups
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -26,7 +26,7 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The file to make; one called .qseg is compressed, and `zstd -dc` unpacks it
+    /// File to create; with the extension .qseg it is compressed, and `zstd -dc` unpacks it
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -38,7 +38,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let export = move |chain: &Chain| {
         whole(&path, |file| {
             if !packed(&path) {
-                // Its checksum will say that all of it is as it was.
+                // Appends the checksum that etcd's tools verify.
                 let built = chain.whole(file, until).map_err(Refused::into(&path))?.built;
                 seal::append(file).map_err(Refused::folder(&path))?;
                 return Ok(built);
@@ -62,7 +62,7 @@ pub(super) fn packed(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "qseg")
 }
 
-/// Writes a file, which appears when it is whole.
+/// Writes a file that appears only when it is complete.
 pub(super) fn whole<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Refused>) -> Result<T, Refused> {
     let failed = |source| Refused::Folder { path: path.to_owned(), source };
     let mut part = path.as_os_str().to_owned();
@@ -75,7 +75,7 @@ pub(super) fn whole<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Refus
         Ok(done)
     });
     if written.is_err() {
-        // Half of a snapshot helps nobody.
+        // A partial snapshot is useless.
         let _ = std::fs::remove_file(&part);
     }
     written
@@ -87,7 +87,7 @@ pub(super) fn compressed(file: &File, page_size: u32) -> Result<FullWriter<&File
     Ok(FullWriter::new(file, &header)?)
 }
 
-/// Refuses to write over something.
+/// Refuses to overwrite a file.
 pub(super) fn new(path: &Path) -> Result<(), Failure> {
     if path.exists() {
         return Err(Failure::message(

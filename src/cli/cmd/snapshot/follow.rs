@@ -1,4 +1,4 @@
-//! `quorate snapshot follow`: a backup that goes on with every change.
+//! `quorate snapshot follow`: a full snapshot, and then continuous incremental backups.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,31 +12,32 @@ use crate::cmd::Outcome;
 use crate::output::print;
 use crate::output::progress::Bar;
 
-/// Save a full snapshot, and then every change as it happens, until it is interrupted. One line of JSON on stdout for each file that
-/// is safe. One at a time may write to a backup.
+/// Back up continuously: a full snapshot, then incremental backups, until it is interrupted
+///
+/// It prints one line of JSON for each stored file. Only one process at a time may write to a backup.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate snapshot follow s3://backups/main --endpoint http://127.0.0.1:2379
   $ quorate snapshot follow /backups --every 10 --hash-each 1")]
 pub(super) struct Args {
-    /// A folder or a URL
+    /// Folder or URL of the backup
     #[arg(value_name = "PLACE")]
     place: String,
     #[command(flatten)]
     member: Member,
-    /// Write the changes after so many seconds
+    /// Time between two incremental backups
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     every: u64,
-    /// Write them earlier when they are so large
+    /// Make an incremental backup earlier when the changes reach this size
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     size: u64,
-    /// Ask etcd for its HashKV with each so many files; it costs etcd time
+    /// Request a HashKV from etcd once in this many files; it puts load on etcd
     #[arg(long, value_name = "FILES", default_value_t = 10)]
     hash_each: u32,
 }
 
-/// After this, a connection that broke is made again.
+/// Delay before a broken connection is opened again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: Args) -> Outcome {
@@ -57,19 +58,22 @@ pub(super) async fn run(args: Args) -> Outcome {
         loop {
             let mut over = false;
             let stop = async {
-                // Whoever cannot hear of it is ended in another way.
+                // An error ends it too: the signal cannot be received.
                 let _ = (&mut ended).await;
                 over = true;
             };
             let came = follow.write(&mut changes, pace, stop).await;
             match came {
                 Ok(Came::Written(entry)) => entry.iter().for_each(|entry| say(entry)),
+                Ok(Came::Broken(why)) if over => {
+                    eprintln!("{why}; the next run starts with a full snapshot");
+                }
                 Ok(Came::Broken(why)) => {
-                    eprintln!("{why}; beginning again with a full snapshot");
+                    eprintln!("{why}; starting over with a full snapshot");
                     break;
                 }
                 Err(error @ quorate_link::backup::Error::Etcd { .. }) if !over => {
-                    eprintln!("{error}; trying again");
+                    eprintln!("{error}; retrying");
                     tokio::time::sleep(PAUSE).await;
                     if let Ok(again) = follow.changes().await {
                         changes = again;

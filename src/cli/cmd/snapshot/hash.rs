@@ -1,4 +1,4 @@
-//! `quorate snapshot hash`: what a living etcd would give for these data.
+//! `quorate snapshot hash`: the HashKV that a running etcd would report for these data.
 
 use std::process::ExitCode;
 
@@ -9,8 +9,9 @@ use crate::cmd::Outcome;
 use crate::output::progress::Bar;
 use crate::output::{Plain, json, print};
 
-/// Compute the HashKV of a backup, to compare it with `etcdctl endpoint hashkv --rev` of a living etcd. Two hashes compare only if the
-/// compact revision beside them is the same.
+/// Compute the HashKV of a backup, to compare it with `etcdctl endpoint hashkv --rev` of a running etcd
+///
+/// Two hashes can be compared only if their compact revisions are equal.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -19,7 +20,7 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }

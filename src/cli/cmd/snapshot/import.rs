@@ -1,4 +1,4 @@
-//! `quorate snapshot import`: a backup of etcd-backup-restore becomes one of ours.
+//! `quorate snapshot import`: converts a backup of etcd-backup-restore.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::cmd::Outcome;
 use crate::output::print;
 use crate::output::progress::Bar;
 
-/// Copy a backup of etcd-backup-restore into one of quorate. The old one is only read.
+/// Convert a backup of etcd-backup-restore into one of quorate; the old one is not changed
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate snapshot import s3://old/etcd-main s3://backups/main
   $ quorate snapshot import /var/old /var/backups --as 6f0c8d1e-0000-4000-8000-000000000001")]
 pub(super) struct Args {
-    /// The folder or URL of the old backup
+    /// Folder or URL of the old backup
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// The folder or URL of the new one
+    /// Folder or URL of the new backup
     #[arg(value_name = "PLACE")]
     place: String,
-    /// Which backup, if several etcds have theirs there: see `snapshot list`
+    /// The backup to use, if there are several: a name in the column OF of `snapshot list`
     #[arg(long, value_name = "NAME")]
     of: Option<String>,
-    /// The uid of the federation that goes on with it; without one, an uid made of the name of the source
+    /// Uid of the federation that will continue the backup [default: derived from the name of the source]
     #[arg(long = "as", value_name = "UID")]
     uid: Option<Uuid>,
 }
@@ -50,7 +50,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let last =
         entries.iter().filter_map(|entry| entry.segment.as_ref()).map(|segment| segment.last_rev).max();
     print(&format!(
-        "{} files up to revision {} are in {} as {uid}\n",
+        "{} files up to revision {} imported into {} as {uid}\n",
         entries.len(),
         last.unwrap_or(0),
         args.place

@@ -18,8 +18,9 @@ use crate::output::progress::Bar;
 use crate::output::table::{bytes, count, table};
 use crate::output::{Plain, json, print};
 
-/// Read a snapshot, or a copy of member/snap/db, to its last page: whether it is whole, of whom it is, and the HashKV that the
-/// living etcd had at its revision.
+/// Check that a snapshot or a copy of member/snap/db is complete; show its members, revision and HashKV
+///
+/// It reads every page. The HashKV is the one that the running etcd had at this revision.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -28,7 +29,7 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -43,10 +44,10 @@ pub(super) async fn run(args: Args) -> Outcome {
         None
     };
     let facts = if let Some(file) = bare {
-        // A plain snapshot is read where it lies.
+        // A plain snapshot is read in place.
         inspect(&*file).map_err(|error| source.damaged(error))?
     } else {
-        // Its checksum was compared when it was copied.
+        // The checksum was verified when the file was copied.
         let (facts, built) = source.inspected(Bar::start("reading")).await?;
         Facts { sealed: built.sealed, ..facts }
     };
@@ -73,8 +74,8 @@ pub(super) async fn run(args: Args) -> Outcome {
 }
 
 fn describe(facts: &Facts) -> String {
-    let seal = if facts.sealed { "its checksum fits" } else { "without a checksum: a copy of a database" };
-    let mut text = format!("whole, {}; {seal}\n", bytes(facts.size));
+    let seal = if facts.sealed { "checksum correct" } else { "no checksum: a copy of a database" };
+    let mut text = format!("complete, {}; {seal}\n", bytes(facts.size));
     let hash = facts.hash;
     let compacted = match hash.compact_revision {
         ..0 => "never compacted".to_owned(),

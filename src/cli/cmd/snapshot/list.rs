@@ -1,4 +1,4 @@
-//! `quorate snapshot list`: which backups lie at a place.
+//! `quorate snapshot list`: the backups in a folder or bucket.
 
 use std::process::ExitCode;
 
@@ -11,24 +11,24 @@ use crate::cmd::Outcome;
 use crate::output::table::{bytes, table};
 use crate::output::{Plain, json, print};
 
-/// List the backups that lie in a folder or a bucket, those of etcd-backup-restore included.
+/// List the backups in a folder or bucket, including those of etcd-backup-restore
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate snapshot list s3://backups
   $ quorate snapshot list /var/backups -o json")]
 pub(super) struct Args {
-    /// A folder or a URL
+    /// Folder or URL
     #[arg(value_name = "PLACE")]
     place: String,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
     let place = Place::open(&args.place).await.map_err(failed)?;
-    // Says what is wrong if there is none at all.
+    // Returns an error with the reason if there is none.
     if place.backups.is_empty() {
         place.backup(None).map_err(failed)?;
     }

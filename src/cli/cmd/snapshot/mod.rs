@@ -1,4 +1,4 @@
-//! `quorate snapshot`: backups of any etcd, without an agent and without starting an etcd.
+//! `quorate snapshot`: backups of any etcd, without an agent. Only `drill` starts an etcd.
 
 mod compact;
 mod drill;
@@ -18,12 +18,13 @@ mod whom;
 
 use super::Outcome;
 
-/// Back up, check and restore any etcd. No agent is needed, and no etcd is started.
+/// Back up, verify and restore any etcd, without an agent
 #[derive(Debug, clap::Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "\
-A place is a file, a folder, or a URL: s3://bucket/path, gs://bucket/path, az://container/path, file:///path. Credentials come from
-the environment, as the tools of the provider have them. Buckets of etcd-backup-restore are read as they are, and never changed.")]
+SOURCE and PLACE are a file, a folder or a URL: s3://bucket/path, gs://bucket/path, az://container/path, file:///path.
+Credentials come from the environment variables that the provider's own tools use. Backups of etcd-backup-restore can be
+read directly; they are never changed.")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Sub,

@@ -1,4 +1,4 @@
-//! `quorate snapshot prune`: old backups go, after the newest one was verified.
+//! `quorate snapshot prune`: deletes old backups after it has verified the newest one.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,30 +23,32 @@ use crate::output::progress::Bar;
 use crate::output::table::{bytes, table};
 use crate::output::{Plain, json, print};
 
-/// Remove old snapshots and changes. The newest backup is verified first; where that fails, nothing is removed. What stays is the newest
-/// snapshot of each of the last 24 hours, 7 days and 4 weeks, and the changes of the last day.
+/// Delete old backups after verifying the newest one
+///
+/// If the newest backup is damaged, nothing is deleted. It keeps the newest snapshot of each of the last 24 hours, 7
+/// days and 4 weeks, and the incremental backups of the last day.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate snapshot prune s3://backups/main --dry-run
   $ quorate snapshot prune /var/backups --keep 7")]
 pub(super) struct Args {
-    /// A folder or a URL
+    /// Folder or URL of the backup
     #[arg(value_name = "PLACE")]
     place: String,
-    /// Which backup, if several etcds have theirs there: see `snapshot list`
+    /// The backup to use, if there are several: a name in the column OF of `snapshot list`
     #[arg(long, value_name = "NAME")]
     of: Option<String>,
-    /// Keep the newest so many snapshots with their changes instead
+    /// Instead keep this number of newest snapshots, with their incremental backups
     #[arg(long, value_name = "SNAPSHOTS")]
     keep: Option<usize>,
-    /// Let the oldest go as well until the rest is no larger; the newest one that was verified stays
+    /// Also delete the oldest backups until the rest is not larger than this; the newest verified one is always kept
     #[arg(long, value_name = "MIB", conflicts_with = "keep")]
     max_size: Option<u64>,
-    /// Only say what would go
+    /// Only show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -60,7 +62,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         return Err(Failure::message(Exit::Usage, text));
     };
     let newest = plans(files, Wish::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
-    // Of what was listed just now: a newer snapshot that somebody adds meanwhile is not the one that was verified.
+    // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
     let meter: Arc<dyn Meter> = Arc::new(Bar::strict("verifying"));
     let verified = place.with(Some(name), Wish::Latest, &meter, |chain| {
         let file = tempfile::tempfile().map_err(Error::from)?;
@@ -88,7 +90,8 @@ pub(super) async fn run(args: Args) -> Outcome {
         Some((_, old)) if dry_run => old,
         Some((entry, _)) => prune.run(entry, keep).await.map_err(failed)?,
         None => {
-            let text = format!("{url}: {newest} was removed while it was verified; nothing else was touched");
+            let text =
+                format!("{url}: {newest} was deleted during its verification; nothing else was changed");
             return Err(Failure::message(Exit::Unsafe, text));
         }
     };
@@ -109,9 +112,9 @@ pub(super) async fn run(args: Args) -> Outcome {
                 let state = if old.locked.is_some() {
                     "locked"
                 } else if dry_run {
-                    "would go"
+                    "would be deleted"
                 } else {
-                    "removed"
+                    "deleted"
                 };
                 vec![state.to_owned(), bytes(old.size), old.key.clone()]
             });
@@ -124,7 +127,10 @@ pub(super) async fn run(args: Args) -> Outcome {
     });
     for old in &locked {
         let why = old.locked.as_deref().unwrap_or_default();
-        eprintln!("{}: the store keeps it for now, and the next time it is tried again: {why}", old.key);
+        eprintln!(
+            "{}: not deleted, because the store has locked it; the next run tries again: {why}",
+            old.key
+        );
     }
     Ok(ExitCode::SUCCESS)
 }

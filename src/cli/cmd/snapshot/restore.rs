@@ -1,4 +1,4 @@
-//! `quorate snapshot restore`: a data directory from a backup.
+//! `quorate snapshot restore`: creates a data directory from a backup.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -16,14 +16,16 @@ use crate::output::progress::Bar;
 use crate::output::table::bytes;
 use crate::output::{Plain, json, print};
 
-/// What etcd takes if nobody says another quota.
+/// etcd's default quota.
 const QUOTA: u64 = 2 << 30;
 
-/// Make a data directory of a backup, for an etcd of the same minor or the next one. By default the new cluster has this one member,
-/// and others join it; its revisions rise by a billion, so that whoever watched the old one lists everything again.
+/// Restore a backup into a new data directory, for an etcd of the same minor version or the next one
 ///
-/// The id of the new cluster depends on its data: members from before the restore cannot join it, and hosts form one cluster only if they
-/// restored the same data.
+/// By default the new cluster has only this member, and others join it. Its revisions increase by a billion, so that
+/// clients with a watch on the old cluster list everything again.
+///
+/// The id of the new cluster depends on its data: members from before the restore cannot join it, and hosts form one
+/// cluster only if they restored the same data.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -34,26 +36,26 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The data directory to make; it must not hold a member
+    /// Data directory to create; it must not contain a member
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
-    /// The directory of the write-ahead log, if etcd is started with --wal-dir; it must be empty
+    /// Directory for the write-ahead log, if etcd is started with --wal-dir; it must be empty
     #[arg(long, value_name = "FOLDER")]
     wal_dir: Option<PathBuf>,
-    /// The name of this member [default: that of the backup]
+    /// Name of this member [default: the one in the backup]
     #[arg(long)]
     name: Option<String>,
-    /// All members of the new cluster with their peer URLs. For more than one, restore each with the same value [default: this member,
-    /// with the URL that it has in the backup]
+    /// All members of the new cluster with their peer URLs. For more than one, restore each with the same value
+    /// [default: this member, with the URL that it has in the backup]
     #[arg(long, value_name = "NAME=URL,...", value_delimiter = ',')]
     initial_cluster: Option<Vec<String>>,
     /// Separates the new cluster from an earlier one that was restored from the same backup: use a new token for each
     #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// By how much revisions rise; 0 keeps them, and then no client may have seen later ones
+    /// Increase of the revisions; use 0 only if no client has seen later revisions than that of the backup
     #[arg(long, value_name = "REVISIONS", default_value_t = BUMP)]
     bump_revision: u64,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -95,18 +97,18 @@ pub(super) async fn run(args: Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Which of these members this one is.
+/// The name of this member in --initial-cluster.
 fn own_name(members: &Members, name: Option<&str>) -> Result<String, String> {
-    // etcd calls itself this if nobody says another name.
+    // etcd's default name.
     let wanted = name.unwrap_or("default");
     match (members.iter().find(|(known, _)| known == wanted), members.as_slice(), name) {
         (Some((name, _)), ..) | (None, [(name, _)], None) => Ok(name.clone()),
-        (None, _, Some(name)) => Err(format!("it does not name {name:?}, which --name says is this member")),
-        (None, _, None) => Err("which of them is this one? Say it with --name".to_owned()),
+        (None, _, Some(name)) => Err(format!("it does not contain {name:?}, the --name of this member")),
+        (None, _, None) => Err("it contains several members: select this one with --name".to_owned()),
     }
 }
 
-/// One member, as the backup knows it.
+/// This member alone, with its name and URLs in the backup.
 fn alone(known: &[inspect::Member], name: Option<&str>) -> (Members, String) {
     let found = whom::found(known, name, whom::here);
     let urls = found.as_ref().map_or_else(|| vec![NOWHERE.to_owned()], |member| member.peer_urls.clone());
@@ -115,7 +117,7 @@ fn alone(known: &[inspect::Member], name: Option<&str>) -> (Members, String) {
     (vec![(name.clone(), urls)], name)
 }
 
-/// What to give etcd as its quota: the database and half as much again, in whole GiB, and never less than it takes by itself.
+/// The quota to configure for etcd: 1.5 times the database, rounded up to GiB, and at least etcd's default.
 fn quota(size: u64) -> u64 {
     (size + size / 2).div_ceil(1 << 30).max(QUOTA >> 30) << 30
 }
@@ -123,7 +125,7 @@ fn quota(size: u64) -> u64 {
 fn text(folder: &Path, wal: Option<&Path>, revision: u64, done: &Restored) -> String {
     let Restored { built, cluster, member, size, users, .. } = done;
     let mut text = format!(
-        "{} holds everything up to revision {}; etcd begins there with revision {revision}\n",
+        "{} contains everything up to revision {}; etcd starts there at revision {revision}\n",
         folder.display(),
         built.revision,
     );
@@ -132,7 +134,7 @@ fn text(folder: &Path, wal: Option<&Path>, revision: u64, done: &Restored) -> St
     };
     line("from", done.source.clone());
     if Path::new(&done.source).ends_with("snap/db") {
-        // A host that lost its power has its last writes only there.
+        // After a power loss, the last writes are only in the log.
         line(
             "",
             "its write-ahead log is not read: after a power loss the last 100 ms of writes are only there"
@@ -166,7 +168,7 @@ fn text(folder: &Path, wal: Option<&Path>, revision: u64, done: &Restored) -> St
     };
     line("size", bytes(*size) + &needs);
     if !users.is_empty() {
-        line("users", format!("authentication is on, as before; users: {}", users.join(", ")));
+        line("users", format!("authentication is on, as in the backup; users: {}", users.join(", ")));
     }
     text
 }

@@ -1,4 +1,4 @@
-//! `quorate snapshot save`: a full snapshot of a living etcd.
+//! `quorate snapshot save`: a full snapshot of a running etcd.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,8 +16,10 @@ use crate::output::progress::Bar;
 use crate::output::table::bytes;
 use crate::output::{Plain, json, print};
 
-/// Save a full snapshot of a living etcd. A file gets what `etcdctl snapshot save` writes; a folder or a URL gets a compressed
-/// snapshot that `snapshot follow` can go on from.
+/// Save a full snapshot of a running etcd
+///
+/// A file has the format of `etcdctl snapshot save`. In a folder or at a URL, the snapshot is compressed, and
+/// `snapshot follow` can continue it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -25,12 +27,12 @@ Examples:
   $ quorate snapshot save main.db --endpoint https://etcd-0:2379 --cacert ca.crt --user root:secret
   $ quorate snapshot save s3://backups/main --endpoint https://etcd-0:2379 --cacert ca.crt --cert me.crt --key me.key")]
 pub(super) struct Args {
-    /// A file that does not exist yet, or a folder or a URL
+    /// A new file, or the folder or URL of a backup
     #[arg(value_name = "PLACE")]
     place: String,
     #[command(flatten)]
     member: Member,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -54,7 +56,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         (json!(entry), format!("revision {} saved in {}: {}\n", segment.0, place, bytes(segment.1)))
     } else {
         let Saved { size, revision } = full::to_file(&client, path, &told).await.map_err(failed)?;
-        let text = format!("{place}: {} up to revision {revision}, its checksum fits\n", bytes(size));
+        let text = format!("{place}: {} up to revision {revision}, checksum correct\n", bytes(size));
         (json!({ "file": place, "size": size, "revision": revision }), text)
     };
     drop(bar);
@@ -75,18 +77,18 @@ pub(super) async fn run(args: Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The store at a place, to write there.
+/// Opens the store at a place for writing.
 pub(super) async fn to_write(place: &str, identity: &Identity) -> Result<Store, Failure> {
     let store = Store::open(place).map_err(|error| failed(error.into()))?;
     let probe = format!("{}/probe/{}", folder(&identity.federation.to_string()), identity.boot);
     if store.excludes(&probe).await.map_err(|error| failed(error.into()))? {
         return Ok(store);
     }
-    eprintln!("{place} does not keep two writers apart: never let another one write there");
+    eprintln!("{place} does not support conditional writes: never let another one write there");
     Ok(store.of_one_writer())
 }
 
-/// An etcd without a federation is known by the id of its cluster.
+/// Identifies an etcd that has no federation by its cluster id.
 pub(super) async fn identity(client: &quorate_link::etcd::EtcdClient) -> Result<Identity, Failure> {
     let status = client.status().await.map_err(|error| {
         failed(quorate_link::backup::Error::Etcd { endpoint: client.endpoint().to_owned(), error })

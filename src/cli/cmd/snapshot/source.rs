@@ -1,4 +1,4 @@
-//! A backup to read: a file, or what a place holds.
+//! The backup to read: a file, a folder or a URL.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -20,19 +20,19 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
 use crate::output::table::bytes;
 
-/// Which backup, and how far.
+/// Selects a backup, and the revision or time up to which it is used.
 #[derive(Debug, clap::Args)]
 pub(super) struct Source {
-    /// A snapshot file, or the folder or URL of a backup
+    /// Snapshot file, or the folder or URL of a backup
     #[arg(value_name = "SOURCE")]
     place: String,
-    /// Which backup, if several etcds have theirs there: see `snapshot list`
+    /// The backup to use, if there are several: a name in the column OF of `snapshot list`
     #[arg(long, value_name = "NAME")]
     of: Option<String>,
-    /// Stop after this revision
+    /// Use the data up to this revision [default: all]
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
     revision: Option<u64>,
-    /// Take what was there at this time, as exactly as the files allow: 2026-12-01T08:00:00Z
+    /// Use the data up to this time, as exactly as the files allow: 2026-12-01T08:00:00Z
     #[arg(long, value_name = "TIME")]
     at: Option<Timestamp>,
 }
@@ -50,7 +50,7 @@ impl Source {
         &self.place
     }
 
-    /// Does something with it on a thread that may wait; the bar says meanwhile how far it is.
+    /// Calls `on` with the backup on a thread that may block; the bar shows the progress.
     pub(super) async fn with<T: Send + 'static>(
         &self,
         bar: Bar,
@@ -74,16 +74,14 @@ impl Source {
         done.map_err(|refused| self.refused(refused, size.load(Ordering::Relaxed)))
     }
 
-    /// What went wrong, once and with what helps; the size is that of the database, as far as it is known.
+    /// The failure with a hint; `size` is that of the database, or 0 if it is unknown.
     fn refused(&self, refused: Refused, size: u64) -> Failure {
         match refused {
             Refused::Exists(_) => Failure::new(Exit::Unsafe, refused),
             Refused::Folder { ref path, ref source } => {
                 let hint = match source.kind() {
                     ErrorKind::StorageFull | ErrorKind::QuotaExceeded => room(path, size),
-                    ErrorKind::PermissionDenied => {
-                        "run this as the user to whom the folder belongs".to_owned()
-                    }
+                    ErrorKind::PermissionDenied => "run this as the user who owns the folder".to_owned(),
                     _ => return Failure::new(Exit::Usage, refused),
                 };
                 Failure::new(Exit::Usage, refused).hint(hint)
@@ -92,12 +90,12 @@ impl Source {
         }
     }
 
-    /// What is wrong with the backup, and how to go on without it.
+    /// The failure for an unusable backup, with alternatives if it is damaged.
     pub(super) fn damaged(&self, error: quorate_snapshot::Error) -> Failure {
         let damaged = error.damage();
         let text = error.to_string();
         let error = anyhow::Error::new(error);
-        // A file of it may have the same name as all of it.
+        // The error may start with the same path already.
         let named = text.starts_with(&self.place);
         let failure =
             Failure::new(Exit::Usage, if named { error } else { error.context(self.place.clone()) });
@@ -105,12 +103,12 @@ impl Source {
             return failure;
         }
         failure.hint(
-            "take another copy of it or an older one (`quorate snapshot list FOLDER`); while a member of that etcd still runs, \
+            "use another copy or an older backup (`quorate snapshot list FOLDER`); while a member of that etcd still runs, \
              `quorate snapshot save` makes a new one",
         )
     }
 
-    /// Builds its database in a file that goes away by itself.
+    /// Builds the database in a temporary file.
     pub(super) async fn database(&self, bar: Bar) -> Result<(File, Built), Failure> {
         let until = self.wish().until();
         self.with(bar, move |chain| {
@@ -122,19 +120,19 @@ impl Source {
         .await
     }
 
-    /// Builds its database and reads all of it.
+    /// Builds the database and reads all of it.
     pub(super) async fn inspected(&self, bar: Bar) -> Result<(Facts, Built), Failure> {
         let (file, built) = self.database(bar).await?;
         Ok((inspect(&file).map_err(|error| self.damaged(error))?, built))
     }
 }
 
-/// How much room a restore needs, and how much there is.
+/// A hint with the space that a restore needs, and the free space.
 pub(super) fn room(path: &Path, size: u64) -> String {
     let disk = path.ancestors().find_map(|path| rustix::fs::statvfs(path).ok());
     let free = disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
     let needs = if size > 0 { format!("the database takes {} there; ", bytes(size)) } else { String::new() };
     let other =
-        if path == std::env::temp_dir() { "name another folder in TMPDIR" } else { "name another folder" };
-    format!("{needs}{} are free: make room, or {other}", bytes(free))
+        if path == std::env::temp_dir() { "set TMPDIR to another folder" } else { "use another folder" };
+    format!("{needs}{} are free: free some space, or {other}", bytes(free))
 }

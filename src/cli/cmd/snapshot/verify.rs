@@ -1,4 +1,4 @@
-//! `quorate snapshot verify`: whether a backup can be restored to what the living etcd had.
+//! `quorate snapshot verify`: whether a backup can be restored, with the same data as in etcd.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use crate::output::progress::Bar;
 use crate::output::table::bytes;
 use crate::output::{Plain, json, print};
 
-/// Prove that a backup can be restored: build its database, read every page, and compare its HashKV with what the living etcd gave.
+/// Verify a backup: build its database, read every page, and compare the HashKV with the one that etcd reported
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -21,10 +21,10 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The HashKV that the living etcd had at the last revision of this backup
+    /// The HashKV that etcd reported for the last revision of this backup
     #[arg(long, value_name = "HASH")]
     hash: Option<u32>,
-    /// What to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
@@ -33,10 +33,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     let (facts, built) = args.source.inspected(Bar::strict("verifying")).await?;
     let Facts { size, revision, hash, rows, .. } = facts;
     if let Some(expected) = args.hash.filter(|expected| *expected != hash.hash) {
-        let text = format!(
-            "at revision {revision} the HashKV is {}, not {expected}: these are other data",
-            hash.hash
-        );
+        let text =
+            format!("the data differ: at revision {revision} the HashKV is {}, not {expected}", hash.hash);
         return Err(Failure::message(Exit::Unsafe, text));
     }
     let proven = args.hash.map(|_| revision).or(built.proven);
@@ -49,10 +47,10 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Yaml => json::yaml(&value)?,
         Plain::Table => {
             let proof = match proven {
-                Some(at) => format!("at revision {at} it has the HashKV of the living etcd"),
-                None => "what HashKV the living etcd had is not known".to_owned(),
+                Some(at) => format!("at revision {at} it has the HashKV that etcd reported"),
+                None => "etcd reported no HashKV to compare with".to_owned(),
             };
-            format!("whole, {} up to revision {revision}; {proof}\n", bytes(size))
+            format!("complete, {} up to revision {revision}; {proof}\n", bytes(size))
         }
     });
     Ok(ExitCode::SUCCESS)

@@ -1,21 +1,21 @@
-//! Who begins with restored data: what `--initial-cluster` says, or else a member that the backup knows. Pure but for one question: which
-//! addresses this host has.
+//! The members of a restored cluster: those in `--initial-cluster`, or else a member in the backup. Pure, except for
+//! the addresses of this host.
 
 use std::net::{IpAddr, UdpSocket};
 
 use quorate_snapshot::inspect::Member;
 
-/// etcd's own default, which nobody else can reach.
+/// etcd's default peer URL, which no other host can reach.
 pub(super) const NOWHERE: &str = "http://localhost:2380";
 
 /// Members by their names, with their peer URLs.
 pub(super) type Members = Vec<(String, Vec<String>)>;
 
-/// Reads `NAME=URL`s. What is wrong is told with the part that is.
+/// Parses a list of `NAME=URL`. An error contains the wrong part.
 pub(super) fn members(parts: &[String]) -> Result<Members, String> {
     let mut members = Members::new();
     let mut taken = Vec::new();
-    // A comma at the end, or two of them, mean nothing.
+    // Empty parts, as after a comma at the end, are ignored.
     for part in parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty()) {
         let (name, url) = part.split_once('=').ok_or_else(|| format!("{part:?} is not NAME=URL"))?;
         let (name, url) = (name.trim().to_owned(), peer_url(url.trim())?);
@@ -23,7 +23,7 @@ pub(super) fn members(parts: &[String]) -> Result<Members, String> {
             return Err(format!("{part:?} has no name"));
         }
         if taken.contains(&url) {
-            return Err(format!("{url} is there twice: each member has its own"));
+            return Err(format!("{url} occurs twice: each URL belongs to one member"));
         }
         taken.push(url.clone());
         match members.iter_mut().find(|(known, _)| *known == name) {
@@ -31,17 +31,17 @@ pub(super) fn members(parts: &[String]) -> Result<Members, String> {
             None => members.push((name, vec![url])),
         }
     }
-    if members.is_empty() { Err("it names nobody".to_owned()) } else { Ok(members) }
+    if members.is_empty() { Err("it contains no member".to_owned()) } else { Ok(members) }
 }
 
-/// A peer URL as etcd takes it: a scheme, a host and a port, and nothing behind them. Names of hosts mean the same in capitals, but etcd
-/// makes ids of the letters.
+/// Checks a peer URL as etcd does: a scheme, a host and a port, and nothing after them. The result is in lower case,
+/// because etcd derives ids from the exact text.
 pub(super) fn peer_url(url: &str) -> Result<String, String> {
     let lower = url.to_ascii_lowercase();
     let rest = lower.strip_prefix("http://").or_else(|| lower.strip_prefix("https://"));
     let rest = rest.ok_or_else(|| format!("{url:?} does not begin with http:// or https://"))?;
     let no_port = || format!("{url:?} has no port; etcd's own is 2380");
-    // An address of IPv6 in brackets has colons of its own.
+    // An IPv6 address in brackets contains colons.
     let (host, port) = rest.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).ok_or_else(no_port)?;
     let digits = port.find(|c: char| !c.is_ascii_digit()).unwrap_or(port.len());
     let (number, behind) = port.split_at(digits);
@@ -49,13 +49,13 @@ pub(super) fn peer_url(url: &str) -> Result<String, String> {
         return Err(no_port());
     }
     if !behind.is_empty() {
-        return Err(format!("{url:?} has {behind:?} behind the port, which etcd does not take"));
+        return Err(format!("{url:?} has {behind:?} behind the port, which etcd does not accept"));
     }
     let numbered = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let name = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_');
     let named = !host.is_empty() && host.chars().all(name);
     if !(named || numbered.is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok())) {
-        return Err(format!("{url:?} has no host name or address; one of IPv6 stands in brackets"));
+        return Err(format!("{url:?} has no host name or address; an IPv6 address must be in brackets"));
     }
     if number.parse::<u16>().is_ok_and(|port| port > 0) {
         Ok(lower)
@@ -64,8 +64,8 @@ pub(super) fn peer_url(url: &str) -> Result<String, String> {
     }
 }
 
-/// The member of a backup that this host is, if that can be told: the one with this name, the only one, or the one with an address of
-/// this host.
+/// The member in the backup that belongs to this host: the one with this name, the only one, or the one with an address
+/// of this host. None if it is ambiguous.
 pub(super) fn found(known: &[Member], name: Option<&str>, here: impl Fn(&str) -> bool) -> Option<Member> {
     let usable = || known.iter().filter(|member| !member.peer_urls.is_empty());
     let named = usable().find(|member| Some(member.name.as_str()) == name);
@@ -74,7 +74,7 @@ pub(super) fn found(known: &[Member], name: Option<&str>, here: impl Fn(&str) ->
     named.or_else(only).or_else(local).cloned()
 }
 
-/// Whether a URL names an address of this host. Names are not looked up: where something is to be restored, that may not work.
+/// Whether a URL contains an address of this host. Host names are not resolved: DNS may be down during a restore.
 pub(super) fn here(url: &str) -> bool {
     let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
@@ -124,7 +124,7 @@ mod tests {
             ("a=http://h:1,a=http://h:1", "twice"),
             ("http://10.0.0.1:2380", "NAME=URL"),
             ("=http://10.0.0.1:2380", "no name"),
-            (",", "nobody"),
+            (",", "no member"),
         ];
         for (text, why) in bad {
             let error = parsed(text).unwrap_err();

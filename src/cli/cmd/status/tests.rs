@@ -1,7 +1,7 @@
 use super::*;
 use crate::cmd::plan;
 
-/// Three sites as they are in a calm hour, and then changed by `change`.
+/// A healthy federation of three sites, modified by `change`.
 pub(in crate::cmd) fn fixture(change: impl FnOnce(&mut Status)) -> Status {
     let mut status: Status = serde_json::from_str(include_str!("fixture.json")).unwrap();
     change(&mut status);
@@ -19,7 +19,7 @@ fn reason(status: &mut Status, json: serde_json::Value) {
     status.reason = Some(reason);
 }
 
-/// West is silent.
+/// West is unreachable.
 pub(in crate::cmd) fn edge() -> Status {
     fixture(|status| {
         let west = &mut status.members[2];
@@ -28,7 +28,7 @@ pub(in crate::cmd) fn edge() -> Status {
         status.arithmetic.can_lose_clusters.clear();
         status.arithmetic.can_lose_zones.clear();
         status.sites[2].reachable = false;
-        let silent = "agent of site west was last heard 93000 ms ago";
+        let silent = "PeerUnreachable: no message from the agent of site west for 93000 ms";
         set(status, ConditionType::PeersReachable, ConditionStatus::False, "PeerUnreachable", silent);
         let risk = "QuorumAtRisk: the loss of site east would stop writes (1 of 2 voters would remain) (sites at risk: east, north)";
         set(status, ConditionType::QuorumAtRisk, ConditionStatus::True, "QuorumAtRisk", risk);
@@ -39,7 +39,7 @@ pub(in crate::cmd) fn edge() -> Status {
     })
 }
 
-/// West and north are silent.
+/// West and north are unreachable.
 pub(in crate::cmd) fn stopped() -> Status {
     let mut status = edge();
     for member in &mut status.members {
@@ -60,7 +60,7 @@ pub(in crate::cmd) fn stopped() -> Status {
     status
 }
 
-/// Nothing was started yet: west does not answer.
+/// Not bootstrapped yet, because west is unreachable.
 pub(in crate::cmd) fn unborn() -> Status {
     fixture(|status| {
         status.members.clear();
@@ -75,8 +75,8 @@ pub(in crate::cmd) fn unborn() -> Status {
     })
 }
 
-/// Nothing of it runs here, and nothing is to.
-fn at_rest(code: &str) -> Status {
+/// Deleted, or removed from this site.
+fn inactive(code: &str) -> Status {
     fixture(|status| {
         status.members.clear();
         status.sites.clear();
@@ -88,7 +88,7 @@ fn at_rest(code: &str) -> Status {
     })
 }
 
-/// West is moved to another site: the next step goes now.
+/// The member at west moves to another site; the next step starts now.
 pub(in crate::cmd) fn moving() -> Status {
     fixture(|status| {
         let line =
@@ -121,15 +121,15 @@ pub(in crate::cmd) fn moving() -> Status {
 }
 
 #[test]
-fn one_federation_in_every_mood() {
+fn one_federation_in_every_state() {
     insta::assert_snapshot!("fine", detail(&fixture(|_| {}), false));
     insta::assert_snapshot!("fine_wide", detail(&fixture(|_| {}), true));
     insta::assert_snapshot!("edge", detail(&edge(), false));
     insta::assert_snapshot!("stopped", detail(&stopped(), false));
     insta::assert_snapshot!("unborn", detail(&unborn(), false));
     insta::assert_snapshot!("moving", detail(&moving(), false));
-    insta::assert_snapshot!("retired", detail(&at_rest("Retired"), false));
-    insta::assert_snapshot!("deleted", detail(&at_rest("Deleted"), false));
+    insta::assert_snapshot!("retired", detail(&inactive("Retired"), false));
+    insta::assert_snapshot!("deleted", detail(&inactive("Deleted"), false));
     let mut leaderless = stopped();
     leaderless.sites.iter_mut().for_each(|site| site.reachable = true);
     insta::assert_snapshot!("stopped_for_sure", detail(&leaderless, false));
@@ -146,14 +146,14 @@ fn one_federation_in_every_mood() {
 }
 
 #[test]
-fn several_federations_and_what_needs_somebody_first() {
+fn several_federations_with_those_that_need_attention_first() {
     let named = |name: &str, mut status: Status| {
         name.clone_into(&mut status.name);
         status
     };
     let all = [
-        named("a-calm", fixture(|_| {})),
-        named("b-edge", edge()),
+        named("a-healthy", fixture(|_| {})),
+        named("b-limit", edge()),
         named("c-down", stopped()),
         named("d-new", unborn()),
     ];
@@ -164,8 +164,8 @@ fn several_federations_and_what_needs_somebody_first() {
     assert_eq!(json.as_array().unwrap().len(), 4);
     let json: serde_json::Value =
         serde_json::from_str(&render(&all[..1], true, Format::Json).unwrap()).unwrap();
-    assert_eq!(json["name"], "a-calm");
-    assert!(render(&all[..1], true, Format::Yaml).unwrap().contains("name: a-calm"));
+    assert_eq!(json["name"], "a-healthy");
+    assert!(render(&all[..1], true, Format::Yaml).unwrap().contains("name: a-healthy"));
 }
 
 #[test]
@@ -180,14 +180,14 @@ fn lines_to_paste_are_complete() {
 }
 
 #[test]
-fn backups_are_told_once_there_are_some() {
+fn backups_are_shown_once_there_are_some() {
     let told = |status: &Status| {
-        detail(status, false).lines().find(|line| line.contains("saved")).map(str::to_owned)
+        detail(status, false).lines().find(|line| line.starts_with("  backup")).map(str::to_owned)
     };
     assert_eq!(told(&fixture(|_| {})), None);
     let saved = fixture(|status| {
         status.backup.revision = Some(4_711);
         status.backup.sites = vec!["east".into(), "north".into()];
     });
-    assert_eq!(told(&saved).unwrap(), "  saved     up to revision 4711, at east, north");
+    assert_eq!(told(&saved).unwrap(), "  backup    up to revision 4711, at east, north");
 }

@@ -1,5 +1,5 @@
-//! Backups that nobody has configured, and the day on which they are needed: two of three disks are lost at once, and the copies of
-//! the third site bring the federation back.
+//! Automatic backups, and a restore: two of three disks are lost at once, and the federation is restored from the
+//! copies of the third site.
 
 use std::time::Duration;
 
@@ -17,28 +17,28 @@ use crate::demo::watch::{Statuses, settled_as};
 use crate::demo::writer::Writer;
 use crate::demo::{FEDERATION, UP};
 
-/// How long after the first acknowledged write two other sites have to hold a backup.
+/// Time limit after the first acknowledged write, until which two other sites must hold a backup.
 const SAVED: Duration = Duration::from_mins(1);
-/// How often a site is asked for them.
+/// Poll interval for the backups.
 const LOOK: Duration = Duration::from_millis(200);
-/// How long a member may take to say how it is.
+/// Time limit for the status of a member.
 const ANSWERS: Duration = Duration::from_secs(1);
-/// By how much a restore lifts the revisions.
+/// By how much a restore increases the revisions.
 const BUMP: i64 = 1_000_000_000;
 
-/// At how many sites everything is saved, as every site with a member says; and up to which revision.
+/// The number of sites that hold a backup, and its last revision: the lowest that a site with a member reports.
 fn saved(now: &Statuses) -> (usize, u64) {
     let said = |status: &Status| (status.backup.sites.len(), status.backup.revision.unwrap_or_default());
     now.values().filter(|status| !status.members.is_empty()).map(said).min().unwrap_or_default()
 }
 
 impl Tour<'_> {
-    /// Waits for the first backups, as long as they may take.
+    /// Waits for the first backups until the time limit.
     pub(super) async fn first_backups(&mut self) -> Result<()> {
         let until = self.zero + Duration::from_millis(self.figures.quorate_ms) + SAVED;
         let sites = loop {
             let sites = self.holders().await.unwrap_or_default();
-            // What is there by then is the figure, whatever that is.
+            // After the time limit, the current number is the figure.
             if sites == VOTERS || self.now() > until {
                 break sites;
             }
@@ -47,19 +47,19 @@ impl Tour<'_> {
         let (_, revision) = saved(&self.watch.statuses());
         self.figures.backup_sites = sites.saturating_sub(1);
         self.say(&format!(
-            "{sites} sites hold a full snapshot and changes up to revision {revision}; nobody has configured that"
+            "{sites} sites hold a full snapshot and incremental backups up to revision {revision}, without any configuration"
         ));
         Ok(())
     }
 
-    /// How many sites hold a full snapshot and changes after it.
+    /// The number of sites that hold a full snapshot and later incremental backups.
     async fn holders(&self) -> Option<usize> {
         let client = Client::new(self.stage.mesh.sites.first()?.socket());
         let view = client.view(mesh::NAMESPACE, FEDERATION).await.ok()??.view?;
         Some(told(&view).filter(|(_, copies)| copies.chain.is_some() && copies.last > copies.full).count())
     }
 
-    /// A client of the member of a site that answers.
+    /// A client of the first member of a site that responds.
     async fn client_of(&self, name: &str) -> Result<EtcdClient> {
         let site = self.stage.mesh.site(name)?;
         for ordinal in 0..2 {
@@ -71,7 +71,7 @@ impl Tour<'_> {
         bail!("no member of {name} answers")
     }
 
-    /// Applies a manifest with a voter at each of three sites and more lines, and waits for these in an epoch.
+    /// Applies a manifest with a voter at each of three sites and the lines `more`; waits for these voters in `epoch`.
     async fn three(&self, sites: &[String], more: &str, epoch: Epoch) -> Result<()> {
         let shape: Vec<(&str, usize)> = sites.iter().map(|site| (site.as_str(), 1)).collect();
         let manifest = mesh::with_etcd(mesh::spread(FEDERATION, &shape), self.stage.minor) + more;
@@ -89,12 +89,12 @@ impl Tour<'_> {
         self.watch.until("a voter at each of three sites", SETTLED, there).await.map(drop)
     }
 
-    /// Two disks are lost at once.
+    /// Loses two disks at once, and restores a backup.
     pub(super) async fn disaster(&mut self) -> Result<bool> {
         let sites = self.stage.sites.clone();
         let [first, second, third] = sites.as_slice() else { return Ok(false) };
         self.stage.story.chapter(&format!(
-            "a disaster: the disks of {first} and {second} are lost at once, backups included"
+            "disaster recovery: the disks of {first} and {second} are lost at once, including the backups there"
         ));
         let statuses = self.watch.statuses();
         let old = statuses.values().next().context("no status")?.clone();
@@ -103,12 +103,12 @@ impl Tour<'_> {
 
         let writer = Writer::start(self.home.voters(VOTERS, FAILOVER).await?, self.stage.clock);
         self.calm(&writer, super::CALM).await?;
-        // What is acknowledged now has to be there afterwards, once it is saved.
+        // Everything that is acknowledged by now is backed up first, and must exist after the restore.
         let survivor = self.client_of(third).await?;
         let (promised, revision) =
             (writer.acknowledged(), survivor.status().await?.header.revision.cast_unsigned());
         let all = |now: &Statuses| saved(now) >= (VOTERS, revision);
-        self.watch.until("everything so far to be saved", 2 * SAVED, all).await?;
+        self.watch.until("a backup of everything so far", 2 * SAVED, all).await?;
         for site in [first, second] {
             self.stage.mesh.run.kill_site(site)?;
             for folder in ["federations", "backups"] {
@@ -117,9 +117,7 @@ impl Tour<'_> {
         }
         writer.stop().await;
         let lived = survivor.status().await?.header.revision;
-        self.say(&format!(
-            "nothing is left of them; {third} has seen revision {lived}, and answers no writes"
-        ));
+        self.say(&format!("their data are lost; {third} has data up to revision {lived}, but no quorum"));
 
         let at = self.now();
         let epoch = old.epoch.next();
@@ -127,7 +125,7 @@ impl Tour<'_> {
         self.say(&format!("applied in all sites: {}", restore.trim()));
         let again = async {
             loop {
-                // Only the restored one is so far, and only a majority answers this.
+                // Only the restored etcd has such a high revision, and it answers a barrier only with quorum.
                 if let Ok(restored) = self.client_of(third).await
                     && let Ok(revision) = restored.barrier().await
                     && revision >= BUMP
@@ -140,14 +138,14 @@ impl Tour<'_> {
         let (answered, settled) =
             tokio::join!(tokio::time::timeout(SETTLED, again), self.three(&sites, &restore, epoch));
         settled?;
-        let (answered, recovered) = answered.context("it never answered again")?;
+        let (answered, recovered) = answered.context("the restored etcd did not respond in time")?;
         self.figures.dr_ms = ms(answered.saturating_sub(at));
         self.figures.dr_recovered_revision = recovered;
         self.figures.dr_loss_revisions = lived - recovered;
         let proof = verify(&self.home.voters(VOTERS, FAILOVER).await?, promised).await?;
         self.figures.dr_hash_ok = proof.lost == 0;
         self.say(&format!(
-            "{third} served revision {recovered} again after {} ms: {} revisions are lost, and {} of {promised} writes that were saved",
+            "{third} served revision {recovered} again after {} ms; lost: {} revisions, and {} of {promised} writes that were backed up",
             self.figures.dr_ms, self.figures.dr_loss_revisions, proof.lost
         ));
         self.say(&format!("HashKV {:08x} on all three voters", proof.hash));

@@ -1,4 +1,4 @@
-//! The last part of the tour: a site is exchanged for another one, then everything moves, while the writer goes on.
+//! Moves while a client writes: a site is replaced by another one, then everything moves to two other sites.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use crate::demo::process::Kind;
 use crate::demo::watch::settled_as;
 use crate::demo::{FEDERATION, writer};
 
-/// How long a site that was left may need to put its data aside.
+/// Time limit for a removed site to archive its data.
 const LEFT: Duration = Duration::from_secs(30);
 
 impl Tour<'_> {
-    /// The second site leaves and the spare one comes.
+    /// Replaces the second site by the spare one.
     pub(super) async fn swap(&mut self) -> Result<()> {
         let [first, leaves, third] = self.sites()?;
         let comes = self.stage.spare.clone();
-        self.stage.story.chapter(&format!("a site is exchanged: {leaves} leaves, {comes} comes"));
+        self.stage.story.chapter(&format!("a site is replaced: {leaves} by {comes}"));
         self.calm(&self.application.writer, CALM).await?;
         let at = self.now();
         self.shape(&[(&first, 1), (&third, 1), (&comes, 1)]).await?;
@@ -30,7 +30,7 @@ impl Tour<'_> {
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.planned("swap", gap);
         self.say(&format!(
-            "three settled voters, and {leaves} has put its data aside, {took} ms after the manifest was applied; longest gap {}",
+            "three settled voters, and the data of {leaves} archived, {took} ms after the manifest was applied; longest gap {}",
             self.gap(gap)
         ));
         self.show_members();
@@ -80,8 +80,8 @@ impl Tour<'_> {
         self.stage.sites.clone().try_into().ok().context("the tour needs three sites")
     }
 
-    /// Applies a manifest with so many voters at each of these sites in all sites and waits until it is as it says; returns
-    /// for how long there were as many old voters as new ones, as all of them moved.
+    /// Applies a manifest with a number of voters for each of these sites, and waits until the members match it.
+    /// Returns how long there were six voters, if all three moved.
     async fn shape(&self, shape: &[(&str, usize)]) -> Result<Duration> {
         let manifest = mesh::with_etcd(mesh::spread(FEDERATION, shape), self.stage.minor);
         self.stage.mesh.sites.iter().try_for_each(|site| site.apply(FEDERATION, &manifest))?;
@@ -97,12 +97,12 @@ impl Tour<'_> {
             settled_as(statuses, shape)
         };
         self.watch.until(&format!("settled voters: {}", words.join(", ")), SETTLED, good).await?;
-        // A put that was lost on the way shows only when its deadline is over.
+        // A put that was dropped shows up as a gap only after its deadline.
         self.acknowledged(&self.application.writer, self.now() + writer::DEADLINE, super::FAILOVER).await?;
         Ok(ended.get().zip(begun.get()).map(|(ended, begun)| ended.saturating_sub(begun)).unwrap_or_default())
     }
 
-    /// Waits until a site that is no longer wanted runs no etcd and has put the data aside.
+    /// Waits until a removed site runs no etcd and has archived its data.
     async fn left(&self, name: &str) -> Result<()> {
         let site = self.stage.mesh.site(name)?;
         let begun = self.now();
@@ -123,7 +123,7 @@ impl Tour<'_> {
         }
     }
 
-    /// What the status says of two sites (safety.md 2.5).
+    /// Prints the condition `QuorumAtRisk`, which every layout over two sites has (docs/design/rules.md).
     fn say_risk(&self) {
         let statuses = self.watch.statuses();
         let mut conditions = statuses.values().flat_map(|status| &status.conditions);
@@ -133,13 +133,13 @@ impl Tour<'_> {
     }
 }
 
-/// How many data directories of a site are in use: not yet in the archive of their member.
+/// The number of data directories of a site that are in use, so not in the archive yet.
 fn data_directories(site: &Site) -> Result<usize> {
     let members = site.member(FEDERATION, "");
     let slots = match std::fs::read_dir(&members) {
         Ok(slots) => slots,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(0),
-        Err(error) => return Err(error).with_context(|| format!("cannot look into {}", members.display())),
+        Err(error) => return Err(error).with_context(|| format!("cannot read {}", members.display())),
     };
     Ok(slots.flatten().filter(|slot| slot.path().join("data").exists()).count())
 }

@@ -5,7 +5,7 @@ use crate::intent::Change;
 use crate::membership::scenario::Story;
 use std::sync::Arc;
 
-/// What is done first in a story, in words, after a change of what was seen.
+/// The first step or reason in a story, as text, after a change to the view.
 fn first(facts: &str, change: impl FnOnce(&mut View)) -> String {
     let story = Story::read(facts);
     let (mut view, wish) = (story.view(), story.wish());
@@ -22,7 +22,7 @@ fn told<'a>(view: &'a mut View, site: &str) -> &'a mut SiteObservation {
     Arc::make_mut(site.observation.as_mut().unwrap())
 }
 
-/// The last change that the own record tells of.
+/// Sets the last change in the local record.
 fn changed(view: &mut View, kind: IntentKind, operation: OperationKind, new: Option<u64>) {
     let operation = Operation { kind: operation, source: None, new: new.map(MemberId) };
     let me = view.me.to_string();
@@ -70,7 +70,7 @@ fn the_dead_wait_for_a_promotion_that_is_possible() {
     let four =
         "wish a b c d e\nmember 1 a leader\nmember 2 b\nmember 3 c\nmember 4 d dead\nmember 5 e learner";
     assert_eq!(first(four, |_| {}), "Promote 5 ScaleUp/5");
-    // Of two dead ones the one goes first that nobody wants.
+    // Of two dead voters the one without a desired slot is removed first.
     let two = "wish a b c d\nmember 1 a leader\nmember 2 x dead\nmember 3 b dead\nmember 4 c\nmember 5 d";
     assert_eq!(first(two, |_| {}), "Remove 2 ReplaceDead/2");
 }
@@ -173,7 +173,7 @@ fn nobody_joins_where_it_is_not_trusted_or_was_just_dropped() {
     assert_eq!(first(two, strange), "PeerRootsUnread");
     let north = Slot { site: SiteName::new("north").unwrap(), ..Story::read(two).wish().slots.remove(0) };
     assert_eq!(first(two, |view| view.backing_off = vec![(north, 500)]), "TooSoon");
-    // It is foreseen that this is mended, and what is waited for.
+    // The plan foresees that this is resolved, and names what it waits for.
     let story = Story::read(two);
     let (mut view, wish) = (story.view(), story.wish());
     strange(&mut view);
@@ -193,7 +193,7 @@ fn a_plan_goes_on_to_the_end() {
         assert_eq!(end, Decision::Done);
         steps.iter().map(|planned| planned.step.kind.name()).collect::<Vec<_>>().join(" ")
     };
-    // Its successor has another history, though perhaps the same number.
+    // The next member may get the same id, but its data are compared anew.
     let different = planned(&format!("{THREE} learner different\noffer north"), &[]);
     assert_eq!(different, "RemoveLearner AddLearner Promote");
     assert_eq!(planned(THREE, &[2, 3]), "UpdateUrl UpdateUrl");

@@ -1,4 +1,4 @@
-//! What the planner never brings up in this form, asked of each rule alone: a step that is good but for one thing.
+//! Steps that the planner never proposes in this form, judged by each rule alone: good except for one thing.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ const OPERATION: Operation = Operation { kind: OperationKind::ScaleUp, source: N
 
 type Rule = fn(Proposed<'_>) -> Verdict;
 
-/// What a rule says of a step in a good world after a change of that world.
+/// The verdict of a rule on a step in a good world after a change to that world.
 fn verdict(rule: Rule, kind: &StepKind, change: impl FnOnce(&mut View, &mut Wish)) -> Result<(), Code> {
     let story =
         Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner");
@@ -89,7 +89,7 @@ fn a_learner_with_a_wrong_url_is_added_again_and_never_updated() {
     assert_eq!([said(false), said(true)], [Ok(()), Err(Code::UpdateOfLearner)]);
 }
 
-/// What the rules say of a step in a story.
+/// The verdict of a rule on a step in a story.
 fn judged(facts: &str, kind: &StepKind, operation: OperationKind, rule: Rule) -> Verdict {
     let story = Story::read(facts);
     let (view, wish) = (story.view(), story.wish());

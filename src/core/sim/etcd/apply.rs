@@ -1,4 +1,4 @@
-//! What becomes of data and membership when an entry is applied.
+//! How an entry changes data and membership when it is applied.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ impl Cluster {
                 return;
             };
             if node.applied == 0 {
-                // The first entries of a real log name the first members; here they are known without entries.
+                // The first entries of a real log name the initial members; here they are known without entries.
                 let birth = Arc::clone(&self.birth);
                 if let Some(node) = self.nodes.get_mut(at) {
                     node.conf = birth;
@@ -30,8 +30,8 @@ impl Cluster {
         }
     }
 
-    /// etcd does not check the URL of an update. With a path in it every member but the updated one ends when it applies it, and again
-    /// at each start.
+    /// Whether a member exits because of an entry. etcd does not check the URL in an update: with a path in it, every
+    /// member but the updated one exits when it applies the update, and again at each start.
     fn ends(&self, at: At, number: u32) -> bool {
         let Some(Entry::Update(id, url)) = self.entries.get(number as usize).map(|logged| &logged.entry)
         else {
@@ -101,7 +101,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What an entry makes of a membership: the same checks in the same order as etcd's when it applies one.
+    /// The membership after an entry, with the same checks in the same order as when etcd applies one.
     pub(super) fn change(&self, before: &Conf, entry: &Entry) -> Result<Conf, Refusal> {
         let mut members: Vec<(At, ListedMember)> =
             before.list.iter().filter_map(|m| Some((self.find(m.id)?, m.clone()))).collect();
@@ -169,7 +169,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A log was cut below what had been applied: apply again what is left, as a restart does.
+    /// The log was cut below the applied index: what is left is applied again, as after a restart.
     pub(super) fn rewind(&mut self, at: At) {
         let Some(node) = self.nodes.get_mut(at) else {
             return;

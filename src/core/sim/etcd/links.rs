@@ -1,9 +1,9 @@
-//! Who reaches whom, and since when a server counts a peer as connected.
+//! Which members reach each other, and since when a server counts a peer as connected.
 
 use super::{At, BLACKHOLE_MS, Cluster, HEALTH_MS, INACTIVE};
 
 impl Cluster {
-    /// Cuts or mends the way from one site to another.
+    /// Cuts or restores the link from one site to another.
     pub fn set_link(&mut self, from: usize, to: usize, up: bool) {
         if let Some(bits) = self.cut.get_mut(from) {
             if up {
@@ -15,7 +15,7 @@ impl Cluster {
         self.refresh_links();
     }
 
-    /// Whether what member a sends arrives at member b.
+    /// Whether messages of member a arrive at member b.
     pub fn reaches(&self, a: At, b: At) -> bool {
         let (Some(from), Some(to)) = (self.nodes.get(a), self.nodes.get(b)) else {
             return false;
@@ -30,7 +30,7 @@ impl Cluster {
         a == b || (self.reaches(a, b) && self.reaches(b, a))
     }
 
-    /// Brings the transports up to date after processes, links or lists changed.
+    /// Updates the transports after processes, links or lists have changed.
     pub(super) fn refresh_links(&mut self) {
         let (count, now) = (self.nodes.len(), self.now);
         for a in 0..count {

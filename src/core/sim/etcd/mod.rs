@@ -1,7 +1,7 @@
-//! A model of one etcd cluster: logs, votes, membership and the refusals of the real one, on virtual time.
+//! A model of one etcd cluster on virtual time: logs, votes, membership and refusals (docs/design/etcd.md).
 //!
-//! What it leaves out: log compaction and snapshots (a log is never cut), leases, authentication, TLS. The contract test
-//! in `e2e` holds it against real etcd processes.
+//! It has no log compaction and no snapshots (a log is never cut), leases, authentication or TLS. The contract test in
+//! `e2e` compares it with real etcd processes.
 
 mod apply;
 mod links;
@@ -21,16 +21,16 @@ use crate::id::{ClusterId, MemberId, PeerUrl};
 pub use rpc::{Answer, Refusal, Request, Ticket};
 pub use truth::Loss;
 
-/// etcd's `HealthInterval`: a peer counts as connected only after so long (etcd-facts 5).
+/// etcd's `HealthInterval`: a peer counts as connected only after this time.
 pub const HEALTH_MS: u64 = 5_000;
-/// A blackholed stream stays "active" for at least so long (etcd-facts 4, measured 25 s and more).
+/// A blackholed stream stays "active" for at least this time (measured: 25 s and more).
 pub const BLACKHOLE_MS: u64 = 25_000;
-/// A removed member stops itself after about a second (etcd-facts 2).
+/// A removed member stops itself after about a second.
 pub const REMOVED_STOPS_MS: u64 = 1_000;
-/// A URL freed and added again gets another id only in another second (etcd-facts 2).
+/// A URL that is freed and added again gets another id only in another second.
 pub const ID_SALT_MS: u64 = 1_000;
 
-/// Number of a member within the model; members are never forgotten, so it stays valid.
+/// Index of a member within the model. It stays valid, since members are never deleted.
 pub type At = usize;
 
 /// What a log entry does.
@@ -44,7 +44,7 @@ pub enum Entry {
     Publish(At),
     /// Adds a member.
     Add {
-        /// Who.
+        /// The member.
         at: At,
         /// As a learner.
         learner: bool,
@@ -57,7 +57,7 @@ pub enum Entry {
     Update(MemberId, PeerUrl),
 }
 
-/// What an entry makes of a membership.
+/// The membership after an entry, or why etcd refuses it.
 type Change = Result<Arc<Conf>, Refusal>;
 
 #[derive(Debug, Clone)]
@@ -65,16 +65,16 @@ struct Logged {
     term: u64,
     entry: Entry,
     ticket: Option<(At, Ticket)>,
-    /// What the membership is after it, kept so that every member that applies it shares one value.
+    /// The membership before and after it, kept so that all members that apply it share one value.
     after: Option<(Arc<Conf>, Change)>,
 }
 
 /// The membership as one member has applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conf {
-    /// Members with their numbers, in the order of their ids.
+    /// Indexes of the members in the order of their ids, and whether they are learners.
     pub members: Vec<(At, bool)>,
-    /// Numbers of removed members.
+    /// Ids of removed members.
     pub gone: BTreeSet<MemberId>,
     /// The list as clients see it.
     pub list: MemberList,
@@ -96,7 +96,7 @@ impl Conf {
         Self { members: pairs, gone, list, voters, all }
     }
 
-    /// Numbers of the voters.
+    /// Indexes of the voters.
     pub fn voters(&self) -> impl Iterator<Item = At> + Clone + '_ {
         self.members.iter().filter(|(_, learner)| !learner).map(|(at, _)| *at)
     }
@@ -133,15 +133,15 @@ pub struct Node {
     pub running: bool,
     /// It was started at least once.
     pub started: bool,
-    /// Its directory is there and not emptied.
+    /// Its directory exists and was not emptied.
     pub disk: bool,
     /// Its directory was emptied or replaced by an older copy.
     pub behind: bool,
-    /// It was started like that under its old id: writes may be lost.
+    /// It was started again in that state under its old id: writes may be lost.
     pub amnesia: bool,
     /// Its data differ from what the log says (a fault of the storage).
     pub corrupt: bool,
-    /// Entries that it takes in one round; a slow member has few.
+    /// Entries that it accepts in one round; a slow member accepts few.
     pub intake: usize,
     /// It does not fsync at the moment.
     pub slow_disk: bool,
@@ -165,7 +165,7 @@ pub struct Node {
     stops_at: Option<u64>,
 }
 
-/// A proposal on its way.
+/// A delayed proposal.
 #[derive(Debug, Clone)]
 struct Late {
     due: u64,
@@ -200,7 +200,7 @@ impl Node {
         self.applied
     }
 
-    /// The last index of its log that a crash would not take away.
+    /// The last index of its log that would survive a crash.
     pub const fn durable(&self) -> usize {
         self.durable
     }
@@ -210,7 +210,7 @@ impl Node {
         self.revision
     }
 
-    /// The member that it believes to lead.
+    /// The member that it considers the leader.
     pub const fn leader(&self) -> Option<At> {
         self.leader
     }
@@ -226,7 +226,7 @@ impl Node {
     }
 }
 
-/// One etcd cluster with everything that ever happened to it.
+/// One etcd cluster with its whole history.
 #[derive(Debug, Clone)]
 pub struct Cluster {
     /// The id.
@@ -237,7 +237,7 @@ pub struct Cluster {
     pub max_learners: usize,
     /// Election timeout, ms.
     pub election_ms: u64,
-    /// Members whose NOSPACE alarm is active.
+    /// Whether a NOSPACE alarm is active.
     pub no_space: bool,
     token: u64,
     entries: Vec<Logged>,
@@ -247,7 +247,7 @@ pub struct Cluster {
     rng: Rng,
     answers: Vec<Option<Answer>>,
     late: Vec<Late>,
-    /// The membership before any entry of the log.
+    /// The membership before the first entry of the log.
     birth: Arc<Conf>,
     nobody: Arc<Conf>,
     transfers: Vec<(u64, At, At, Ticket)>,
@@ -256,7 +256,7 @@ pub struct Cluster {
     losses: Vec<Loss>,
 }
 
-/// FNV-1a, for ids: no claim to strength, only to be the same on every machine.
+/// FNV-1a, for ids: it need not be secure, only the same on every machine.
 fn hash(parts: &[&[u8]]) -> u64 {
     let mut h = 0xcbf2_9ce4_8422_2325_u64;
     for byte in parts.iter().copied().flatten() {
@@ -272,7 +272,7 @@ impl Cluster {
         Self::born(token, vec![(url, name, site)], now, rng)
     }
 
-    /// A new cluster of some voters. The ids follow from URLs and token alone, so the same gives the same cluster.
+    /// A new cluster of some voters. The ids depend only on URLs and token, so the same input gives the same cluster.
     pub fn born(token: &str, members: Vec<(PeerUrl, SmolStr, usize)>, now: u64, rng: Rng) -> Self {
         let token = hash(&[token.as_bytes()]);
         let id = |url: &PeerUrl| MemberId(hash(&[url.0.as_bytes(), &token.to_be_bytes()]));
@@ -355,12 +355,12 @@ impl Cluster {
         self.now
     }
 
-    /// The number of a member id.
+    /// The index of a member id.
     pub fn find(&self, id: MemberId) -> Option<At> {
         self.nodes.iter().position(|node| node.id == id)
     }
 
-    /// Starts a member's process on what its directory holds.
+    /// Starts a member's process on its present directory.
     pub fn start(&mut self, at: At) {
         let now = self.now;
         let patience = self.election_ms + self.rng.below(self.election_ms);
@@ -381,7 +381,7 @@ impl Cluster {
         self.refresh_links();
     }
 
-    /// Stops a process in good order: everything is on disk.
+    /// Stops a process gracefully: everything is on disk.
     pub fn stop(&mut self, at: At) {
         if let Some(node) = self.nodes.get_mut(at) {
             if node.running {
@@ -393,7 +393,7 @@ impl Cluster {
         self.refresh_links();
     }
 
-    /// Kills a process: what was not fsynced is gone.
+    /// Kills a process: writes without fsync are lost.
     pub fn crash(&mut self, at: At) {
         if let Some(node) = self.nodes.get_mut(at) {
             if node.running {
@@ -406,7 +406,7 @@ impl Cluster {
         self.refresh_links();
     }
 
-    /// The directory is emptied, or its volume is gone.
+    /// Empties the directory, as the loss of its volume does.
     pub fn wipe(&mut self, at: At) {
         self.crash(at);
         if let Some(node) = self.nodes.get_mut(at) {

@@ -1,4 +1,4 @@
-//! Logs, votes, replication and what becomes of the membership when an entry is applied.
+//! Logs, votes, replication and leadership transfers.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::{Answer, At, Cluster, Entry, Logged, Node, Ticket};
 use crate::membership::quorum::quorum;
 
 impl Node {
-    /// Cuts the log; what was applied from it is applied again by [`Cluster::rewind`].
+    /// Cuts the log. [`Cluster::rewind`] then applies what is left.
     pub(super) fn forget_from(&mut self, keep: usize) {
         self.log.truncate(keep);
         self.durable = self.log.len();
@@ -14,7 +14,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Lets time pass and everything happen that is due: streams end, leaders step down, elections, replication.
+    /// Advances the time and does what is due: removed members stop, leaders step down, elections, replication.
     pub fn advance(&mut self, now: u64) {
         self.now = self.now.max(now);
         self.stop_removed();
@@ -44,7 +44,7 @@ impl Cluster {
         self.nodes.get(at).is_some_and(|n| n.running && n.leader == Some(at))
     }
 
-    /// Check-quorum: a leader that does not reach a majority for an election timeout gives up.
+    /// Check-quorum: a leader that does not reach a majority for an election timeout steps down.
     fn step_down(&mut self) {
         for at in 0..self.nodes.len() {
             if !self.leads(at) {
@@ -74,7 +74,7 @@ impl Cluster {
         reached >= quorum(node.conf.voter_count())
     }
 
-    /// A follower notes that its leader is silent.
+    /// A follower notes since when its leader is unreachable.
     fn miss_leader(&mut self, at: At) {
         let heard = self.nodes.get(at).and_then(|n| n.leader).is_some_and(|leader| {
             let same_term = self.nodes.get(leader).map(|l| l.term) == self.nodes.get(at).map(|n| n.term);
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// A voter that has heard of no leader for its patience campaigns; pre-vote keeps it from disturbing others.
+    /// A voter without a leader for its election timeout campaigns; pre-vote keeps it from disturbing others.
     fn elect(&mut self) {
         let ready = |n: &Node, at: At, now: u64| {
             n.running
@@ -172,8 +172,8 @@ impl Cluster {
         true
     }
 
-    /// Puts an entry at the end of a leader's log. A second unapplied membership change becomes an empty entry without
-    /// a word: its caller waits for ever (etcd-facts 4).
+    /// Appends an entry to a leader's log. A second unapplied membership change silently becomes an empty entry: its
+    /// caller never gets a response.
     pub(super) fn append(&mut self, at: At, entry: Entry, ticket: Option<(At, Ticket)>) -> Option<u32> {
         let conf_change =
             matches!(entry, Entry::Add { .. } | Entry::Promote(_) | Entry::Remove(_) | Entry::Update(..));
@@ -196,7 +196,7 @@ impl Cluster {
         Some(number)
     }
 
-    /// Leaders send what is missing, count what is on disk, and everybody applies what is committed.
+    /// Leaders send missing entries and count what is on disk; then all members apply what is committed.
     pub(super) fn replicate(&mut self) {
         // Twice: a membership change that is applied in the first round may commit more in the second.
         for _ in 0..2 {
@@ -225,7 +225,7 @@ impl Cluster {
             if self.both_ways(leader, *to) {
                 self.send_to(leader, *to);
             } else if self.reaches(leader, *to) {
-                // Heartbeats arrive although the answers get lost: the follower stays quiet.
+                // Heartbeats arrive although the responses are lost: the follower does not campaign.
                 self.heartbeat(leader, *to);
             }
         }
@@ -260,7 +260,7 @@ impl Cluster {
         from.progress.resize(from.progress.len().max(to + 1), 0);
         let known = from.progress.get(to).copied().unwrap_or(0) as usize;
         if known > follower.log.len() {
-            // "tocommit is out of range": the follower lost what it had acknowledged (etcd-facts 2).
+            // "tocommit is out of range": the follower has lost entries that it had acknowledged.
             follower.running = false;
             follower.leader = None;
             self.refresh_links();
@@ -348,7 +348,7 @@ impl Cluster {
         }
     }
 
-    /// Leadership moves to a voter that has everything. With one that does not answer raft gives up after an election
+    /// Moves leadership to a voter with a complete log. If that voter does not respond, raft gives up after an election
     /// timeout, but the call hangs until its caller gives up (measured).
     fn move_leaders(&mut self) {
         let due = std::mem::take(&mut self.transfers);

@@ -1,4 +1,4 @@
-//! The calls, and what a server refuses before it proposes anything (etcd-facts 3 and 5).
+//! The calls, and what a server refuses before it proposes anything.
 
 use smol_str::SmolStr;
 
@@ -7,7 +7,7 @@ use crate::federation::observed::MemberList;
 use crate::id::{MemberId, PeerUrl};
 use crate::membership::quorum::quorum;
 
-/// Number of a call.
+/// Index of a call.
 pub type Ticket = usize;
 
 /// A call.
@@ -36,25 +36,25 @@ pub enum Request {
     Put,
 }
 
-/// How a call ended. A call that is never answered ran into its caller's deadline: its outcome is unknown.
+/// How a call ended. Without a response the caller runs into its deadline: the outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// It happened.
+    /// It was carried out.
     Done,
     /// It was refused, for certain.
     Refused(Refusal),
 }
 
-/// Refusals by message class.
+/// Refusals by kind of message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// The process does not run, or nobody is there.
+    /// The process does not run, or is unreachable.
     Unavailable,
-    /// The id is a member already.
+    /// A member with this id is listed.
     IdExists,
     /// A member with this URL is listed.
     UrlExists,
-    /// The URL is none.
+    /// The URL is not valid.
     BadUrl,
     /// `--max-learners` is reached.
     TooManyLearners,
@@ -70,13 +70,13 @@ pub enum Refusal {
     NotInSync,
     /// The transferee does not vote.
     BadTransferee,
-    /// Asked of a follower.
+    /// The call was sent to a follower.
     NotLeader,
-    /// The transferee did not take over.
+    /// The transferee did not become leader in time.
     TransferTooLong,
     /// The backend is full.
     NoSpace,
-    /// A learner serves next to nothing.
+    /// A learner does not serve this call.
     Learner,
 }
 
@@ -102,7 +102,7 @@ impl Refusal {
         }
     }
 
-    /// The class of a message; the longer of two that match wins.
+    /// The refusal that a message is about; the longer of two that match wins.
     pub fn of_message(text: &str) -> Option<Self> {
         const ALL: [Refusal; 14] = [
             Refusal::IdExists,
@@ -125,8 +125,8 @@ impl Refusal {
 }
 
 impl Cluster {
-    /// Makes a call to one member, whose caller gives up after `deadline_ms`. `late_ms` holds the proposal back on its
-    /// way: it may arrive after the caller has given up, and in another term.
+    /// Calls one member; the caller gives up after `deadline_ms`. `late_ms` delays the proposal: it may arrive after
+    /// the caller has given up, and in another term.
     pub fn call(&mut self, at: At, request: &Request, deadline_ms: u64, late_ms: u64) -> Ticket {
         let gives_up = self.now + deadline_ms;
         let ticket = self.answers.len();
@@ -153,7 +153,7 @@ impl Cluster {
         ticket
     }
 
-    /// The answer to a call, if there is one.
+    /// The response to a call, if there is one.
     pub fn peek(&self, ticket: Ticket) -> Option<Answer> {
         self.answers.get(ticket).copied().flatten()
     }
@@ -164,8 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Brings a proposal to the leader that the member follows now. Without a leader it waits in the member until its
-    /// caller gives up; with one that cannot be reached it is lost.
+    /// Forwards a proposal to the leader that the member follows now. Without a leader it waits in the member until its
+    /// caller gives up; with an unreachable one it is lost.
     pub(super) fn forward(&mut self, at: At, entry: Entry, ticket: Ticket, gives_up: u64) {
         let Some(node) = self.nodes.get(at).filter(|n| n.running) else {
             return;
@@ -206,7 +206,7 @@ impl Cluster {
                 self.may_add(at, *learner)?;
                 let id = self.salted_id(url);
                 if self.nodes.len() >= 32 {
-                    return Err(Refusal::Unavailable); // one bit per member; no history comes near
+                    return Err(Refusal::Unavailable); // one bit per member; no history gets near this limit
                 }
                 let nobody = std::sync::Arc::clone(&self.nobody);
                 let new = self.push_node(id, name.clone(), url.clone(), *site, nobody);
@@ -238,7 +238,7 @@ impl Cluster {
         }
     }
 
-    /// Ids of added members are salted with the time in whole seconds (etcd-facts 2).
+    /// Ids of added members depend on the time in whole seconds.
     fn salted_id(&self, url: &PeerUrl) -> MemberId {
         let second = self.now / ID_SALT_MS;
         MemberId(hash(&[url.0.as_bytes(), &self.token.to_be_bytes(), &second.to_be_bytes()]))
@@ -258,7 +258,7 @@ impl Cluster {
         if !learner && !first_growth && started < quorum(voters + 1) {
             return Err(Refusal::NotEnoughStarted);
         }
-        // From 3.5.30 and 3.6.11 on: enough for the next larger cluster.
+        // From 3.5.30 and 3.6.11 on: enough voters for the next larger cluster must be connected.
         if voters > 1 && self.connected(at) < voters.div_ceil(2) + 1 {
             return Err(Refusal::Unhealthy);
         }
@@ -287,7 +287,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// No liveness check: a killed learner is promoted (etcd-facts 5). Followers forward the call.
+    /// etcd does not check whether the learner is alive: a killed one is promoted. Followers forward the call.
     fn may_promote(&self, at: At, id: MemberId) -> Result<(), Refusal> {
         let leader = self.nodes.get(at).and_then(|n| n.leader).unwrap_or(at);
         let Some(node) = self.nodes.get(leader) else {

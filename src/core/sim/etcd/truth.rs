@@ -1,8 +1,8 @@
-//! What really happened: which acknowledged writes are lost, and when.
+//! Which acknowledged writes are really lost, and when.
 
 use super::{Answer, At, Cluster, Entry};
 
-/// An acknowledged write that no future majority can bring back.
+/// An acknowledged write that no future majority can restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     /// A leader was elected whose log lacks it.
@@ -12,14 +12,14 @@ pub enum Loss {
         /// Index of the write.
         index: usize,
     },
-    /// No directory of any listed voter holds it any more.
+    /// No listed voter has it in its directory any more.
     NoHolder {
         /// Index of the write.
         index: usize,
     },
     /// A committed entry was replaced by another one.
     Rewritten {
-        /// Where.
+        /// The member.
         at: At,
         /// Index.
         index: usize,
@@ -27,7 +27,7 @@ pub enum Loss {
 }
 
 impl Cluster {
-    /// The losses seen so far; empty in a world that follows the rules.
+    /// The losses so far; none as long as the rules are followed.
     pub fn losses(&self) -> &[Loss] {
         &self.losses
     }
@@ -37,7 +37,7 @@ impl Cluster {
         self.acknowledged.len()
     }
 
-    /// Acknowledged writes follow each other in one log, so the last one stands for all.
+    /// Checks a new leader. Acknowledged writes follow each other in one log, so the last one stands for all.
     pub(super) fn note_election(&mut self, leader: At) {
         let Some(last) = self.acknowledged.last() else {
             return;
@@ -49,7 +49,7 @@ impl Cluster {
         }
     }
 
-    /// Two members must never disagree about what is committed.
+    /// Checks that members agree about what is committed.
     pub(super) fn note_commit(&mut self, leader: At) {
         let Some(node) = self.nodes.get(leader) else {
             return;
@@ -64,7 +64,7 @@ impl Cluster {
         }
     }
 
-    /// After a directory was lost: is there a listed voter left that holds the last acknowledged write?
+    /// Checks, after a directory was lost, whether a listed voter still has the last acknowledged write.
     pub(super) fn note_holders(&mut self) {
         let Some(last) = self.acknowledged.last().copied() else {
             return;
@@ -80,7 +80,7 @@ impl Cluster {
         }
     }
 
-    /// Answers writes whose entry is applied at the member that took them; only these count as acknowledged.
+    /// Records a write as acknowledged once its entry is applied at the member that received the call.
     pub(super) fn settle_puts(&mut self) {
         let mut waiting = std::mem::take(&mut self.awaited_puts);
         waiting.retain(|(ticket, number)| {
@@ -94,7 +94,7 @@ impl Cluster {
         self.awaited_puts.sort_unstable_by_key(|(_, number)| *number);
     }
 
-    /// Whether the log of every running voter that leads holds all acknowledged writes.
+    /// Whether the log of every leader with a quorum contains all acknowledged writes.
     pub fn leader_holds_everything(&self) -> bool {
         let Some(last) = self.acknowledged.last() else {
             return true;

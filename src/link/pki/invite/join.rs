@@ -23,8 +23,8 @@ use crate::tls::{crypto, pem};
 
 const EXCHANGE: Duration = Duration::from_secs(10);
 
-/// Accepts a token: checks who is there, proves the secret, and begins to trust the site that invited. Returns the card
-/// of that site.
+/// Accepts a token: verifies the agent that answers, proves the secret, and trusts the site that invited. Returns the
+/// card of that site.
 pub async fn accept(token: &Token, local: &LocalSite) -> Result<SiteCard, Error> {
     token.check_time(Clock::unix_seconds())?;
     if token.site == local.pki.site() {
@@ -54,12 +54,12 @@ pub(super) async fn connect(
     let mut config = crypto::client(verifier)?.with_no_client_auth();
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
-    // Never looked at: the root and the URI name decide.
+    // Not checked: the root and the URI name decide.
     let name = ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into());
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(refusal)
 }
 
-/// Our own refusal of the certificate, out of its wrappings.
+/// Extracts the local reason for rejecting the certificate from the TLS error.
 fn refusal(error: std::io::Error) -> Error {
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
         return Error::Io(error);
@@ -100,7 +100,7 @@ where
             return Err(error);
         }
     }
-    // Without this answer we trust them and they may not trust us; a new invitation puts that right.
+    // If this answer is lost, only this site trusts the other one; a new invitation repairs that.
     let () = receive(&mut stream).await?;
     Ok(card)
 }
@@ -119,7 +119,7 @@ fn check(card: &SiteCard, token: &Token, local: &LocalSite) -> Result<(), Error>
     }
 }
 
-/// Believes the agent of the site in the token, below the root in the token.
+/// Trusts only the agent of the site in the token, with the root in the token.
 #[derive(Debug)]
 struct PromisedRoot {
     sha256: String,

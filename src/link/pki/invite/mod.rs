@@ -1,8 +1,8 @@
-//! First contact of two sites: one shows a token once, the other accepts it.
+//! First contact of two sites: one displays a token once, the other accepts it.
 //!
-//! The token names the root of the inviting agent, so the joiner knows whom it reached. Both then prove that they hold
-//! the secret of the token by an HMAC over the TLS exporter: an answer is good for that one TLS session only, so a
-//! relay that ends TLS itself cannot pass it on. After that each side sends its root certificates; keys stay at home.
+//! The token contains the hash of the inviting agent's root, so the joiner can verify that agent. Both sides then prove
+//! by an HMAC over the TLS exporter that they have the token's secret: a proof is valid for that TLS session only, so a
+//! relay that terminates TLS cannot forward it. Then each side sends its root certificates; keys stay at their site.
 
 mod join;
 mod server;
@@ -20,24 +20,27 @@ pub use wire::SiteCard;
 use super::{SitePki, TrustFolder};
 use crate::identity;
 
-/// The longest life of a token.
+/// The longest validity of a token.
 pub const MAX_LIFE: Duration = Duration::from_mins(15);
 
-/// Why an invitation came to nothing.
+/// Why an invitation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Not a token.
     #[error("this is not a join token ({0}); copy the whole line that `quorate mesh invite` printed")]
     Token(&'static str),
-    /// Too old.
+    /// Another site has used the token.
+    #[error("the token was used already; ask for a new one")]
+    Used,
+    /// The token has expired.
     #[error("the token expired {0} s ago; ask for a new one")]
     Expired(u64),
-    /// A token for us from ourselves.
+    /// The token was created by the local site.
     #[error(
         "the token was made by site {0}, which is this site; run `quorate mesh accept` at the other site"
     )]
     OwnToken(String),
-    /// The other site has our name.
+    /// The other site has the name of the local one.
     #[error(
         "the other side claims to be site {0}, which is the name of this site; every site needs a name of its own"
     )]
@@ -50,51 +53,53 @@ pub enum Error {
         /// The site that answered.
         found: String,
     },
-    /// Two meshes.
+    /// The sites belong to different meshes.
     #[error(
         "the other side belongs to mesh {found}, this site to {own}; both sides must be configured with one mesh id"
     )]
     OtherMesh {
-        /// Our mesh.
+        /// The local mesh.
         own: String,
-        /// Theirs.
+        /// The mesh of the other site.
         found: String,
     },
-    /// Two trust domains.
+    /// The sites have different trust domains.
     #[error(
         "the other side uses trust domain {found}, this site {own}; both sides must be configured with the same"
     )]
     OtherTrustDomain {
-        /// Our trust domain.
+        /// The local trust domain.
         own: String,
-        /// Theirs.
+        /// The trust domain of the other site.
         found: String,
     },
     /// Another root than the token names.
     #[error(
-        "the agent that answered does not have the root that the token names; somebody may be in between, or the token is of an older installation"
+        "the agent that answered does not have the root that the token names; the token is of an older installation, \
+         or the connection is being intercepted"
     )]
     OtherRoot,
     /// The other side does not hold the secret of this session.
     #[error(
-        "the other side could not prove that it holds the secret of the token; the token is wrong, or somebody is in between"
+        "the other side could not prove that it holds the secret of the token; the token is wrong, or the connection \
+         is being intercepted"
     )]
     Proof,
-    /// The other side refused us.
+    /// The other side refused.
     #[error("the other side refused: {0}")]
     RefusedByPeer(String),
-    /// Nobody accepted in time.
-    #[error("nobody accepted the invitation before it expired")]
+    /// The invitation expired.
+    #[error("the invitation expired before it was accepted")]
     NotAccepted,
     /// Too many bad attempts.
     #[error("{0} attempts with a wrong token; the invitation is withdrawn, make a new one")]
     TooManyAttempts(usize),
-    /// Nobody there.
-    #[error("cannot reach {endpoint}: the invitation is over or was used, or the address is wrong")]
+    /// The inviting site is unreachable.
+    #[error("cannot reach {endpoint}: the invitation has expired or was used, or the address is wrong")]
     Unreachable {
         /// The endpoint in the token.
         endpoint: String,
-        /// What the operating system said.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -104,34 +109,34 @@ pub enum Error {
     /// The connection broke.
     #[error("the connection broke")]
     Io(#[from] io::Error),
-    /// Something that is no message of ours.
+    /// The message cannot be parsed.
     #[error("the other side sent something unreadable")]
     Message(#[source] serde_json::Error),
-    /// A longer message than any of ours.
+    /// The message is longer than any valid one.
     #[error("the other side sent a message of {0} bytes")]
     TooLong(usize),
-    /// A name that is none.
+    /// A name is invalid.
     #[error(transparent)]
     Name(#[from] identity::Error),
-    /// The trust folder or our own certificates.
+    /// The trust folder or the local certificates cannot be used.
     #[error(transparent)]
     Pki(#[from] super::Error),
     /// TLS could not be set up.
     #[error("cannot set up TLS")]
     Tls(#[from] rustls::Error),
-    /// No randomness.
+    /// The system has no randomness.
     #[error("the system gives no random numbers")]
     Random,
 }
 
-/// What this site brings along.
+/// The local site, as an invitation needs it.
 #[derive(Debug, Clone)]
 pub struct LocalSite {
-    /// Our certificates.
+    /// Its certificates.
     pub pki: SitePki,
-    /// Our mesh.
+    /// Its mesh.
     pub mesh: String,
-    /// Where our agent listens (host:port), for the other side's configuration.
+    /// Where its agent listens (host:port), for the configuration of the other side.
     pub agent_endpoint: String,
 }
 

@@ -1,4 +1,4 @@
-//! The side that invites: waits on one address until one joiner has proved itself.
+//! The side that invites: listens on one address until one joiner has proved the secret.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,12 +17,12 @@ use crate::durable::sha256_hex;
 use crate::pki::Root;
 use crate::tls::{crypto, pem};
 
-/// One exchange may take this long; more is a stranger who only holds the connection.
+/// The time limit for one exchange, so that clients without the secret cannot hold connections.
 const EXCHANGE: Duration = Duration::from_secs(10);
-/// Connections at once, and bad attempts before the invitation is withdrawn.
+/// Concurrent connections, and failed proofs before the invitation is withdrawn.
 const ATTEMPTS: usize = 16;
 
-/// An invitation that was not accepted yet. It can be waited for once.
+/// An invitation that is not accepted yet. It can be used once.
 #[derive(Debug)]
 pub struct Invitation {
     local: LocalSite,
@@ -30,7 +30,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Makes a token that points to `endpoint` (host:port) and lives for `life`, at most 15 minutes.
+    /// Creates a token that points to `endpoint` (host:port) and is valid for `life`, at most 15 minutes.
     pub fn new(local: LocalSite, endpoint: &str, life: Duration) -> Result<Self, Error> {
         let path = local.pki.root_path(Root::Agent);
         let text = pem::read(&path).map_err(super::super::Error::from)?;
@@ -49,14 +49,14 @@ impl Invitation {
         Ok(Self { local, token })
     }
 
-    /// The token; show its text once.
+    /// The token; display its text once.
     pub fn token(&self) -> &Token {
         &self.token
     }
 }
 
-/// Waits until one joiner is accepted, and begins to trust it. Afterwards, or when the token expires, nobody listens
-/// any more. Returns the card of the other site.
+/// Waits until one joiner is accepted, and trusts it. Afterwards, or when the token expires, the listener is closed.
+/// Returns the card of the other site.
 pub async fn invite(listener: TcpListener, invitation: Invitation) -> Result<SiteCard, Error> {
     let left = invitation.token.check_time(Clock::unix_seconds())?;
     let host =
@@ -77,10 +77,10 @@ pub async fn invite(listener: TcpListener, invitation: Invitation) -> Result<Sit
                 }
                 Some(Ok((source, admitted, result))) = exchanges.join_next() => match result {
                     Ok(card) => return Ok(card),
-                    // The joiner was the right one; what is wrong has to be put right by a person.
+                    // The joiner has proved the secret, so an operator has to fix this error.
                     Err(error) if admitted => return Err(error),
                     Err(error) => {
-                        tracing::warn!(%source, %error, "somebody tried to accept the invitation");
+                        tracing::warn!(%source, %error, "failed attempt to accept the invitation");
                         failures += usize::from(matches!(error, Error::Proof));
                         if failures >= ATTEMPTS {
                             return Err(Error::TooManyAttempts(failures));
@@ -110,9 +110,9 @@ impl Host {
             .check(&token.secret, Prover::Joiner, &proof)
             .and_then(|()| token.check_time(Clock::unix_seconds()).map(drop))
             .and_then(|()| {
-                // From here on nobody else can use it.
+                // From here on no other joiner can use it.
                 let first = !self.used.swap(true, Ordering::SeqCst);
-                if first { Ok(()) } else { Err(Error::Token("it was used already")) }
+                if first { Ok(()) } else { Err(Error::Used) }
             });
         if let Err(error) = proven {
             send(&mut stream, Message::<Proof>::Refused(error.to_string())).await?;
@@ -127,7 +127,7 @@ impl Host {
             return Err(error);
         }
         send(&mut stream, Message::Ok(local.card()?)).await?;
-        // The joiner trusts us now, or has told us why not.
+        // The joiner now trusts this site, or has reported why not.
         let () = receive(&mut stream).await?;
         local.trust().add(&card.site, &card.roots)?;
         send(&mut stream, Message::Ok(())).await?;

@@ -141,7 +141,7 @@ async fn our_own_name_another_mesh_and_another_trust_domain_are_refused() {
     assert!(matches!(accept(&token, &other).await, Err(Error::OtherMesh { .. })));
     waiting.abort();
 
-    // A joiner that does not look: the inviter does.
+    // The inviter checks the card even if the joiner does not.
     for (wrong, part) in [
         (SiteCard { site: "east".into(), ..west.local.card().unwrap() }, "name of this site"),
         (SiteCard { site: "../x".into(), ..west.local.card().unwrap() }, "valid site name"),
@@ -202,16 +202,16 @@ async fn relaying(mallory: &Site, token: &Token) -> (Token, JoinHandle<()>) {
     (relayed, relay)
 }
 
-/// The relay ends TLS on both sides and passes on what it reads.
+/// The relay terminates TLS on both sides and forwards what it reads.
 #[tokio::test]
 async fn a_relay_is_noticed_by_the_proofs_alone() {
     let [east, west, mallory] = ["east", "west", "mallory"].map(site);
     let (token, waiting) = inviting(&east).await;
     let (relayed, relay) = relaying(&mallory, &token).await;
-    // The real joiner does not even begin.
+    // A regular joiner rejects the certificate of the relay.
     let error = accept(&relayed, &west.local).await.unwrap_err();
     assert!(matches!(error, Error::OtherRoot), "{error}");
-    // This one does not look at certificates.
+    // This joiner accepts any certificate.
     let stream = connect(&relayed, Arc::new(Gullible)).await.unwrap();
     let error = exchange(stream, &relayed, &west.local).await.unwrap_err();
     assert!(matches!(&error, Error::RefusedByPeer(why) if why.contains("could not prove")), "{error}");
@@ -230,7 +230,7 @@ fn junk_is_not_a_token() {
     assert!(!format!("{token:?}").contains("secret"));
 }
 
-/// Believes any certificate.
+/// Accepts any certificate.
 #[derive(Debug)]
 struct Gullible;
 

@@ -1,4 +1,4 @@
-//! The text that a person carries from one site to the other.
+//! The join token, which an operator copies from one site to the other.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use crate::identity;
 
 const PREFIX: &str = "quorate1.";
 
-/// A join token. Its text is shown once and stored nowhere.
+/// A join token. Its text is displayed once and stored nowhere.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
@@ -21,20 +21,20 @@ pub struct Token {
     pub mesh: String,
     /// The site that invites.
     pub site: String,
-    /// Where it waits (host:port).
+    /// Where that site listens (host:port).
     pub endpoint: String,
     /// SHA-256 of its agent root (DER), hex.
     pub root_sha256: String,
     #[serde(with = "secret")]
     pub(super) secret: [u8; 32],
-    /// When it ends, in seconds since 1970.
+    /// When it expires, in seconds since 1970.
     pub expires: u64,
 }
 
 impl Token {
     pub(super) fn check_time(&self, now: u64) -> Result<Duration, Error> {
         match self.expires.checked_sub(now) {
-            // A life beyond what anybody may give is a forgery or a clock that is wrong.
+            // A longer validity than any real token has: the token is forged, or a clock is wrong.
             Some(left) if left > MAX_LIFE.as_secs() => {
                 Err(Error::Token("it claims to be valid for too long"))
             }
@@ -56,7 +56,7 @@ impl fmt::Debug for Token {
 }
 
 impl fmt::Display for Token {
-    /// The secret text itself: for the person who asked for it, and for nothing else.
+    /// The secret text itself: only for the operator who requested the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let json = serde_json::to_vec(self).map_err(|_| fmt::Error)?;
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(json))

@@ -1,4 +1,4 @@
-//! What the two sides say to each other: JSON messages with a length before them, and the proofs.
+//! The messages of an invitation: JSON with a length prefix, and the proofs.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::Error;
 use crate::pki::SiteRoots;
 
-/// Longer than any message; a stranger must not make us buffer more.
+/// Longer than any message; an unauthenticated client must not make the process buffer more.
 const LIMIT: usize = 64 * 1024;
 const EXPORTER: &[u8] = b"EXPORTER-quorate-invite-1";
 
-/// Who a site is, as it tells another one.
+/// The description of a site that it sends to another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteCard {
@@ -30,7 +30,7 @@ pub struct SiteCard {
     pub roots: SiteRoots,
 }
 
-/// An answer, or why there is none.
+/// An answer, or the reason of a refusal.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Message<T> {
     Ok(T),
@@ -42,7 +42,7 @@ pub(super) struct Proof {
     hmac: String,
 }
 
-/// Who proves. Different words for each, so that a proof cannot be sent back to its maker.
+/// The side that proves. Each has its own label, so that a proof cannot be sent back to its sender.
 #[derive(Clone, Copy)]
 pub(super) enum Prover {
     Joiner,
@@ -58,7 +58,7 @@ impl Prover {
     }
 }
 
-/// What both ends of one TLS session have in common, and nobody else.
+/// Key material that only the two ends of one TLS session have.
 pub(super) struct Session([u8; 32]);
 
 impl Session {

@@ -1,4 +1,4 @@
-//! What must hold, whatever happens to the processes and the directory.
+//! Guarantees of the supervisor when processes crash, and when the data directory is lost or replaced.
 
 use std::fs;
 use std::future::Future;
@@ -48,7 +48,7 @@ fn lost(report: &MemberReport) -> bool {
     matches!(&report.process, Process::Quarantined(reason) if reason.code == Code::DataLost)
 }
 
-/// Nothing is started for a while.
+/// Checks that nothing is started for a while.
 async fn stays_down(member: &Member, starts: u64) {
     for _ in 0..15 {
         let report = member.hello().await.unwrap();
@@ -68,8 +68,8 @@ async fn seed() {
     let ready = member.http("/readyz").await;
     assert!(ready.starts_with("HTTP/1.0 503") && ready.contains("waiting for a grant"), "{ready}");
 
-    // Until its ids are written down no client reaches the seed: its first process listens where nobody looks. It is soon over,
-    // so that its own log has to say how it was started.
+    // Until its ids are recorded, clients cannot reach the seed: its first process listens on a random port. That
+    // process runs only briefly, so its arguments are read from its log.
     member.grant(&member.seed(ONE)).await.unwrap();
     let first = member.until_running().await;
     assert_eq!(first.starts, 2);
@@ -91,7 +91,7 @@ async fn seed() {
     assert!(member.http("/readyz").await.starts_with("HTTP/1.0 200"));
     assert!(member.http("/metrics").await.contains("quorate_member_etcd_running 1"));
 
-    // The cluster exists: its seed grant is void, and no other incarnation may come.
+    // The cluster exists: its seed grant is void, and no other incarnation is accepted.
     let refused = member.grant(&member.seed(ONE)).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     assert!(refused.message().contains("void"), "{refused:?}");
@@ -111,7 +111,7 @@ async fn seed() {
     let etcd = member.etcd().await;
     assert_eq!(etcd.get("key", true).await.unwrap().unwrap().value, b"value");
 
-    // The mark beside the directory follows the new term, and never what no later look has proven.
+    // The mark beside the directory follows the new term, but contains no index that a later reading has not confirmed.
     let (mut mark, mut status) = (Mark::default(), etcd.status().await.unwrap());
     for number in 0..120 {
         etcd.put("key", number.to_string()).await.unwrap();
@@ -132,7 +132,7 @@ async fn supervisor() {
     let first = member.start_seed(ONE).await;
     member.etcd().await.put("key", "value").await.unwrap();
 
-    // Killed: nothing can be tidied up, and etcd must not go on without its guard.
+    // SIGKILL: the supervisor cannot clean up, and etcd must not continue without its guard.
     member.end(Signal::KILL);
     gone(first.pid.unwrap()).await;
     member.start();
@@ -140,7 +140,7 @@ async fn supervisor() {
     assert_eq!((second.starts, second.incarnation.unwrap().cluster), (1, first.incarnation.unwrap().cluster));
     assert_eq!(member.etcd().await.get("key", true).await.unwrap().unwrap().value, b"value");
 
-    // Asked to end: etcd is stopped in order.
+    // SIGTERM: etcd is stopped gracefully.
     let status = member.end(Signal::TERM);
     assert!(status.success(), "{status}");
     assert!(!runs(second.pid.unwrap()));
@@ -148,7 +148,7 @@ async fn supervisor() {
     let third = member.until_running().await;
     assert!(arguments(third.pid.unwrap()).contains("--initial-cluster-state=existing "));
 
-    // Without the mark from outside it waits, and goes on as soon as the agent has written it.
+    // Without the mark from outside the volume it waits, and it starts as soon as the agent has written the mark.
     member.end(Signal::TERM);
     let mark = fs::read(&member.options.outside_mark).unwrap();
     fs::remove_file(&member.options.outside_mark).unwrap();
@@ -190,7 +190,7 @@ async fn wiped() {
     let ready = member.http("/readyz").await;
     assert!(ready.contains("I5 DataLost") && ready.contains("remedy"), "{ready}");
 
-    // Also after a restart, and whatever is granted for it.
+    // The refusal also holds after a restart and for every grant.
     member.end(Signal::KILL);
     member.start();
     member.until("quarantined", lost).await;
@@ -199,7 +199,7 @@ async fn wiped() {
     }
     stays_down(&member, 0).await;
 
-    // The slot gets a new life after the old directory was archived.
+    // The slot gets a new incarnation after the old directory was archived.
     let report = member.stop(ONE, "lost").await.unwrap();
     assert_eq!(report.process, Process::AwaitingGrant);
     member.outside(TWO, IncarnationState::Planned, Mark::default());
@@ -230,7 +230,7 @@ async fn joined() {
     let arguments = arguments(report.pid.unwrap());
     assert!(arguments.contains("--initial-cluster-state=existing "), "{arguments}");
 
-    // Stopped and resumed, with the list left out: the log is all that it needs.
+    // Stopped and resumed without the member list: the log is sufficient.
     joiner.stop(TWO, "").await.unwrap();
     assert!(!runs(report.pid.unwrap()));
     let copied = site.state.path().join("joiner");
@@ -238,7 +238,7 @@ async fn joined() {
     joiner.grant(&joiner.resume(TWO)).await.unwrap();
     let report = joiner.until_running().await;
 
-    // Wiped: state `existing` would start on an empty directory without a word.
+    // Wiped: with state `existing` etcd would start on an empty directory without an error.
     fs::remove_dir_all(joiner.data()).unwrap();
     joiner.until("quarantined", lost).await;
     assert!(!runs(report.pid.unwrap()));
@@ -246,7 +246,7 @@ async fn joined() {
     stays_down(&joiner, starts).await;
     assert!(joiner.grant(&grant).await.is_err());
 
-    // Another member's directory, of the very same cluster.
+    // The directory of another member of the same cluster.
     seed.stop(ONE, "").await.unwrap();
     fs::rename(seed.data(), site.state.path().join("seed")).unwrap();
     fs::rename(&copied, seed.data()).unwrap();
@@ -256,14 +256,16 @@ async fn joined() {
     stays_down(&seed, 2).await;
 }
 
-/// A joiner that is sent a database snapshot can lose its own proposal to be known, and etcd repeats it only after seven
-/// seconds. About a third of them did, so a few are looked at; whoever is hit is started once more, on its own data.
+/// A joiner that receives a database snapshot can lose the proposal that publishes its name and URLs, and etcd repeats
+/// it only after seven seconds. This happened to about a third of the joiners, so the test starts several. An affected
+/// one is restarted once, on its own data.
 async fn joiners(minor: &'static str) {
     let site = Site::new("east");
     let mut seed = Member::of(&site, 0, minor);
     let cluster = seed.start_seed(ONE).await.incarnation.unwrap().cluster.unwrap();
     let etcd = seed.etcd().await;
-    // After more than a hundred entries etcd has let go of the first ones: newcomers are sent its database.
+    // After more than a hundred entries etcd has removed the first ones from its raft log: joiners get a database
+    // snapshot.
     for _ in 0..150 {
         etcd.put("key", "value").await.unwrap();
     }
@@ -297,7 +299,7 @@ async fn joiners(minor: &'static str) {
     }
 }
 
-/// Writes, and gives how far agents have seen that: something higher was seen after it.
+/// Writes, and returns the mark that agents report then: a higher index follows it.
 async fn written(member: &Member) -> Mark {
     let etcd = member.etcd().await;
     for number in 0..20 {
@@ -320,13 +322,13 @@ async fn old_copy() {
     let seen = written(&member).await;
     member.outside(ONE, IncarnationState::Voter, seen);
 
-    // The true directory starts.
+    // The current directory starts.
     member.stop(ONE, "").await.unwrap();
     member.grant(&member.resume(ONE)).await.unwrap();
     let report = member.until_running().await;
     let starts = report.starts;
 
-    // The old one is noticed although etcd runs, and does not start.
+    // The old copy is detected while etcd runs, and etcd does not start on it.
     fs::rename(member.data(), site.state.path().join("true")).unwrap();
     fs::rename(&old, member.data()).unwrap();
     let report = member.until("quarantined", lost).await;
@@ -335,7 +337,7 @@ async fn old_copy() {
     stays_down(&member, starts).await;
 }
 
-/// All that lies on the host is as old as the directory: record, grant and the mark outside.
+/// Everything on the host is as old as the directory: record, grant and the mark outside the volume.
 async fn put_back() {
     let site = Site::new("east");
     let mut member = Member::new(&site, 0);
@@ -345,10 +347,10 @@ async fn put_back() {
     copy(&volume, &old);
     member.start();
     member.until("a question to the agents", |report| report.asks && report.pid.is_none()).await;
-    // No agent answers: it starts all the same.
+    // No agent answers, and etcd starts nevertheless.
     member.until_running().await;
     let seen = written(&member).await;
-    // What agents saw of the true directory lets it start, and at once.
+    // The mark that agents report permits the start of the current directory, without further delay.
     member.end(Signal::KILL);
     member.start();
     member.until("a question to the agents", |report| report.asks).await;
@@ -372,7 +374,7 @@ async fn fenced() {
     let site = Site::new("east");
     let mut member = Member::new(&site, 0);
     let first = member.start_seed(ONE).await;
-    // One that is not here is barred for the future.
+    // An incarnation that is not here is fenced in advance.
     member.fence(TWO).await.unwrap();
     assert!(runs(first.pid.unwrap()));
     let report = member.fence(ONE).await.unwrap();
@@ -395,18 +397,18 @@ async fn strangers() {
     member.start();
     member.until("awaiting a grant", |report| report.process == Process::AwaitingGrant).await;
 
-    // The agent of another site, which is a good agent in its mesh.
+    // The agent of another site, with certificates that are valid in its mesh.
     let channel = member.channel(&west.agent_store(&east));
     let refused = MemberClient::new(channel).hello(HelloRequest {}).await.unwrap_err();
     assert_ne!(refused.code(), tonic::Code::Ok);
-    // Somebody whose root names himself the agent of this site.
+    // A client whose own root certifies it as the agent of this site.
     let fake = Site::new("east");
     let channel = member.channel(&fake.agent_store(&east));
     assert!(MemberClient::new(channel).hello(HelloRequest {}).await.is_err());
-    // And the right one is still served.
+    // The local agent is still served.
     assert!(member.hello().await.is_some());
 
-    // A second supervisor on the same volume ends with a word.
+    // A second supervisor on the same volume exits with an error.
     let mut second = std::process::Command::new(std::env::current_exe().unwrap())
         .arg("member")
         .arg(member.options.volume.join("member.json"))
@@ -419,7 +421,7 @@ async fn strangers() {
     assert!(error.contains("is locked by process"), "{error}");
 }
 
-/// What a client gets over HTTP: the status and the body, or nothing.
+/// Returns status and body that a client gets over HTTP, or `None`.
 async fn asked(member: &Member, port: u16, path: &str, user: Option<&Pair>) -> Option<(String, String)> {
     let mut curl = tokio::process::Command::new("curl");
     curl.args(["--silent", "--write-out", " %{http_code}", "--max-time", "20", "--cacert"]);
@@ -455,14 +457,14 @@ async fn borrowed() {
     };
     let (answer, question) = tokio::join!(client, agent);
     assert_eq!((answer.unwrap(), question.as_str()), (("504".to_owned(), "not yet".to_owned()), path));
-    // Like etcd itself, it speaks to nobody without a certificate, and to nobody with that of another site's.
+    // Like etcd itself, it refuses clients without a certificate and those with a certificate of another site.
     let other = Site::new("west");
     let stranger = Pair::at(other.state.path(), "user");
     other.pki.ensure(&Leaf::User { name: "ann".into() }, &stranger).unwrap();
     assert_eq!(asked(&member, port, path, None).await, None);
     assert_eq!(asked(&member, port, path, Some(&stranger)).await, None);
 
-    // The agent has gone: nobody listens, until another one comes.
+    // When the agent disconnects, the port is closed until the next agent opens it.
     drop((replies, questions));
     let gone = async {
         while TcpListener::bind(member.options.address(port)).await.is_err() {
@@ -512,7 +514,7 @@ async fn told() {
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     member.until("running", |report| report.process == Process::Running).await;
 
-    // Whoever wants it also hears what etcd says of itself, and then that it is still so.
+    // On request the stream also contains samples of etcd's status, and later only that they are unchanged.
     let mut told = api.watch(WatchRequest { samples: true }).await.unwrap().into_inner();
     let mut next = async || loop {
         let message = tokio::time::timeout(Duration::from_secs(20), told.next()).await.unwrap();
@@ -526,7 +528,7 @@ async fn told() {
     assert_eq!((says.member.0, says.leader), (status.header.member_id, Some(says.member)));
     assert_eq!(clients, [(says.member, member.options.client_urls[0].to_string())]);
     assert!(says.ready && says.list == leading.as_ref().map(MemberList::digest), "{says:?}");
-    while !next().await.body.is_empty() {} // a young etcd still has something to write
+    while !next().await.body.is_empty() {} // shortly after its start etcd still writes
 
     let status = member.etcd().await.status().await.unwrap();
     member.stop(ONE, "").await.unwrap();
@@ -555,7 +557,7 @@ async fn no_binary() {
     assert!(member.data().symlink_metadata().is_err(), "nothing was touched");
     assert!(report.incarnation.unwrap().state < IncarnationState::Started, "its one start is not spent");
     assert!(member.http("/readyz").await.contains("3.6.0 is asked for"));
-    // The right version comes, and it starts.
+    // With the right version it starts.
     member.outside(ONE, IncarnationState::Planned, Mark::default());
     member.grant(&member.seed(ONE)).await.unwrap();
     member.until_running().await;

@@ -1,7 +1,7 @@
 //! The supervisor as a process, with a real etcd, real certificates and the real member API.
 //!
-//! This binary is three things: the tests, `member` (the supervisor), and `__etcd` (the helper that becomes etcd). That
-//! is why it has its own main and speaks the little of libtest's protocol that cargo and nextest need.
+//! This binary has three roles: the tests, `member` (the supervisor), and `__etcd` (the helper that becomes etcd).
+//! Therefore it has its own main and implements the part of libtest's protocol that cargo and nextest need.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 

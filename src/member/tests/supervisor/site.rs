@@ -1,4 +1,4 @@
-//! A site with certificates, supervisors as processes, and an agent's eyes on them.
+//! A site with certificates, supervisors as processes, and the requests of an agent.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -44,7 +44,7 @@ impl Site {
         Self { state, pki }
     }
 
-    /// The agent of this site, believing the agent root of `other`.
+    /// The certificates of this site's agent, which trusts the agent root of `other`.
     pub(crate) fn agent_store(&self, other: &Self) -> TlsStore {
         TlsStore::load(Source {
             trust_domain: DOMAIN.into(),
@@ -66,12 +66,12 @@ fn etcd_dir(minor: &str) -> PathBuf {
     String::from_utf8(output.stdout).unwrap().trim().into()
 }
 
-/// One slot: its volume, its supervisor process, and what an agent does with it.
+/// One slot: its volume, its supervisor process, and the requests of an agent to it.
 pub(crate) struct Member {
     pub(crate) options: Options,
     minor: &'static str,
     config: PathBuf,
-    /// What the supervisor runs.
+    /// The program that runs as supervisor.
     pub(crate) program: PathBuf,
     process: Option<Child>,
     agent: TlsStore,
@@ -156,7 +156,7 @@ impl Member {
         self.process = Some(process);
     }
 
-    /// Ends the supervisor and waits for it.
+    /// Sends a signal to the supervisor and waits for its exit.
     pub(crate) fn end(&mut self, signal: Signal) -> std::process::ExitStatus {
         let mut process = self.process.take().unwrap();
         let pid = Pid::from_raw(process.id().cast_signed()).unwrap();
@@ -164,7 +164,7 @@ impl Member {
         process.wait().unwrap()
     }
 
-    /// The arguments of each etcd that was started, as its log has them.
+    /// The arguments of each etcd that was started, according to its log.
     pub(crate) fn starts(&self) -> Vec<String> {
         let log = fs::read_to_string(self.options.volume.join("etcd.log")).unwrap();
         let lines = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
@@ -223,7 +223,7 @@ impl Member {
         self.api().fence(request).await.map(|report| read(&report.into_inner()))
     }
 
-    /// Waits for a report.
+    /// Waits for a report that satisfies `wanted`.
     pub(crate) async fn until(&self, what: &str, wanted: impl Fn(&MemberReport) -> bool) -> MemberReport {
         let mut last = None;
         for _ in 0..PATIENCE.as_millis() / 50 {
@@ -250,7 +250,7 @@ impl Member {
         EtcdClient::connect(&self.options.client_urls[0], &self.etcd_tls).await.unwrap()
     }
 
-    /// What the agent writes outside the volume.
+    /// Writes the mark outside the volume, as the agent does.
     pub(crate) fn outside(&self, incarnation: IncarnationId, state: IncarnationState, mark: Mark) {
         let mark = OutsideMark { incarnation, state, mark };
         durable::write(&self.options.outside_mark, OUTSIDE_MARK, &mark).unwrap();
@@ -307,7 +307,7 @@ impl Member {
         grant
     }
 
-    /// A running seed with its mark outside, as an agent makes it.
+    /// Starts a seed with its mark outside the volume, as an agent does.
     pub(crate) async fn start_seed(&mut self, id: IncarnationId) -> MemberReport {
         self.outside(id, IncarnationState::Planned, Mark::default());
         self.start();

@@ -1,4 +1,4 @@
-//! One real etcd that a test starts and ends.
+//! A real etcd that a test starts and stops.
 
 #![allow(dead_code, reason = "not every test needs all of it")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
@@ -15,7 +15,7 @@ use quorate_snapshot::mvcc::HashKv;
 #[path = "../../../../e2e/port.rs"]
 mod port;
 
-/// Kills its process when it goes.
+/// Kills its process when it is dropped.
 pub(crate) struct Etcd {
     child: Child,
     port: u16,
@@ -30,7 +30,7 @@ impl Drop for Etcd {
 }
 
 pub(crate) fn programs(minor: &str) -> PathBuf {
-    // Several crates have this file.
+    // Several crates include this file.
     let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let script = above.map(|folder| folder.join("e2e/stack/etcd.sh")).find(|script| script.exists()).unwrap();
     let output = Command::new("bash").arg(script).args(["--tools", minor]).output().unwrap();
@@ -38,7 +38,7 @@ pub(crate) fn programs(minor: &str) -> PathBuf {
     String::from_utf8(output.stdout).unwrap().trim().into()
 }
 
-/// A port for something else that the test starts.
+/// A free port for another process of the test.
 pub(crate) fn free_port() -> u16 {
     port::free_port()
 }
@@ -48,21 +48,21 @@ pub(crate) fn peer_url() -> String {
     format!("http://127.0.0.1:{}", port::free_port())
 }
 
-/// Who a member is.
+/// The identity of a member.
 pub(crate) struct Who<'a> {
     pub(crate) name: &'a str,
     pub(crate) peer: &'a str,
-    /// All members as `name=url`; empty for itself alone.
+    /// All members as `name=url`; empty for a cluster with this member only.
     pub(crate) cluster: &'a str,
 }
 
 impl Etcd {
-    /// One member alone.
+    /// Starts a cluster with one member.
     pub(crate) fn start(minor: &str, data: &Path) -> Self {
         Self::member(minor, data, &Who { name: "one", peer: &peer_url(), cluster: "" })
     }
 
-    /// A member that begins a cluster, or joins the one that is named.
+    /// Starts a member of a new cluster or of the given one.
     pub(crate) fn member(minor: &str, data: &Path, who: &Who<'_>) -> Self {
         let programs = programs(minor);
         let (port, Who { name, peer, cluster }) = (port::free_port(), who);
@@ -77,7 +77,7 @@ impl Etcd {
             .args([format!("--listen-client-urls={client}"), format!("--advertise-client-urls={client}")])
             .args([format!("--listen-peer-urls={peer}"), format!("--initial-advertise-peer-urls={peer}")])
             .args([format!("--initial-cluster={cluster}"), format!("--initial-cluster-state={state}")])
-            // A few changes make a raft snapshot; one of them may be very large.
+            // A few changes trigger a raft snapshot, and a single one may be very large.
             .args(["--snapshot-count=50", "--max-txn-ops=20000", "--max-request-bytes=120000000"])
             .arg("--quota-backend-bytes=8589934592")
             .stdout(Stdio::null())
@@ -94,7 +94,7 @@ impl Etcd {
         etcd
     }
 
-    /// Its answer to a HashKV call: the hash, the revision, the compact revision.
+    /// HashKV as reported by this etcd.
     pub(crate) fn hash(&self) -> HashKv {
         let answer = self.ctl(&["endpoint", "hashkv", "--write-out=json"]);
         let answer: serde_json::Value = serde_json::from_slice(&answer).unwrap();
@@ -106,18 +106,18 @@ impl Etcd {
         }
     }
 
-    /// Where clients reach it.
+    /// Its client URL.
     pub(crate) fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Ends it at once.
+    /// Kills its process.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// What etcdctl of the same version prints.
+    /// Runs etcdctl of the same version and returns its output.
     pub(crate) fn ctl(&self, args: &[&str]) -> Vec<u8> {
         let endpoint = format!("--endpoints=http://127.0.0.1:{}", self.port);
         let output = Command::new(self.programs.join("etcdctl")).arg(endpoint).args(args).output().unwrap();
@@ -125,7 +125,7 @@ impl Etcd {
         output.stdout
     }
 
-    /// A call of etcd's JSON gateway.
+    /// Calls etcd's JSON gateway.
     pub(crate) fn call(&self, path: &str, body: &str) -> Option<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
@@ -141,13 +141,13 @@ impl Etcd {
     }
 
     pub(crate) fn put(&self, value: &str) {
-        // "a2V5" is "key"; any text of that alphabet is a value.
+        // "a2V5" is base64 for "key"; any base64 text is a valid value.
         let answer = self.call("/v3/kv/put", &format!(r#"{{"key":"a2V5","value":"{value}"}}"#));
         assert!(answer.is_some(), "the put failed");
     }
 }
 
-/// Whether something becomes true within half a minute.
+/// Waits up to half a minute for a condition.
 pub(crate) fn soon(mut is: impl FnMut() -> bool) -> bool {
     (0..600).any(|_| {
         #[expect(clippy::disallowed_methods, reason = "a test without a runtime")]

@@ -1,6 +1,4 @@
-//! The etcds as one site reaches them.
-
-use quorate_core::federation::observed::Alarm;
+//! The etcds, as one site reaches them.
 
 use super::*;
 
@@ -60,6 +58,11 @@ impl Etcd for FakeEtcd {
     async fn peer_hash(&self, target: &Target, _: Revision, _: Duration) -> Option<DataHash> {
         let open = !self.net.unreachable.lock().unwrap().contains(&target.peer_url);
         let differs = self.net.divergent.lock().unwrap().contains(&target.peer_url);
+        // The last writes before the alarm are applied while the first member is compared.
+        let mut cluster = self.net.cluster();
+        if cluster.corrupt && cluster.writes == 0 {
+            cluster.writes = 5;
+        }
         open.then_some(DataHash { hash: if differs { 8 } else { 7 }, compacted: Revision(0) })
     }
 

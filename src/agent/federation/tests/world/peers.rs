@@ -1,4 +1,4 @@
-//! The links between agents: what one asks the task of the other, unless they are cut.
+//! The links between agents: requests go to the task of the other site, unless the link is cut.
 
 use super::*;
 
@@ -8,9 +8,9 @@ pub(in crate::federation::tests) struct FakePeers {
     pub(super) net: Arc<Net>,
     pub(super) drain: Drain,
     pub(super) clock: Clock,
-    /// The version that each peer has, with the number and the time of its arrival.
+    /// The version that each peer has, with the number and time of its arrival.
     pub(super) told: Mutex<BTreeMap<SiteName, (u64, u64, u64)>>,
-    /// What each site was told that was taken out.
+    /// The removal notice that each site was sent.
     pub(super) parted: Mutex<BTreeMap<SiteName, Retired>>,
 }
 
@@ -121,7 +121,7 @@ impl Peers for FakePeers {
             let Some(handle) = self.net.handle(&self.me, &to) else { continue };
             let mut told = self.told.lock().unwrap();
             let known = told.get(&to).copied().filter(|(version, ..)| *version == publication.version);
-            // As on the real stream: what is new at once, what is still true every two seconds.
+            // As on the real stream: new observations immediately, renewals of known ones every two seconds.
             if known.is_some_and(|(.., at)| now < at + 1_400) {
                 continue;
             }

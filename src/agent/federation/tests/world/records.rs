@@ -1,4 +1,4 @@
-//! The record and the marks of a site, which somebody may delete.
+//! The record and the marks of a site, which a test may delete.
 
 use super::*;
 
@@ -7,15 +7,15 @@ pub(in crate::federation::tests) struct FakeRecords {
     pub(in crate::federation::tests) stored: Mutex<(Option<Record>, u64)>,
     pub(in crate::federation::tests) fail: AtomicBool,
     pub(in crate::federation::tests) missing: AtomicBool,
-    /// Why a record that was deleted cannot be written yet; none = it was not deleted.
+    /// The result of writing a deleted record; none = it was not deleted.
     deleted: Mutex<Option<Result<(), Fault>>>,
-    /// Another replica may have written.
+    /// Whether another replica may have written.
     pub(in crate::federation::tests) contested: AtomicBool,
     pub(in crate::federation::tests) marks: Mutex<BTreeMap<Slot, OutsideMark>>,
 }
 
 impl FakeRecords {
-    /// Somebody deletes record and marks; what is written after that ends so.
+    /// Deletes record and marks; later writes have this result.
     pub(in crate::federation::tests) fn delete(&self, writes: Result<(), Fault>) {
         self.stored.lock().unwrap().0 = None;
         self.marks.lock().unwrap().clear();

@@ -1,0 +1,4 @@
+# The roles are created outside of the chart.
+# with: e2e/charts/good/minimal.yaml
+rbac:
+  create: false
