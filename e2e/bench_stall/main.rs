@@ -10,6 +10,8 @@ use clap::Parser as _;
 use quorate_cli::demo::bare::{Bare, Timers};
 use quorate_cli::demo::mesh::{CLIENT_PORT, NAMESPACE};
 use quorate_cli::demo::process::Kind;
+use quorate_cli::demo::socket;
+use quorate_core::report::FederationReport;
 use quorate_e2e::field::{FEDERATION, Field, UP, etcd};
 use quorate_e2e::suite::Minor;
 use quorate_link::backup::journal::Journal;
@@ -20,7 +22,7 @@ use quorate_member::process::probe;
 use quorate_snapshot::manifest::Kind as Content;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 const SITES: [&str; 3] = ["east", "west", "north"];
@@ -63,8 +65,8 @@ struct Users {
 }
 
 impl Users {
-    /// Fills the etcd and starts the load.
-    async fn start(options: &Options, sites: Vec<String>) -> Result<Self> {
+    /// Fills the etcd.
+    async fn fill(options: &Options, sites: Vec<String>) -> Result<Self> {
         let program = std::env::var_os("QUORATE_LINEAR").map(PathBuf::from);
         let mut users = Command::new(program.context("QUORATE_LINEAR names no program")?);
         users.arg("load").arg(options.mib.to_string()).arg(options.leases.to_string()).args(sites);
@@ -72,8 +74,12 @@ impl Users {
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         let mut users = Self { child, lines };
         let said = users.lines.next_line().await?;
-        ensure!(said.as_deref() == Some("ready"), "the load did not start: {said:?}");
+        ensure!(said.as_deref() == Some("ready"), "etcd was not filled: {said:?}");
         Ok(users)
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        Ok(self.child.stdin.as_mut().context("no input")?.write_all(b"\n").await?)
     }
 
     async fn end(mut self) -> Result<Seen> {
@@ -112,14 +118,17 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
     let (urls, root, pair) = bare.user()?;
     let others = urls.iter().map(|url| place(url, &root, &pair)).collect();
     eprintln!("filling both with {} MiB and {} leases", options.mib, options.leases);
-    let (ours, theirs) = futures::future::try_join(
-        Users::start(options, sites.collect::<Result<_>>()?),
-        Users::start(options, others),
+    let (mut ours, mut theirs) = futures::future::try_join(
+        Users::fill(options, sites.collect::<Result<_>>()?),
+        Users::fill(options, others),
     )
     .await?;
     let db = field.site(SITES[0])?.client().await?.status().await?.db_size;
     let (hashes, files) = (hashes(field).await?, backups(field).await?);
+    // Together: the etcd that was full first would otherwise measure how the other one is filled.
+    futures::future::try_join(ours.start(), theirs.start()).await?;
     events(field, &bare, options).await?;
+    let compared = compared(field).await?;
     let (ours, theirs) = futures::future::try_join(ours.end(), theirs.end()).await?;
     let (hashes, files) = (self::hashes(field).await? - hashes, {
         let now = backups(field).await?;
@@ -136,7 +145,7 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
             "put_p999_ms": ours.put_p999_ms, "bare_put_p999_ms": theirs.put_p999_ms,
             "put_max_ms": ours.put_max_ms, "bare_put_max_ms": theirs.put_max_ms,
             "keepalive_max_ms": ours.keepalive_max_ms, "bare_keepalive_max_ms": theirs.keepalive_max_ms,
-            "hashkv_calls": hashes, "full_backups": files.0, "incremental_backups": files.1,
+            "members_compared": compared, "hashkv_calls": hashes, "full_backups": files.0, "incremental_backups": files.1,
         })
     );
     // When the leader changes, etcd may drop one pending write of each of the four writers, with or without quorate.
@@ -144,16 +153,20 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
         && ours.put_p999_ms <= 1.2 * theirs.put_p999_ms
         && ours.put_max_ms <= theirs.put_max_ms + 300.0
         && ours.keepalive_max_ms <= 1_500.0
+        && compared > 0
         && files.0 > 0
         && files.1 > 0;
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// The events during the load: an agent restarts, a full backup is requested, and leadership moves in both clusters.
+/// Both are compacted as kube-apiserver does it; quorate compares members by the hashes of these compactions.
 async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     let (clock, length) = (Clock::start(), Duration::from_secs(options.seconds));
     let until =
         async |part: f64| tokio::time::sleep(length.mul_f64(part).saturating_sub(clock.elapsed())).await;
+    until(0.1).await;
+    compact(field, bare).await?;
     until(0.25).await;
     let leader = field.leader().await?;
     eprintln!("the agent of {leader} restarts");
@@ -171,6 +184,8 @@ async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     role.arg(format!("--endpoints=https://{}:{CLIENT_PORT}", site.address)).arg("--cacert").arg(root);
     role.arg("--cert").arg(pair.cert).arg("--key").arg(pair.key).args(["role", "add", "bench"]);
     ensure!(role.stdout(Stdio::null()).status().await?.success(), "etcdctl role add");
+    until(0.5).await;
+    compact(field, bare).await?;
     until(0.6).await;
     let next = field.other_than(&[&leader])?;
     eprintln!("leadership moves from {leader} to {next}, and in the other etcd");
@@ -180,8 +195,28 @@ async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     let leads = clients.get(usize::from(first) - 1).context("no leader")?;
     let other = clients.get(usize::from(first) % clients.len()).context("no follower")?;
     leads.move_leader(other.status().await?.header.member_id).await?;
+    until(0.8).await;
+    compact(field, bare).await?;
     until(1.0).await;
     Ok(())
+}
+
+/// Compacts the older half of the history in both clusters.
+async fn compact(field: &Field, bare: &Bare) -> Result<()> {
+    eprintln!("both are compacted");
+    let theirs = bare.clients().await?.pop().context("no member")?;
+    for client in [field.site(SITES[0])?.client().await?, theirs] {
+        client.compact(client.status().await?.header.revision / 2).await?;
+    }
+    Ok(())
+}
+
+/// How many members were found to have the data of the current leader.
+async fn compared(field: &Field) -> Result<usize> {
+    let socket = field.site(&field.leader().await?)?.socket();
+    let (_, body) = socket::get(&socket, &format!("/v1/federations/{NAMESPACE}/{FEDERATION}/view")).await?;
+    let report: FederationReport = serde_json::from_slice(&body)?;
+    Ok(report.view.context("no view")?.checks.iter().filter(|check| check.equal).count())
 }
 
 /// How often the members have read all their data for a hash.

@@ -65,8 +65,8 @@ func (t *times) part(of float64) float64 {
 	return ms(t.all[int(of*float64(len(t.all)-1))])
 }
 
-// load MIB LEASES SITE...: fills an etcd with data and leases and prints "ready". From then on it writes, and renews
-// leases every second, until stdin closes. The last line is JSON: latencies, and the number of failed requests.
+// load MIB LEASES SITE...: fills an etcd with data and leases and prints "ready". From the first byte on stdin until
+// stdin closes it writes, and renews leases every second. The last line is JSON: latencies and failed requests.
 func load(args []string) error {
 	if len(args) < 3 {
 		return fmt.Errorf("usage: linear load MIB LEASES URL,CA,CERTIFICATE,KEY...")
@@ -90,6 +90,9 @@ func load(args []string) error {
 		return fmt.Errorf("granting leases: %w", err)
 	}
 	fmt.Println("ready")
+	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+		return err
+	}
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
