@@ -123,8 +123,9 @@ members:
   # -- Whether the agent creates a NetworkPolicy for the members of each federation.
   networkPolicy: false
   # -- Whether Cluster Autoscaler and Karpenter may drain nodes with members: in turns of 30 minutes one member of the whole federation
-  # may be evicted, while all others serve. Otherwise every eviction waits until the node is cordoned or tainted.
-  autoscaling: true
+  # may be evicted, while all others serve. Otherwise every eviction waits until the node is cordoned or tainted. The risk: while
+  # all agents of a cluster have crashed, its member stays evictable even if another one fails.
+  autoscaling: false
   # -- Nodes on which members run. Running pods get this and the following values with their next restart.
   nodeSelector: {}
   # -- Taints that members tolerate.

@@ -176,33 +176,50 @@ async fn open(clusters: &[Cluster]) -> Result<Vec<&Cluster>> {
 fn spared(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
-        let writes = Writes::start(&clusters, MAIN).await?;
-        let turn = async || until("a turn", TURN, async || Ok(open(&clusters).await?.first().copied())).await;
-        let cluster = if let Ok(cluster) = turn().await {
-            cluster
-        } else {
-            // The leader is next: it may be evicted once another member leads.
-            let status = mesh::status(&clusters[0], MAIN).await?;
-            let members = status["members"].as_array().context("no members")?;
-            let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
-            let leads = |cluster: &&Cluster| leader["site"] == cluster.name.as_str();
-            let cluster = clusters.iter().find(leads).context("a leader in no cluster")?;
-            cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
-            turn().await?
-        };
-        evict(cluster).await?;
-        let mut most = 0;
-        until("a voter that is down", SOON, async || {
-            most = most.max(open(&clusters).await?.len());
-            Ok((writes.fewest() < 3).then_some(()))
-        })
-        .await?;
-        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        ensure!(most <= 1, "{most} members might have been evicted at the same time");
-        ensure!(writes.fewest() >= 2, "only {} voters answered at some time", writes.fewest());
-        writes.kept().await
+        autoscale(&clusters, true).await?;
+        let result = evicted_in_its_turn(&clusters).await;
+        autoscale(&clusters, false).await?;
+        result
     }
     .boxed_local()
+}
+
+async fn autoscale(clusters: &[Cluster], on: bool) -> Result<()> {
+    let release = async |cluster| {
+        let mut values = mesh::values_beside(clusters, cluster);
+        values["members"]["autoscaling"] = on.into();
+        mesh::release(cluster, SYSTEM, "quorate", &values).await
+    };
+    futures::future::try_join_all(clusters.iter().map(release)).await?;
+    mesh::until_settled(clusters, MAIN, 3, SOON).await.map(drop)
+}
+
+async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
+    let writes = Writes::start(clusters, MAIN).await?;
+    let turn = async || until("a turn", TURN, async || Ok(open(clusters).await?.first().copied())).await;
+    let cluster = if let Ok(cluster) = turn().await {
+        cluster
+    } else {
+        // The leader is next: it may be evicted once another member leads.
+        let status = mesh::status(&clusters[0], MAIN).await?;
+        let members = status["members"].as_array().context("no members")?;
+        let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
+        let leads = |cluster: &&Cluster| leader["site"] == cluster.name.as_str();
+        let cluster = clusters.iter().find(leads).context("a leader in no cluster")?;
+        cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
+        turn().await?
+    };
+    evict(cluster).await?;
+    let mut most = 0;
+    until("a voter that is down", SOON, async || {
+        most = most.max(open(clusters).await?.len());
+        Ok((writes.fewest() < 3).then_some(()))
+    })
+    .await?;
+    mesh::until_settled(clusters, MAIN, 3, SOON).await?;
+    ensure!(most <= 1, "{most} members might have been evicted at the same time");
+    ensure!(writes.fewest() >= 2, "only {} voters answered at some time", writes.fewest());
+    writes.kept().await
 }
 
 /// Karpenter taints a node that it is about to remove, and never cordons it.

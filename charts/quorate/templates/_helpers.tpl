@@ -191,8 +191,8 @@ kubernetes:
       {{- end }}
     {{- end }}
   nodes: {{ include "quorate.nodes" . | default false }}
-  {{- if not .Values.members.autoscaling }}
-  autoscaling: false
+  {{- if .Values.members.autoscaling }}
+  autoscaling: true
   {{- end }}
   trust: /etc/quorate-trust
   {{- if .Values.mesh.issuerRef.name }}

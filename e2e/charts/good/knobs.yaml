@@ -29,7 +29,7 @@ members:
     "3.5": ghcr.io/example/etcd:3.5
     "3.6": ghcr.io/example/etcd:3.6
     "3.7": ghcr.io/example/etcd:3.7
-  autoscaling: false
+  autoscaling: true
   nodeSelector: {pool: etcd}
   tolerations: [{key: etcd, operator: Exists}]
   affinity:

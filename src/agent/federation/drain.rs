@@ -2,6 +2,7 @@
 //! as executor (docs/design/rules.md). The decisions are made in [`quorate_core::membership::disruption`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
 use quorate_core::id::{MemberId, SiteName, Slot};
@@ -17,6 +18,11 @@ use crate::ports::{Clock as _, Peers as _, Runtime as _, Serving, World};
 const AGAIN_MS: u64 = 2_000;
 /// After the refusal of a turn, for which no host waits.
 const SPARE_AGAIN_MS: u64 = 60_000;
+/// After a permission that the host did not use, as on a node that stays cordoned: long enough for the token to expire,
+/// so that membership steps and other members get their turn.
+const UNUSED_AGAIN_MS: u64 = 2 * disruption::TOKEN_MS;
+/// How long a stopping agent tries to revoke a permission.
+const REVOKE: Duration = Duration::from_secs(3);
 /// The change of what the host may evict, as logs name it.
 const ADMIT: &str = "admit";
 
@@ -63,12 +69,7 @@ impl Drains {
         }
     }
 
-    /// Whether the host may evict the member of a slot.
-    pub(super) fn admits(&self, slot: &Slot) -> bool {
-        matches!(&self.host, Host::Admitted(admitted, _) | Host::Spared(admitted, _) if admitted == slot)
-    }
-
-    /// The same, and because its host has asked for it.
+    /// Whether the host may evict the member of a slot because it has asked for it.
     fn lets_go(&self, slot: &Slot) -> bool {
         matches!(&self.host, Host::Admitted(admitted, _) if admitted == slot)
     }
@@ -106,6 +107,26 @@ pub(crate) struct Drained {
 }
 
 impl<W: World> Federation<W> {
+    /// Whether the host may evict the member of a slot.
+    pub(super) fn admits(&self, slot: &Slot) -> bool {
+        match &self.drains.host {
+            Host::Bound => false,
+            // With turns it is likely that an earlier agent has left a permission.
+            Host::Unsure => self.ports.runtime.autoscaled(),
+            Host::Admitted(admitted, _) | Host::Spared(admitted, _) => admitted == slot,
+        }
+    }
+
+    /// Ends the turn of a local member when the agent stops: nothing would end it if another member failed.
+    pub(super) async fn end_turn(&mut self) {
+        if matches!(self.drains.host, Host::Spared(..)) {
+            self.drains.host = Host::Unsure;
+            let now = self.now();
+            // If this fails, the next agent revokes it.
+            let _ = tokio::time::timeout(REVOKE, self.bind_host(now)).await;
+        }
+    }
+
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
     pub(super) async fn restart(&mut self) {
         let now = self.now();
@@ -263,7 +284,11 @@ impl<W: World> Federation<W> {
         let stays = match &self.drains.host {
             Host::Bound => true,
             Host::Unsure => false,
-            Host::Admitted(slot, until) => now < *until && runs(slot),
+            Host::Admitted(slot, until) if now >= *until && runs(slot) => {
+                self.drains.again_at = now + UNUSED_AGAIN_MS;
+                false
+            }
+            Host::Admitted(slot, _) => runs(slot),
             Host::Spared(slot, turn) if !runs(slot) => {
                 self.drains.used = Some(turn.number);
                 false

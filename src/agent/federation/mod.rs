@@ -270,6 +270,7 @@ impl<W: World> Federation<W> {
                 () = tokio::time::sleep(wait) => look = !self.dozes(),
             }
         }
+        Box::pin(self.end_turn()).await;
     }
 
     fn pause(&self) -> Duration {

@@ -486,7 +486,7 @@ impl<W: World> Federation<W> {
                 options,
                 moves_to: serving.moves_to.filter(|_| listens == Some(true)),
                 restart: listens == Some(false) || strange || leaving.contains(&i.slot),
-                admitted: self.drains.admits(&i.slot),
+                admitted: self.admits(&i.slot),
                 status: self.look.statuses.get(&i.slot).filter(|s| Some(s.member) == i.member).cloned(),
                 certificates_good: self.ports.runtime.certificates_good(&i.slot),
             })

@@ -165,7 +165,7 @@ pub(super) struct KubernetesFile {
     /// Whether the agent may read nodes, to detect which one is drained. Default: only with exposure mode `NodePort`.
     nodes: Option<bool>,
     /// Whether Cluster Autoscaler or Karpenter may remove nodes with members. If so, the members of a federation take
-    /// turns of 30 minutes in which one of them may be evicted while all others serve. Default: yes.
+    /// turns of 30 minutes in which one of them may be evicted while all others serve. Default: no.
     autoscaling: Option<bool>,
     /// The folder with the root certificates of the other sites, one file `<site>.json` each. Default:
     /// `/etc/quorate-trust`.
@@ -290,7 +290,7 @@ impl KubernetesFile {
                 annotations: annotations.unwrap_or_default(),
             },
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
-            autoscaling: autoscaling.unwrap_or(true),
+            autoscaling: autoscaling.unwrap_or(false),
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),

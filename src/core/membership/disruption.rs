@@ -11,7 +11,7 @@ use crate::federation::view::{MemberView, View};
 use crate::id::{MemberId, SiteName, Term};
 use crate::membership::quorum::arithmetic;
 use crate::membership::safety::{i8_only_the_executor, i11_quorum_lost_hands_off};
-use crate::membership::step::Decision;
+use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
 
 /// How long a token is valid.
@@ -50,6 +50,8 @@ struct Token {
     /// Local clock. With `spare` it moves on as long as the host may evict the member.
     granted_at: u64,
     spare: bool,
+    /// Whether the host could evict the member in the last view.
+    admitted: bool,
     /// The options that the member ran with then.
     before: Option<EtcdOptions>,
 }
@@ -75,15 +77,18 @@ impl Tokens {
             self.leads = Some((view.term, now));
         }
         let Some(token) = &mut self.out else { return };
-        if token.spare && view.member(token.member).is_some_and(|m| m.admitted) {
-            // When the host may no longer evict it, a pod may just be terminating.
+        let admitted = view.member(token.member).is_some_and(|m| m.admitted);
+        let was_admitted = std::mem::replace(&mut token.admitted, admitted);
+        if token.spare && (admitted || was_admitted) {
+            // An eviction may have been accepted at the last moment, and a terminating pod looks alive for some
+            // seconds. They count from the first view without the permission: an idle executor has few views.
             token.granted_at = now.saturating_sub(BEGIN_MS);
         }
         let over = now.saturating_sub(token.granted_at) >= TOKEN_MS;
         let back = match view.member(token.member) {
             // Back means restarted, or that the holder let the token expire. A member that its host may still evict is
             // not back, however long ago that was permitted.
-            Some(m) if m.admitted => false,
+            Some(m) if m.admitted => m.life.dead(),
             Some(m) if m.life.alive() => over || (m.options.is_some() && m.options != token.before),
             Some(m) => m.life.dead(),
             None => true,
@@ -106,15 +111,24 @@ impl Tokens {
         self.leads.map_or(0, |(_, since)| now.saturating_sub(since))
     }
 
-    /// Delays a step while a host may evict a member. The site that has permitted the eviction sees that a step is due
-    /// and forbids it again; a site that does not is waited for as long as a token is valid.
+    /// Delays a step while a host may evict an alive member, or may just have done so. The site that has permitted the
+    /// eviction sees that a step is due and forbids it again. If it cannot, only steps that do not rely on that member
+    /// proceed, after as long as a token is valid.
     pub fn held(&mut self, decision: Decision, view: &View, now: u64) -> Decision {
-        let admitted = view.members.iter().find(|m| m.admitted);
-        let Some(m) = admitted.filter(|_| matches!(decision, Decision::Step(_))) else {
+        let spared = self.out.as_ref().filter(|token| token.spare).map(|token| token.member);
+        let evictable = |m: &MemberView| m.life.alive() && (m.admitted || spared == Some(m.id));
+        let (Some(m), Some(step)) = (view.members.iter().find(|m| evictable(m)), decision.step()) else {
             self.held_at = None;
             return decision;
         };
-        if now.saturating_sub(*self.held_at.get_or_insert(now)) >= TOKEN_MS {
+        let relies = match step.kind {
+            StepKind::Remove { member, learner: false } | StepKind::UpdateUrl { member, .. } => {
+                view.member(member).is_some_and(|target| target.life.alive() && !evictable(target))
+            }
+            StepKind::MoveLeader { to } => view.member(to).is_some_and(evictable),
+            _ => false,
+        };
+        if now.saturating_sub(*self.held_at.get_or_insert(now)) >= TOKEN_MS && !relies {
             return decision;
         }
         Decision::Wait(Reason::new(Code::RestartRunning).member(m.id).maybe_site(m.site()))
@@ -138,7 +152,8 @@ impl Tokens {
             return Err(reason.maybe_site(token.site.as_ref()));
         }
         // An executor without a token sees the one that another executor has granted.
-        if let Some(other) = view.members.iter().find(|other| other.admitted && other.id != m.id) {
+        let holds = |other: &&MemberView| other.admitted && other.id != m.id && !other.life.dead();
+        if let Some(other) = view.members.iter().find(holds) {
             return Err(Reason::new(Code::RestartRunning).member(other.id).maybe_site(other.site()));
         }
         nothing_in_flight(view, busy)?;
@@ -146,9 +161,14 @@ impl Tokens {
         if m.life.alive() && voters > 1 {
             self.margin(view, m, now)?;
         }
-        let before = m.options.clone();
-        let spare = request.spare;
-        self.out = Some(Token { member: m.id, site: m.site().cloned(), granted_at: now, spare, before });
+        self.out = Some(Token {
+            member: m.id,
+            site: m.site().cloned(),
+            granted_at: now,
+            spare: request.spare,
+            admitted: false,
+            before: m.options.clone(),
+        });
         Ok(DrainGrant { term: view.term, begin_ms: BEGIN_MS })
     }
 
@@ -427,10 +447,23 @@ mod tests {
         tokens.note(&away, later);
         assert_eq!(waits(&tokens.held(step(), &away, later)), Some(Some(MemberId(2))));
         assert!(tokens.held(step(), &away, later + TOKEN_MS).step().is_some(), "its agent does not answer");
-        assert!(tokens.held(step(), &view, later).step().is_some());
-        // No longer evictable: its pod may just be terminating.
-        assert_eq!(ask(THREE, &mut tokens, 3, later + 1), Err(Code::RestartRunning));
-        assert_eq!(ask(THREE, &mut tokens, 3, later + TOKEN_MS - BEGIN_MS), Err(Code::TooSoon));
+        let later = later + TOKEN_MS;
+        let remove = |member| StepKind::Remove { member: MemberId(member), learner: false };
+        let lead = |member| StepKind::MoveLeader { to: MemberId(member) };
+        for (kind, proceeds) in [(remove(2), true), (remove(3), false), (lead(2), false), (lead(3), true)] {
+            let mut other = crate::membership::plan::snapshot(&view);
+            other.kind = kind.clone();
+            let decision = tokens.held(Decision::Step(Box::new(other)), &away, later);
+            assert_eq!(decision.step().is_some(), proceeds, "{kind:?}");
+        }
+        tokens.held(Decision::Wait(Code::TooSoon.into()), &away, later);
+        // No longer evictable, in the first view for a long time: its pod may just be terminating.
+        assert_eq!(ask(THREE, &mut tokens, 3, later), Err(Code::RestartRunning));
+        assert_eq!(waits(&tokens.held(step(), &view, later)), Some(Some(MemberId(2))));
+        let back = later + TOKEN_MS - BEGIN_MS;
+        assert_eq!(ask(THREE, &mut tokens, 3, back - 1), Err(Code::RestartRunning));
+        assert_eq!(ask(THREE, &mut tokens, 3, back), Err(Code::TooSoon));
+        assert!(tokens.held(step(), &view, back).step().is_some());
         assert_eq!(ask(THREE, &mut tokens, 3, later + TOKEN_MS), Ok(()));
     }
 

@@ -11,6 +11,10 @@ use crate::membership::disruption::outdated;
 /// again after five. Karpenter is quicker.
 pub const TURN_S: u64 = 30 * 60;
 
+/// An autoscaler needs all members on a node evictable together, so the turns of all federations nearly coincide. This
+/// much apart, a thousand of them do not write to the API server in the same second.
+const SPREAD_S: u64 = 2 * 60;
+
 /// The turn of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Turn {
@@ -22,18 +26,18 @@ pub struct Turn {
 
 /// The current turn by the clock; none while the federation can spare no voter, or a voter waits for a restart.
 pub fn turn(view: &View, effective: &EtcdOptions, unix_s: u64) -> Option<Turn> {
-    let mut voters: Vec<MemberId> = view.voters().map(|m| m.id).collect();
-    voters.sort_unstable();
+    let mut voters: Vec<_> = view.voters().collect();
+    // By slot: federations with the same layout are at the same site at the same time.
+    voters.sort_unstable_by_key(|m| (&m.slot, m.id));
     let calm = view.leader.is_some()
         && voters.len() >= 3
         && view.open.is_none()
         && view.learners().next().is_none()
         && view.voters().all(|m| m.life.alive() && !m.restart)
         && outdated(view, effective).is_none();
-    // Spreads the turns of the federations over time.
-    let number = (unix_s + voters.first()?.0 % TURN_S) / TURN_S;
+    let number = (unix_s + voters.first()?.id.0 % SPREAD_S) / TURN_S;
     let place = usize::try_from(number % u64::try_from(voters.len()).ok()?).ok()?;
-    calm.then(|| Turn { number, member: voters[place] })
+    calm.then(|| Turn { number, member: voters[place].id })
 }
 
 #[cfg(test)]
@@ -52,7 +56,9 @@ mod tests {
     #[test]
     fn everybody_has_a_turn_and_nobody_while_one_is_missed() {
         let turns: Vec<_> = (0..6).map(|i| at(THREE, i * TURN_S).unwrap()).collect();
-        assert_eq!(turns, [1, 2, 3, 1, 2, 3]);
+        assert_eq!(turns, [1, 3, 2, 1, 3, 2], "east, north, west");
+        let other = THREE.replace("1 east", "999 east").replace("3 north", "7 north");
+        assert_eq!(at(&other, 2 * TURN_S - SPREAD_S), Some(7), "north too, whatever the ids");
         assert_eq!(at(THREE, TURN_S - 2), Some(1));
         for (who, how) in [("2 west", "2 west unknown"), ("3 north", "3 north\nmember 4 south learner")] {
             assert_eq!(at(&THREE.replace(who, how), 0), None, "{how}");

@@ -262,13 +262,50 @@ async fn an_autoscaler_may_always_take_one_voter_and_never_two() {
 #[tokio::test(start_paused = true)]
 async fn whoever_is_drained_goes_before_whoever_might_be_taken() {
     let sites = near().await;
-    autoscale(&sites);
-    sites.until("somebody may go", 2 * TURN_S, |s| !admitted(s).is_empty()).await;
-    let (spare, leader) = (admitted(&sites)[0], leads(&sites).unwrap());
-    let drained = THREE.into_iter().find(|name| *name != spare && *name != leader.as_str()).unwrap();
+    let (_, drained) = in_a_turn(&sites).await;
     leave(&sites, drained);
     let took = sites.until("it may go instead", 60, |s| admitted(s) == [drained]).await;
     assert!(took >= TOKEN_MS - BEGIN_MS, "{took} ms: the other one may have been on its way out");
+}
+
+/// Waits for a turn; returns its site, and that of the other follower.
+async fn in_a_turn(sites: &Sites) -> (&'static str, &'static str) {
+    autoscale(sites);
+    sites.until("a turn", 2 * TURN_S, |s| !admitted(s).is_empty()).await;
+    let (spare, leader) = (admitted(sites)[0], leads(sites).unwrap());
+    (spare, THREE.into_iter().find(|name| *name != spare && *name != leader.as_str()).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_permission_that_a_new_agent_cannot_revoke_blocks_other_evictions() {
+    let mut sites = near().await;
+    let (spare, drained) = in_a_turn(&sites).await;
+    sites.get(spare).runtime.budgets_refused.store(true, Ordering::Relaxed);
+    sites.restart(spare, &THREE).await;
+    leave(&sites, drained);
+    for _ in 0..120 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(admitted(&sites), [spare]);
+    }
+    sites.get(spare).runtime.budgets_refused.store(false, Ordering::Relaxed);
+    sites.until("the drain to proceed", 60, |s| admitted(s) == [drained]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_stops_ends_the_turn_of_its_member() {
+    let sites = near().await;
+    let (spare, _) = in_a_turn(&sites).await;
+    sites.get(spare).drain.start();
+    sites.until("the permission to be revoked", 5, |s| admitted(s).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stays_cordoned_does_not_block_other_drains() {
+    let sites = near().await;
+    leave(&sites, "west");
+    sites.until("west may be evicted", 120, |s| admitted(s) == ["west"]).await;
+    leave(&sites, "north");
+    sites.until("north may be evicted", 120, |s| admitted(s) == ["north"]).await;
 }
 
 /// etcd 3.5 does not name the member with different data. If it is the leader, all others differ from it.

@@ -201,6 +201,8 @@ pub(super) struct FakeRuntime {
     pub(super) admitted: Mutex<Option<Slot>>,
     /// The host only starts an eviction that is permitted already.
     pub(super) autoscaled: AtomicBool,
+    /// The host refuses to change what it may evict.
+    pub(super) budgets_refused: AtomicBool,
     /// Delay between the answer to a grant and the report that shows it, ms.
     pub(super) lag_ms: AtomicU64,
     late: Mutex<Option<(u64, MemberReport)>>,
@@ -540,6 +542,9 @@ impl Runtime for FakeRuntime {
     }
 
     async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
+        if self.budgets_refused.load(Ordering::Relaxed) {
+            return Err(Fault::new("refused by admission"));
+        }
         *self.admitted.lock().unwrap() = slot.cloned();
         Ok(())
     }
@@ -600,7 +605,7 @@ pub(super) struct Site {
     pub(super) records: Arc<FakeRecords>,
     pub(super) adoption: Arc<FakeAdoption>,
     pub(super) metrics: Arc<Metrics>,
-    drain: Drain,
+    pub(super) drain: Drain,
 }
 
 /// Several sites.
@@ -712,6 +717,7 @@ impl Sites {
             leaving: Mutex::default(),
             admitted: Mutex::default(),
             autoscaled: AtomicBool::default(),
+            budgets_refused: AtomicBool::default(),
             lag_ms: AtomicU64::new(0),
             late: Mutex::default(),
             vouched: Mutex::default(),
