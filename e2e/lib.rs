@@ -6,6 +6,7 @@ pub mod foreign;
 pub mod net;
 pub mod progress;
 pub mod relay;
+pub mod released;
 pub mod skew;
 pub mod stranger;
 pub mod suite;

@@ -111,13 +111,13 @@ pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
         }
     }
     // Roots are published seconds after the first agent of a cluster is active.
-    until("roots that can be exchanged", UP, async || {
-        let mut arguments = vec!["mesh", "connect", "-n", SYSTEM];
+    let output = until("roots that can be exchanged", UP, async || {
+        let mut arguments = vec!["mesh", "connect", "-n", SYSTEM, "-o", "json"];
         arguments.extend(clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]));
         clusters[0].quorate(&arguments).await.map(Some)
     })
-    .await
-    .map(drop)
+    .await?;
+    quorate_e2e::released::compare("mesh-connect", &output)
 }
 
 /// The federation of most cases, with a voter in each cluster.

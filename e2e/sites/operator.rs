@@ -16,8 +16,6 @@ use quorate_e2e::suite::Minor;
 use quorate_link::clock::Clock;
 use serde_json::Value;
 
-use crate::released;
-
 /// By then three probes in a row have failed.
 const MISSED: Duration = Duration::from_mins(1);
 
@@ -42,16 +40,10 @@ impl Said {
 
 impl Desk<'_> {
     async fn run(&self, args: &[&str]) -> Result<Said> {
-        let config = self.field.site(self.site)?.config().display().to_string();
-        self.bare(&[args, &["--config", &config]].concat()).await
-    }
-
-    /// For commands that take no configuration.
-    async fn bare(&self, args: &[&str]) -> Result<Said> {
         let site = self.field.site(self.site)?;
         let mut command = self.field.mesh.command(site);
         // As in the pod of an agent.
-        command.env("QUORATE_STATE_DIR", site.state()).args(args);
+        command.env("QUORATE_STATE_DIR", site.state()).args(args).arg("--config").arg(site.config());
         let Output { status, stdout, stderr } =
             tokio::process::Command::from(command).stdin(std::process::Stdio::null()).output().await?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
@@ -104,7 +96,6 @@ fn a_day_on_the_command_line() -> Result<()> {
             connect(&field).await?;
             foresee(&field).await?;
             examine(&field).await?;
-            same_keys(&field).await?;
             swap(&field).await?;
             lose(&field).await?;
             bundle(&field).await?;
@@ -287,26 +278,6 @@ async fn examine(field: &Arc<Field>) -> Result<()> {
     }
     let text = desk(field, "east").run(&["doctor"]).await?;
     contains(&text.out, &["AGENT REACHES", "REACHES PEER PORT", "HOLDS SPEC", "state folder", "3.6."])?;
-    Ok(())
-}
-
-/// Runs every command of [`released::COMMANDS`] and compares the keys of its output.
-async fn same_keys(field: &Arc<Field>) -> Result<()> {
-    let saved = |now: &Statuses| now.get("west").is_some_and(|status| status.backup.revision.is_some());
-    field.until("a backup at west", saved).await?;
-    let west = desk(field, "west");
-    let site = field.site("west")?;
-    let (backup, manifest) =
-        (site.state().join("backups/demo.main"), site.manifests().join("demo.main.yaml"));
-    let folder = field.folder().join("restored");
-    for (name, command) in released::COMMANDS {
-        let text = command.replace("BACKUP", &backup.display().to_string());
-        let text = text.replace("FILE", &manifest.display().to_string());
-        let text = text.replace("FOLDER", &folder.display().to_string());
-        let mut words: Vec<&str> = text.split(' ').collect();
-        words.extend(["-o", "json"]);
-        released::compare(name, &west.bare(&words).await?.json()?)?;
-    }
     Ok(())
 }
 

@@ -30,6 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use mesh::{Mesh, Place, Plan};
 pub use story::Output;
 use story::Story;
+pub use tour::Figures;
 
 /// The options of the demo.
 #[derive(Debug, Clone, clap::Args)]

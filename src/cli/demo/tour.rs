@@ -37,7 +37,7 @@ const IN_FLIGHT: Duration = Duration::from_millis(300);
 
 /// The figures in the JSON output. The first twelve are guaranteed, in this order.
 #[derive(Debug, Default, Serialize)]
-struct Figures {
+pub struct Figures {
     etcd: String,
     acknowledged: usize,
     lost: usize,
