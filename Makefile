@@ -16,7 +16,7 @@ CLUSTERS ?= east west north
 NODES ?= 1
 
 help: ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-22s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 setup: ## Install what building, testing and linting need (apt for system packages, a cache for the tools)
 	@e2e/stack/setup.sh >/dev/null
@@ -33,13 +33,13 @@ operations: ## Every operation on every minor of etcd, with a writer: make opera
 scenarios: ## The failures of the scenario list on every minor: make scenarios ARGS="-E 'test(s41)'"
 	@e2e/stack/suite.sh scenarios $(ARGS)
 
-reports: ## What people who run etcd have told, on every minor; the last line is JSON
+reports: ## Problems that users of etcd have reported, on every minor; the last line is JSON
 	@e2e/stack/suite.sh reports $(ARGS)
 
 bad-input: ## Trust and bad input against running binaries
 	@e2e/stack/suite.sh bad-input $(ARGS)
 
-hostile: ## Somebody with the certificate of one site, against everybody else; the last line is JSON
+hostile: ## An attacker with the certificate of one site; the last line is JSON
 	@e2e/stack/suite.sh hostile $(ARGS)
 
 test-snapshot: ## Backups on every minor and with every kind of store; the last line is JSON
@@ -57,7 +57,7 @@ sim: ## N simulated histories with faults: make sim N=20000 ARGS="--seed 42 --tr
 mutants: ## Which mistakes in the decisions no test would notice; everything anew: ARGS=--all; the last line is JSON
 	@e2e/stack/proof.sh mutants $(ARGS)
 
-exhaustive: ## Every small world with every wish: each step keeps the rules, each plan ends; the last line is JSON
+exhaustive: ## Every small cluster with every desired state: each step keeps the rules, each plan ends; the last line is JSON
 	@e2e/stack/proof.sh exhaustive
 
 chaos: ## Five sites with a real etcd under faults: make chaos MIN=20 SEED=42
@@ -96,25 +96,25 @@ etcd: ## Build etcd into the cache: make etcd MINORS="3.5 3.6 3.7"
 images: ## Image archives of quorate, etcd and what a cluster needs, into target/images: make images ARGS="quorate pause"
 	@e2e/kubernetes/images.sh $(ARGS)
 
-dist: ## What people install from, in target/dist: programs, a Debian package, images, charts; the last line is JSON
+dist: ## Release packages, in target/dist: programs, a Debian package, images, charts; the last line is JSON
 	@e2e/stack/dist.sh $(ARGS)
 
-test-dist: ## Install that outside the checkout and let it work; the last line is JSON
+test-dist: ## Install and run them outside the checkout; the last line is JSON
 	@e2e/stack/test-dist.sh $(ARGS)
 
 kubernetes-up: ## Real Kubernetes clusters on this machine: make kubernetes-up CLUSTERS="east west north" NODES=1
 	@CLUSTERS="$(CLUSTERS)" NODES="$(NODES)" e2e/kubernetes/up.sh
 
-kubernetes-down: ## End them, and fail if anything is left behind
+kubernetes-down: ## Stop them, and fail if anything is left behind
 	@e2e/kubernetes/down.sh
 
-e2e-kubernetes: ## Agents as pods in three real clusters, which it starts and ends: make e2e-kubernetes ARGS=losses
+e2e-kubernetes: ## Agents as pods in three real clusters, which it starts and stops: make e2e-kubernetes ARGS=losses
 	@e2e/stack/kubernetes.sh $(ARGS)
 
-e2e-kubernetes-backup: ## Backups and the way back from them, in three real clusters; the last line is JSON
+e2e-kubernetes-backup: ## Backup and restore in three real clusters; the last line is JSON
 	@e2e/stack/kubernetes.sh backups
 
-test-rbac: ## The same, and then whether the agents used exactly what the chart permits; the last line is JSON
+test-rbac: ## All cases of e2e-kubernetes, and then whether the agents used exactly what the chart permits; the last line is JSON
 	@QUORATE_RIGHTS=1 e2e/stack/kubernetes.sh
 
 lint-charts: ## The charts under real helm: lint, schema, goldens, permissions, alerts; the last line is JSON

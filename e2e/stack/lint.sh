@@ -130,7 +130,7 @@ check_words() {
   local words except found=0
   words=$(sed -nE 's/^([^#\t]+)\t.*/\1/p' e2e/stack/words.txt | paste -sd'|')
   except=$(sed -nE 's/^#= //p' e2e/stack/words.txt | paste -sd'|')
-  { git grep -nwE "$words" -- '*.md' charts/quorate/values.yaml 'charts/**/NOTES.txt' charts/quorate/files 'src/cli/**/*.snap'
+  { git grep -niwE "$words" -- '*.md' Makefile charts/quorate/values.yaml 'charts/**/NOTES.txt' charts/quorate/files 'src/cli/**/*.snap'
     git grep -nE "\"[^\"]*\\b($words)\\b[^\"]*\"|/// [^\"]*\\b($words)\\b" -- src/cli src/core/reason.rs src/core/reason src/core/condition.rs
   } | grep -vE "$except" | sed -E 's/^([^:]+:[0-9]+):[[:space:]]*/\1: /' | cut -c 1-160 && found=1
   [[ $found == 0 ]] || echo "use the terms of docs/concepts/glossary.md instead; e2e/stack/words.txt names them"
