@@ -8,7 +8,7 @@ use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::membership::disruption;
-use crate::membership::plan::Planned;
+use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{arithmetic, at_risk, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::reason::{Code, Reason, Rule};
@@ -317,7 +317,7 @@ pub fn conditions(
         members_ready(view, wish),
         spec_agreed(view, wish),
         peers_reachable(view),
-        condition(T::TrustReady, true, "TrustLoaded", "roots of all sites are loaded".to_owned()),
+        trust_ready(view, wish),
         match backup::ready(view, wish.backup_every_s) {
             Ok(message) => condition(T::BackupReady, true, "Replicated", message),
             Err(reason) => from_reason(T::BackupReady, false, &reason),
@@ -350,6 +350,16 @@ pub fn conditions(
     all.push(condition(T::Ready, ready, why, now.to_string()));
     all.sort_by_key(|c| c.kind);
     all
+}
+
+fn trust_ready(view: &View, wish: &Wish) -> Condition {
+    let kind = ConditionType::TrustReady;
+    match wish.slots.iter().find_map(|slot| plan::stranger(view, &slot.site)) {
+        Some(m) => {
+            from_reason(kind, false, &Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()))
+        }
+        None => condition(kind, true, "TrustLoaded", "roots of all sites are loaded".to_owned()),
+    }
 }
 
 /// The missing members, and what their sites report about them.

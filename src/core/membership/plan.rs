@@ -393,7 +393,7 @@ fn offer<'a>(view: &'a View, slot: &Slot) -> Option<&'a SlotOffer> {
 }
 
 /// A voter that was started before it could know the peer CA roots of a site.
-fn stranger<'a>(view: &'a View, site: &SiteName) -> Option<&'a MemberView> {
+pub(crate) fn stranger<'a>(view: &'a View, site: &SiteName) -> Option<&'a MemberView> {
     let distrusts = |m: &&MemberView| m.options.as_ref().is_some_and(|options| options.distrusts(site));
     view.voters().filter(|m| !m.life.dead()).find(distrusts)
 }

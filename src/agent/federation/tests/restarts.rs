@@ -128,9 +128,18 @@ async fn a_site_that_was_introduced_later_waits_for_a_restart_of_the_others() {
     sites.until("the reason", 60, waits).await;
     tokio::time::sleep(Duration::from_mins(2)).await;
     assert_eq!((calls(&sites), course(&sites)), (before, Vec::new()), "nothing helps but an introduction");
+    let trusted = |s: &Sites| {
+        let status = s.get("east").handle.snapshot().status.clone();
+        status
+            .conditions
+            .iter()
+            .any(|c| c.kind == ConditionType::TrustReady && c.status == ConditionStatus::True)
+    };
+    assert!(!trusted(&sites));
 
     trust(&sites, &THREE, &all);
     sites.until("its voter", 300, |s| s.settled(3) && s.get("south").runtime.running() == 1).await;
+    assert!(trusted(&sites));
     let restarts = sites.net.cluster().restarts.clone();
     assert_eq!(course(&sites), ["100 1000"; 3], "once each, and nobody as leader: {restarts:?}");
     let calls = sites.net.cluster().calls.clone();
