@@ -57,6 +57,11 @@ impl Foreign {
         Pair::at(&self.folder, name)
     }
 
+    /// The client certificate of its user `root`.
+    pub fn user(&self) -> Pair {
+        self.pair("user")
+    }
+
     /// Its CA, with the key.
     pub fn ca(&self) -> Pair {
         Pair::at(self.pki.folder(), "client-ca")

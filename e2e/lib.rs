@@ -4,6 +4,7 @@ mod crash;
 pub mod field;
 pub mod foreign;
 pub mod net;
+pub mod page;
 pub mod progress;
 pub mod relay;
 pub mod released;

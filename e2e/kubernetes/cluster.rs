@@ -129,6 +129,24 @@ impl Cluster {
         run(command, "").await.with_context(|| format!("quorate {args:?}"))
     }
 
+    /// Fills a folder for [`Self::shell`]: kubectl, its plugin, helm, and a kubeconfig with this cluster as default.
+    pub(crate) async fn prepare_shell(&self, folder: &Path) -> Result<()> {
+        let Clusters { kubeconfig, kubectl, helm, quorate, .. } = &self.all;
+        for (name, program) in [("kubectl", kubectl), ("kubectl-quorate", quorate), ("helm", helm)] {
+            std::os::unix::fs::symlink(program.canonicalize()?, folder.join(name))?;
+        }
+        std::fs::copy(kubeconfig, folder.join("kubeconfig"))?;
+        self.shell(folder, &format!("kubectl config use-context {}", self.name)).await.map(drop)
+    }
+
+    /// Runs a shell command in a prepared folder; its output.
+    pub(crate) async fn shell(&self, folder: &Path, line: &str) -> Result<String> {
+        let mut command = Command::new("bash");
+        command.args(["-euo", "pipefail", "-c"]).arg(format!("PATH=\"$PWD:$PATH\"\n{line}"));
+        command.current_dir(folder).env("KUBECONFIG", folder.join("kubeconfig"));
+        run(command, "").await.with_context(|| format!("{}$ {line}", self.name))
+    }
+
     /// The audit log of its API server.
     pub(crate) fn audit(&self) -> Result<String> {
         let folder = self.all.kubeconfig.parent().context("no folder of the clusters")?;

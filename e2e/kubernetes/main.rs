@@ -11,6 +11,7 @@ mod cluster;
 mod connect;
 mod disruptions;
 mod endings;
+mod how_to;
 mod issuer;
 mod losses;
 mod mesh;
@@ -98,6 +99,7 @@ fn main() -> ExitCode {
     let totals: Arc<Mutex<Totals>> = Arc::default();
     let cases = [
         birth::CASES,
+        how_to::CASES,
         bounds::CASES,
         losses::CASES,
         disruptions::CASES,

@@ -1,14 +1,17 @@
 //! Adopts an etcd that quorate did not create, and removes its original members.
 
 use std::future::Future;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use quorate_cli::demo::mesh::{CLIENT_PORT, Site};
 use quorate_cli::demo::process::Kind;
-use quorate_e2e::field::{FEDERATION, Field, UP};
+use quorate_e2e::field::{FEDERATION, Field, UP, binary};
 use quorate_e2e::foreign::{self, Foreign, file, report};
 use quorate_e2e::net::{self, Net};
+use quorate_e2e::page::{self, Runner};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::PeerPort;
@@ -22,6 +25,7 @@ pub(crate) const CASES: &[Case] = &[
     Case { name: "adopt::one_foreign_member", minors: ALL, short: Some(Minor::V3_6), run: one },
     case("adopt::three_foreign_members", three),
     case("adopt::agents_die_meanwhile", agents_die),
+    case("adopt::signed_by_hand_as_the_page_says", as_the_page_says),
 ];
 
 const OURS: [&str; 3] = ["east", "north", "west"];
@@ -117,6 +121,67 @@ async fn looks(course: &Course, foreign: &Foreign) -> Result<()> {
         let list = client.member_list(true).await?.members;
         ensure!(list.len() == usize::from(foreign.members), "the members have changed: {list:?}");
     }
+    Ok(())
+}
+
+/// Runs the commands of docs/how-to/adopt.md: the check, and an adoption in which no agent has the key of the CA.
+fn as_the_page_says(minor: Minor) -> Result<Outcome> {
+    beside(minor, 1, |mut course, foreign| async move {
+        let lines = page::commands("adopt.md", Runner::Adoption)?;
+        let [check, prepare, sign] = lines.as_slice() else { bail!("not three commands: {lines:?}") };
+        let cluster = foreign.cluster_id().await?;
+        let site = course.field.site("west")?;
+        let (home, ca, user) = (course.field.folder().join("operator"), foreign.ca(), foreign.user());
+        std::fs::create_dir(&home)?;
+        std::os::unix::fs::symlink(binary().await?.canonicalize()?, home.join("quorate"))?;
+        for (name, pair) in [("ca", &ca), ("peer-ca", &ca), ("client", &user)] {
+            let copy = Pair::at(&home, name);
+            std::fs::copy(&pair.cert, copy.cert)?;
+            std::fs::copy(&pair.key, copy.key)?;
+        }
+        let check = check
+            .command
+            .replace("https://10.0.0.5:2379", &foreign.endpoint(0))
+            .replace("/etc/quorate/quorate.yaml", &site.config().display().to_string());
+        let written = site.manifests().join(format!("{}.yaml", file()));
+        shell(&home, &check)?;
+        ensure!(!written.exists(), "the check applied a manifest");
+        shell(&home, &check.replace("--peer-ca-key peer-ca.key", "--yes"))?;
+        apply_elsewhere(&course, "west", &std::fs::read_to_string(written)?)?;
+
+        let folder = site.state().join("adopt").join(file());
+        shell(&folder, &prepare.command)?;
+        let sign = sign.command.replace("~/peer-ca.key", &ca.key.display().to_string());
+        let adopted = |course: &Course| {
+            sign_requests(&folder, &sign)?;
+            Ok(course.steps().iter().any(|step| step == "VoterRemoved").then_some(()))
+        };
+        course.for_a("an adoption with certificates that are signed by hand", adopted).await?;
+        let_go(&mut course, &foreign, &cluster).await?;
+        course.end(&OURS, &SLOTS, 0).await
+    })
+}
+
+/// Runs the page's command for each request that has no certificate yet.
+fn sign_requests(folder: &Path, command: &str) -> Result<()> {
+    // The folder appears with the first request.
+    for entry in std::fs::read_dir(folder.join("requests")).into_iter().flatten() {
+        let request = entry?.file_name();
+        if let Some(name) = request.to_str().and_then(|name| name.strip_suffix(".csr"))
+            && !folder.join(format!("signed/{name}.crt")).exists()
+        {
+            shell(folder, &command.replace("west-main-west-0-server", name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a command in a folder, which is also on its PATH.
+fn shell(folder: &Path, command: &str) -> Result<()> {
+    let script = format!("PATH=\"$PWD:$PATH\"\n{command}");
+    let output = Command::new("sh").args(["-ec", &script]).current_dir(folder).output()?;
+    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{command}\nended with {}:\n{said}{error}", output.status);
     Ok(())
 }
 

@@ -1,8 +1,8 @@
-//! Runs every command of `docs/how-to` as the pages have it, on machines that are network namespaces with their own
+//! Runs the commands of `docs/how-to` for machines as the pages have them, in network namespaces with their own
 //! `/etc`, `/var/lib`, `/opt` and `/usr/local/bin`.
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_e2e::field::{binary, etcd};
 use quorate_e2e::net::{self, Net};
+use quorate_e2e::page::{Line, Runner, commands};
 use quorate_e2e::suite::{Case, Minor, Outcome};
 use quorate_link::clock::Clock;
 use serde_json::Value;
@@ -52,6 +53,10 @@ for folder in etc var/lib opt usr/local/bin; do mount --bind "$1/$folder" "/$fol
 cd "$1/root"; shift; exec "$@"
 "#;
 
+/// Writes a key, and waits until all sites hold a backup of it.
+const FIRST_BACKUP: &str =
+    r#"eval "$(quorate endpoints --shell)" && /opt/etcd/etcdctl put a b && quorate snapshots main --now"#;
+
 struct Stage {
     net: Arc<Net>,
     folder: PathBuf,
@@ -78,49 +83,17 @@ impl Drop for Stage {
     }
 }
 
-/// A command of a page.
-#[derive(Debug, PartialEq, Eq)]
-struct Line {
-    /// `all`, or a site.
-    place: String,
-    refused: bool,
-    command: String,
-}
-
-/// All commands of the `console` blocks, with the lines that belong to them.
-fn commands(page: &str) -> Vec<Line> {
-    let mut found: Vec<Line> = Vec::new();
-    let mut inside = false;
-    for line in page.lines() {
-        match line {
-            "```console" => inside = true,
-            "```" => inside = false,
-            _ if !inside => {}
-            _ => {
-                let more = line.strip_prefix("> ").or_else(|| (line == ">").then_some(""));
-                if let (Some(more), Some(last)) = (more, found.last_mut()) {
-                    last.command.push('\n');
-                    last.command.push_str(more);
-                } else if let Some((place, command)) = line.split_once("$ ").or_else(|| line.split_once("! "))
-                {
-                    let refused = line.starts_with(&format!("{place}! "));
-                    found.push(Line { place: place.to_owned(), refused, command: command.to_owned() });
-                }
-            }
-        }
-    }
-    found
-}
-
 impl Stage {
     async fn new(net: Arc<Net>, folder: PathBuf) -> Result<Self> {
         let stage = Self { net, folder, invited: Mutex::default(), mesh: Mutex::default() };
         for site in SITES {
             let root = stage.machine(site);
-            for folder in ["etc", "var/lib/quorate", "opt/etcd", "usr/local/bin", "root"] {
+            for folder in ["etc/ssl", "var/lib/quorate", "opt/etcd", "usr/local/bin", "root"] {
                 std::fs::create_dir_all(root.join(folder))?;
             }
             std::fs::write(root.join("etc/hosts"), "127.0.0.1 localhost\n")?;
+            std::fs::copy("/etc/ssl/openssl.cnf", root.join("etc/ssl/openssl.cnf"))
+                .context("cannot copy the configuration of openssl")?;
             let built = etcd(Minor::V3_6).await?;
             for program in ["etcd", "etcdctl"] {
                 std::os::unix::fs::symlink(built.join(program), root.join("opt/etcd").join(program))?;
@@ -252,13 +225,10 @@ impl Stage {
         Ok(())
     }
 
-    /// Runs all commands of a page. `all` are these sites.
+    /// Runs all commands of a page. `all` are these sites; a command without a site runs at `east`.
     async fn page(&self, page: &str, all: &[&str]) -> Result<()> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to").join(page);
-        let lines = commands(&std::fs::read_to_string(&path)?);
-        assert!(lines.len() > 5, "{page} has {} commands", lines.len());
-        for line in lines {
-            let own = [line.place.as_str()];
+        for line in commands(page, Runner::Machines)? {
+            let own = [if line.place.is_empty() { "east" } else { line.place.as_str() }];
             let sites = if line.place == "all" { all } else { &own };
             for site in sites {
                 self.line(site, &line).await.with_context(|| format!("{page}: {site}$ {}", line.command))?;
@@ -347,9 +317,11 @@ fn every_command(_: Minor) -> Result<Outcome> {
     net::within(&net, |net| async move {
         let folder = tempfile::Builder::new().prefix("quorate-how-to-").tempdir()?;
         let stage = Stage::new(net, folder.path().to_owned()).await?;
-        understood()?;
         stage.page("vm-bare-metal.md", &["east", "west", "north"]).await?;
         stage.vote(&["east", "north", "west"]).await?;
+        // The next page begins with an existing backup.
+        stage.good("east", FIRST_BACKUP).await?;
+        stage.page("back-up.md", &["east", "west", "north"]).await?;
         stage.enlarge().await?;
         stage.page("move.md", &SITES).await?;
         stage.vote(&["center", "east", "south"]).await?;
@@ -365,18 +337,4 @@ impl Stage {
         ensure!(voters == sites, "the voters are at {voters:?}, not at {sites:?}");
         Ok(())
     }
-}
-
-/// Checks the parser of the pages.
-fn understood() -> Result<()> {
-    let page = "text\n```console\nall$ cat > x <<'E'\n> a\n>\n> b\n> E\nnoise\neast! quorate no\n```\neast$ not this\n";
-    let found = commands(page);
-    let line = |place: &str, refused, command: &str| Line {
-        place: place.to_owned(),
-        refused,
-        command: command.to_owned(),
-    };
-    let meant = [line("all", false, "cat > x <<'E'\na\n\nb\nE"), line("east", true, "quorate no")];
-    ensure!(found == meant, "{found:?}");
-    Ok(())
 }

@@ -4,6 +4,7 @@
 mod agents;
 mod damage;
 mod files;
+mod how_to;
 mod lab;
 mod later;
 mod reach;
@@ -24,6 +25,7 @@ fn main() -> Result<ExitCode> {
         damage::CASES,
         reach::CASES,
         files::CASES,
+        how_to::CASES,
         later::CASES,
         text::CASES,
     ]

@@ -80,7 +80,7 @@ fn a_learner(lab: &Lab) -> Result<usize> {
 }
 
 /// Creates a CA, and certificates of it for this host, as server and as client.
-fn pki(lab: &Lab) -> Result<()> {
+pub(crate) fn pki(lab: &Lab) -> Result<()> {
     lab.shell(
         "new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
          openssl req -x509 $new -days 30 -subj /CN=ca -keyout ca.key -out ca.crt
@@ -93,7 +93,7 @@ fn pki(lab: &Lab) -> Result<()> {
 }
 
 /// A member with TLS for clients, and with 20 keys. `own` contains the flags for etcdctl.
-fn with_tls(lab: &Lab, flags: &[&str], own: &[&str]) -> Result<Host> {
+pub(crate) fn with_tls(lab: &Lab, flags: &[&str], own: &[&str]) -> Result<Host> {
     let host = Host::with_tls("tls");
     let (cert, key) = (lab.file("server.crt"), lab.file("server.key"));
     let mut all = vec!["--cert-file", &cert, "--key-file", &key];

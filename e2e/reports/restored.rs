@@ -1,6 +1,7 @@
 //! A restored cluster is a new one: no older member joins it, and hosts with different data do not form a cluster.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
+use quorate_e2e::page::{self, Runner};
 use quorate_e2e::suite::Case;
 
 use crate::case;
@@ -257,12 +258,8 @@ fn a_host_restores_with_etcdutl(lab: &Lab) -> Result<usize> {
 
 /// Runs the commands of docs/how-to/back-up.md. Only addresses and folders are replaced.
 fn three_hosts_as_the_page_says(lab: &Lab) -> Result<usize> {
-    let page = include_str!("../../docs/how-to/back-up.md");
-    let (_, section) = page.split_once("### Three hosts at once").context("the page has no such section")?;
-    let (_, block) = section.split_once("```console").context("no commands")?;
-    let (block, _) = block.split_once("```").context("no end")?;
-    let commands: Vec<&str> = block.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
-    ensure!(commands.len() == 2, "{commands:?}");
+    let lines = page::commands("back-up.md", Runner::ThreeHosts)?;
+    let commands: Vec<String> = lines.into_iter().map(|line| line.command).collect();
     let source = lab.one("source")?;
     lab.fill(&source, "before", 20)?;
     lab.saved(&source, "main.db")?;

@@ -13,6 +13,8 @@ packages=(gcc libc6-dev protobuf-compiler libprotobuf-dev)
 network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd)
 # The nodes of e2e/kubernetes: a container runtime, and what kubelet and kube-proxy call.
 cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables conntrack socat ethtool kmod util-linux openssl)
+# What the commands of docs/how-to call there; `script` of bsdutils gives them a terminal.
+cluster_packages+=(curl jq bsdutils)
 
 nextest_version=0.9.151
 nextest_oldest=0.9.143
@@ -45,7 +47,7 @@ missing_for_network() {
 
 missing_for_cluster() {
   local program
-  for program in containerd ctr runc ip iptables conntrack socat ethtool modprobe nsenter unshare flock openssl; do
+  for program in containerd ctr runc ip iptables conntrack socat ethtool modprobe nsenter unshare flock openssl curl jq script; do
     have "$program" || echo "$program"
   done
   for program in ptp host-local portmap loopback; do

@@ -1,0 +1,97 @@
+//! Runs the commands of `docs/how-to` for Kubernetes, with the values and the spec that the clusters already have.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::{FutureExt as _, LocalBoxFuture};
+use quorate_e2e::page::{self, Runner};
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::mesh::{self, MAIN};
+use crate::writes::Writes;
+use crate::{Case, Measured};
+
+/// How long `doctor` may find errors: some depend on the load of this machine.
+const HEALTHY: Duration = Duration::from_mins(3);
+
+/// The cases.
+pub(crate) const CASES: &[Case] = &[("how_to::every_command_does_what_the_page_says", every_command)];
+
+fn every_command(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        mesh::main(&clusters).await?;
+        let done = Writes::start(&clusters, MAIN).await?.done().await?;
+        let folder = tempfile::tempdir()?;
+        clusters[0].prepare_shell(folder.path()).await?;
+        let mut result = operate(&clusters, folder.path()).boxed_local().await;
+        if result.is_ok() {
+            result = back_up(&clusters[0], folder.path(), done.revision).boxed_local().await;
+        }
+        result.and(clean_up(&clusters).await)?;
+        done.kept().await
+    }
+    .boxed_local()
+}
+
+async fn operate(clusters: &[Cluster], folder: &Path) -> Result<()> {
+    let east = &clusters[0];
+    for cluster in clusters {
+        let values = mesh::values_beside(clusters, cluster);
+        std::fs::write(folder.join(format!("{}.yaml", cluster.name)), values.to_string())?;
+    }
+    let manifest = mesh::federation(MAIN, clusters, &json!({"members": 3}));
+    std::fs::write(folder.join("main.yaml"), format!("{manifest:#}\n"))?;
+    for line in page::commands("kubernetes.md", Runner::Kubernetes)? {
+        let mut command = line.command;
+        for chart in ["quorate-crds", "quorate"] {
+            command = command.replace(&format!(" charts/{chart} "), &format!(" {} ", east.chart(chart)));
+        }
+        if command.contains("quorate doctor") {
+            until(&command, HEALTHY, async || east.shell(folder, &command).await.map(Some)).await?;
+        } else if command.contains("quorate apply") && !command.contains("--dry-run") {
+            // It asks for confirmation, and only on a terminal.
+            std::fs::write(folder.join("apply.sh"), &command)?;
+            east.shell(folder, "echo y | script -qec 'bash apply.sh' /dev/null >&2").await?;
+        } else {
+            east.shell(folder, &command).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn back_up(east: &Cluster, folder: &Path, revision: i64) -> Result<()> {
+    // The page begins with an existing backup, which only the active agent is sure to have.
+    east.quorate(&["snapshots", MAIN, "--now", "--context", &east.name]).await?;
+    let lease = east.get(SYSTEM, "lease", "quorate").await?.context("no Lease")?;
+    let holder = lease["spec"]["holderIdentity"].as_str().context("no active agent")?;
+    let pod = holder.split('_').next().unwrap_or_default();
+    let service = east.get(NAMESPACE, "service", "main-client").await?.context("no Service for clients")?;
+    let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
+    for line in page::commands("back-up.md", Runner::Kubernetes)? {
+        let command = line.command.replace("quorate-0", pod);
+        if command.starts_with("curl ") {
+            // From a node, since Services are known only there.
+            let on_node = format!(
+                "nsenter --net={} {command} --connect-to ::{address}: --noproxy '*' --max-time 120",
+                east.network().display()
+            );
+            let said = east.shell(folder, &on_node).await?;
+            let said: Value = serde_json::from_str(&said).context(said)?;
+            ensure!(said["kind"] == "Full" && said["lastRevision"].as_i64() >= Some(revision), "{said}");
+        } else {
+            east.shell(folder, &command).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the annotations and objects that the commands have added.
+async fn clean_up(clusters: &[Cluster]) -> Result<()> {
+    let (orphan, applied) = ("quorate.dev/orphan-", "kubectl.kubernetes.io/last-applied-configuration-");
+    for cluster in clusters {
+        cluster.kubectl(&["annotate", "federatedetcd", MAIN, "-n", NAMESPACE, orphan, applied]).await?;
+    }
+    clusters[0].kubectl(&["delete", "etcdsnapshot", "--all", "-n", NAMESPACE]).await.map(drop)
+}
