@@ -68,6 +68,7 @@ async fn federation(field: &Field) -> Result<()> {
     let saved = |now: &Statuses| now.values().all(|status| status.backup.sites.len() == SITES.len());
     field.until("a backup at every site", saved).await?;
     std::fs::write(field.folder().join("five.yaml"), field.spec(&SITES, &["members: 5"]))?;
+    std::fs::create_dir(field.folder().join("saved"))?;
     let site = field.site("west")?;
     let (pair, root) = (site.user_pair(), site.pki()?.root_path(Root::Client));
     let client =
