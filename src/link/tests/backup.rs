@@ -181,12 +181,15 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
             _ => 1,
         };
         for after in [compacted, u64::midpoint(compacted, now), now - 1] {
-            let watched = since(&client, after, u64::MAX).await;
-            assert_eq!(
-                since(&client, after, 0).await,
-                watched,
-                "{minor}, seed {seed}, after {after} of {now}"
-            );
+            // A lease that expires between the two adds a revision. That ends, since no lease is granted any more.
+            let (watched, read) = loop {
+                let before = client.barrier().await.unwrap();
+                let both = (since(&client, after, u64::MAX).await, since(&client, after, 0).await);
+                if client.barrier().await.unwrap() == before {
+                    break both;
+                }
+            };
+            assert_eq!(read, watched, "{minor}, seed {seed}, after {after} of {now}");
         }
     }
 }

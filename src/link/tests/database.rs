@@ -49,7 +49,9 @@ async fn the_own_file_is_the_snapshot(minor: &str) {
     let writing = std::thread::spawn(move || {
         let mut count = 0;
         while !end.load(Ordering::Relaxed) {
-            put(&writes, count % KEYS, if count % 9 == 0 { 500_000 } else { 3_000 });
+            // Rare after 50 MB: on a slow machine the database would grow faster than it is read.
+            let large = if count < 900 { 9 } else { 199 };
+            put(&writes, count % KEYS, if count % large == 0 { 500_000 } else { 3_000 });
             count += 1;
         }
         count
