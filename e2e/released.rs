@@ -1,5 +1,6 @@
 //! Compares `-o json` with the outputs of commit 6e158b4 in `released/`. Programs written for those outputs keep working
-//! as long as every key stays and keeps its type.
+//! as long as every key stays and keeps its type. Long texts are shortened; `demo.json` has the fields of that commit with
+//! empty values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
