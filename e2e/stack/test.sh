@@ -34,7 +34,8 @@ if [[ $# -eq 0 ]]; then
   cargo test --doc --workspace --all-features --no-fail-fast 2>&1 | tee -a "$log" || code=1
 fi
 say "test: nextest"
-cargo nextest run --workspace --all-features --test-threads "${QUORATE_JOBS:-$(cases_at_once)}" "$@" 2>&1 | tee -a "$log" || code=1
+# Fewer at a time than in the suites: tests that fill a processor run among those that wait for timers.
+cargo nextest run --workspace --all-features --test-threads "${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}" "$@" 2>&1 | tee -a "$log" || code=1
 
 # Totals from the lines with which both runners close:
 #   test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.50s
