@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::{CLIENT_PORT, Site};
+use quorate_cli::demo::mesh::{CLIENT_PORT, NAMESPACE, Site};
 use quorate_cli::demo::process::Kind;
 use quorate_e2e::field::{FEDERATION, Field, UP, binary};
 use quorate_e2e::foreign::{self, Foreign, file, report};
@@ -141,6 +141,7 @@ fn as_the_page_says(minor: Minor) -> Result<Outcome> {
         }
         let check = check
             .command
+            .replace("etcd/main", &format!("{NAMESPACE}/{FEDERATION}"))
             .replace("https://10.0.0.5:2379", &foreign.endpoint(0))
             .replace("/etc/quorate/quorate.yaml", &site.config().display().to_string());
         let written = site.manifests().join(format!("{}.yaml", file()));
