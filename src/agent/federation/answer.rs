@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::ballot::Ballot;
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::SiteName;
 use quorate_core::intent::Resolution;
@@ -94,35 +95,7 @@ impl<W: World> Federation<W> {
             Question::NameTaken => Reply::NameTaken(self.record.uid.is_some()),
             Question::Spec(digest) => Reply::Spec(self.spec_of(digest)),
             Question::Certify(request) => Reply::Certified(self.certify(site, &request).await),
-            Question::Vote(ballot) => {
-                if ballot.epoch > self.record.epoch {
-                    self.give_up_seed();
-                }
-                let vote = match self.vote(&ballot) {
-                    Ok(next) => {
-                        let new = next != self.record;
-                        if self.persist(next).await {
-                            if new {
-                                self.event(
-                                    "Voted",
-                                    format!("for seed {} in epoch {}", ballot.seed, ballot.epoch),
-                                );
-                            }
-                            Ok(self.record.summary())
-                        } else {
-                            Err(self.no_record())
-                        }
-                    }
-                    Err(reason) => Err(reason),
-                };
-                if let Err(reason) = &vote {
-                    self.metrics.refused(reason.code.name());
-                    if self.repeats.is_new(format!("vote for {site}: {reason}")) {
-                        tracing::warn!(federation = %self.names.federation, peer = %site, %reason, "vote refused");
-                    }
-                }
-                Reply::Vote(Box::new(vote))
-            }
+            Question::Vote(ballot) => self.answer_ballot(site, &ballot).await,
             Question::Propose(intent) => {
                 let executes = self.executes(site).await;
                 let ack = match executes.and_then(|()| self.record.propose(&intent, self.witness())) {
@@ -157,6 +130,34 @@ impl<W: World> Federation<W> {
             Question::Drain(request) => Reply::Drain(self.token_for(site, request)),
             Question::Resolve(resolution) => Reply::Resolved(self.ended(site, &resolution).await),
         }
+    }
+
+    /// Votes on a ballot; a yes is durable before it is returned.
+    async fn answer_ballot(&mut self, site: &SiteName, ballot: &Arc<Ballot>) -> Reply {
+        if ballot.epoch > self.record.epoch {
+            self.give_up_seed();
+        }
+        let vote = match self.vote(ballot) {
+            Ok(next) => {
+                let new = next != self.record;
+                if self.persist(next).await {
+                    if new {
+                        self.event("Voted", format!("for seed {} in epoch {}", ballot.seed, ballot.epoch));
+                    }
+                    Ok(self.record.summary())
+                } else {
+                    Err(self.no_record())
+                }
+            }
+            Err(reason) => Err(reason),
+        };
+        if let Err(reason) = &vote {
+            self.metrics.refused(reason.code.name());
+            if self.repeats.is_new(format!("vote for {site}: {reason}")) {
+                tracing::warn!(federation = %self.names.federation, peer = %site, %reason, "vote refused");
+            }
+        }
+        Reply::Vote(Box::new(vote))
     }
 
     /// Records the result of an intent; returns whether that is durable.
