@@ -85,6 +85,8 @@ mesh:
     externalTrafficPolicy: ""
     # -- PreferDualStack, SingleStack or RequireDualStack.
     ipFamilyPolicy: PreferDualStack
+    # -- IPv4 and IPv6 in order of preference; empty = as the cluster has them. Fixed at the first start.
+    ipFamilies: []
   # How other clusters reach the members of this one.
   exposure:
     # -- PodNetwork (all clusters share one flat network), NodePort (gives the agent a ClusterRole to read nodes),
@@ -238,6 +240,8 @@ affinity: {}
 runtimeClassName: ""
 # -- Security context of the agents' pods, such as `runAsUser` or `seLinuxOptions`; merged over the default (uid 65532, not root).
 podSecurityContext: {}
+# -- Security context of the agents' container; each key replaces that of the default (read-only root, no capabilities).
+securityContext: {}
 # -- Additional name servers and DNS options of the agents, as in a pod.
 dnsConfig: {}
 # -- Host names that are not in DNS, as in a pod, for example of other clusters or a bucket.
@@ -268,6 +272,8 @@ networkPolicy:
 # true, false, or auto: only if the cluster has the API of the object. `helm template` knows only the APIs in
 # --api-versions.
 monitoring:
+  # -- The namespace of the ServiceMonitor, the PodMonitor and the PrometheusRule; empty = that of the release.
+  namespace: ""
   # -- Labels by which Prometheus selects ServiceMonitor, PodMonitor and PrometheusRule.
   labels: {}
   serviceMonitor:
@@ -277,6 +283,8 @@ monitoring:
     interval: 30s
     # -- The scrape timeout; empty = the default of Prometheus.
     scrapeTimeout: ""
+    # -- Whether labels of the metrics take precedence over those of the target.
+    honorLabels: false
     # -- Relabelings of targets.
     relabelings: []
     # -- Relabelings of metrics, also to drop some.
@@ -288,6 +296,8 @@ monitoring:
     interval: 30s
     # -- The scrape timeout; empty = the default of Prometheus.
     scrapeTimeout: ""
+    # -- Whether labels of the metrics take precedence over those of the target.
+    honorLabels: false
     # -- Relabelings of targets.
     relabelings: []
     # -- Relabelings of metrics, also to drop some.

@@ -4,7 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "quorate.fullname" . }}-members
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}

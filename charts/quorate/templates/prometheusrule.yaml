@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "quorate.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}

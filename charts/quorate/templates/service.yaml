@@ -19,6 +19,9 @@ spec:
   type: {{ .Values.mesh.service.type }}
   # Another cluster may prefer the other address family.
   ipFamilyPolicy: {{ .Values.mesh.service.ipFamilyPolicy }}
+  {{- with .Values.mesh.service.ipFamilies }}
+  ipFamilies: {{ toJson . }}
+  {{- end }}
   {{- if ne .Values.mesh.service.type "ClusterIP" }}
   {{- with .Values.mesh.service.externalTrafficPolicy }}
   externalTrafficPolicy: {{ . }}

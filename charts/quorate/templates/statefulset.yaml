@@ -138,11 +138,10 @@ spec:
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}
+          {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+          {{- range $key, $value := .Values.securityContext }}{{ $_ := set $context $key $value }}{{ end }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            {{- toYaml $context | nindent 12 }}
           volumeMounts:
             - name: config
               mountPath: /etc/quorate

@@ -1,6 +1,6 @@
 ---
 # Source: quorate/templates/priority.yaml
-# Some clusters, GKE among them, permit the classes of the system only in kube-system and where a quota names them.
+# Some clusters, such as GKE, allow the system's priority classes only in kube-system and where a quota names them.
 apiVersion: v1
 kind: ResourceQuota
 metadata:
@@ -15,7 +15,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 spec:
   hard:
-    # It is there to permit, not to limit.
+    # The quota exists to allow the class, not to limit pods.
     pods: "1000"
   scopeSelector:
     matchExpressions:
@@ -38,7 +38,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 spec:
   minAvailable: 1
-  # Agents that do not run protect nobody, and must not hold up a drain.
+  # Agents that are not ready must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
@@ -58,7 +58,7 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
-# The pods of the agent ask for it; whatever else uses this account does not get it by accident.
+# The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
 automountServiceAccountToken: false
 ---
 # Source: quorate/templates/config.yaml
@@ -362,8 +362,8 @@ data:
         },
         {
           "id": 5,
-          "title": "Age of what a peer said last",
-          "description": "Above a minute the agent of that cluster is silent.",
+          "title": "Age of the last message from a peer",
+          "description": "Above a minute the agent of that cluster is unreachable.",
           "type": "timeseries",
           "datasource": {
             "type": "prometheus",
@@ -655,8 +655,8 @@ data:
     }
 ---
 # Source: quorate/templates/trust.yaml
-# The roots of the other clusters, as far as the values have them. The agents look at these files again and again, so a new
-# root needs no restart. It stays when it is empty: the pods mount it.
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -706,15 +706,15 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
-    # update: records, under the version that was read
+    # update: records, with the resourceVersion that was read
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets make them, and no agent ever deletes data; patch: a volume grows.
+    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes kubelet look at a changed Secret at once; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
     verbs: [list, watch, patch, delete]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -727,12 +727,12 @@ rules:
     verbs: [create, patch]
   - apiGroups: [""]
     resources: [events]
-    # Why a pod is refused stands nowhere else.
+    # Only events contain the reason why a pod is rejected.
     verbs: [list, watch]
 ---
 # Source: quorate/templates/rbac.yaml
-# Which node is drained, and the addresses of members behind node ports. Without it whoever drains a node annotates the pods of
-# its members with quorate.dev/leave=true.
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -792,7 +792,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/rbac.yaml
-# In the release's own namespace, whatever the scope: what the agents need to be one.
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -806,7 +806,7 @@ metadata:
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
-  # Creation cannot be bound to a name.
+  # A rule for creation cannot be limited to a name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -814,7 +814,7 @@ rules:
     resources: [leases]
     resourceNames: [quorate]
     verbs: [get, update]
-  # The roots of this cluster, with their keys
+  # The CA roots of this cluster, with their keys
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -822,7 +822,7 @@ rules:
     resources: [secrets]
     resourceNames: [quorate-site]
     verbs: [get]
-  # The roots of this cluster for others, and those of others that `kubectl quorate mesh connect` brings
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, create]
@@ -830,11 +830,11 @@ rules:
     resources: [configmaps]
     resourceNames: [quorate-bundle, quorate-client-roots]
     verbs: [patch]
-  # The agents that wait, which keep copies of backups
+  # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # Where the mesh Service leads
+  # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [create]
@@ -866,7 +866,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/metrics-service.yaml
-# All agents, for Prometheus: each is scraped by itself.
+# All agents, for Prometheus: each is a separate target.
 apiVersion: v1
 kind: Service
 metadata:
@@ -893,8 +893,8 @@ spec:
       targetPort: http
 ---
 # Source: quorate/templates/service.yaml
-# The way of the other clusters to the active agent. It has no selector: whoever holds the Lease writes its own address into
-# the EndpointSlice of the same name, and an agent that only waits is never called.
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
 apiVersion: v1
 kind: Service
 metadata:
@@ -910,7 +910,7 @@ metadata:
     app.kubernetes.io/component: mesh
 spec:
   type: ClusterIP
-  # Another cluster may begin with the other family.
+  # Another cluster may prefer the other address family.
   ipFamilyPolicy: PreferDualStack
   ports:
     - name: mesh
@@ -918,7 +918,7 @@ spec:
       protocol: TCP
 ---
 # Source: quorate/templates/statefulset.yaml
-# Each agent has a volume of its own with copies of backups, which outlives its pod.
+# Each agent has its own volume with copies of backups, which outlives its pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -935,7 +935,7 @@ metadata:
 spec:
   replicas: 3
   revisionHistoryLimit: 3
-  # Nobody asks DNS for one of them.
+  # No client uses the DNS names of single agents.
   serviceName: quorate
   podManagementPolicy: Parallel
   selector:
@@ -945,7 +945,7 @@ spec:
   template:
     metadata:
       annotations:
-        # The agents read their configuration when they start. The roots of others they read again, so those are left out.
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
         checksum/config: 4a58e570d24bdd240fd40d73443fa08e192222fc07172dbd95cdbfee98046e08
         example.com/team: storage
       labels:
@@ -960,30 +960,29 @@ spec:
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: true
-      # Variables such as QUORATE_PORT, which Kubernetes makes of Services, would be taken for configuration.
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A large volume is not walked through at each start.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: agent
           image: ghcr.io/quorate/quorate:0.1.0
           imagePullPolicy: IfNotPresent
-          # The entry point of the image is the program, wherever it lies in there.
+          # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Another pod may have the same name.
+            # A later pod can have the same name.
             - name: POD_UID
               valueFrom:
                 fieldRef:
@@ -1004,7 +1003,7 @@ spec:
               value: $(POD_IP)
             - name: QUORATE_STATE_DIR
               value: /var/lib/quorate
-            # Backups are unpacked to be verified: not in memory.
+            # Backups are unpacked here for verification, not in memory.
             - name: TMPDIR
               value: /var/lib/quorate/backups
           ports:
@@ -1012,7 +1011,7 @@ spec:
               containerPort: 8443
             - name: http
               containerPort: 8080
-          # None of them depends on a quorum, on members or on other clusters, and an agent that waits for the Lease is ready.
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
           startupProbe:
             httpGet:
               path: /livez
@@ -1041,14 +1040,15 @@ spec:
               memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: config
               mountPath: /etc/quorate
               readOnly: true
-            # Not below the other one: nothing can be mounted into a folder that cannot be written.
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
@@ -1063,7 +1063,7 @@ spec:
         - name: trust
           configMap:
             name: quorate-trust
-        # Keys are in it: never on a disk.
+        # In memory, because it contains private keys.
         - name: state
           emptyDir:
             medium: Memory
@@ -1076,7 +1076,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -1085,7 +1085,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
       priorityClassName: system-cluster-critical
       nodeSelector:
@@ -1121,13 +1121,13 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
-  # Rules for Prometheus as they are: promtool check rules charts/quorate/files/alerts.yaml. The chart only fills in where the
-  # runbooks are. Every metric is one of docs/reference/metrics.md, and every alert has its page in docs/runbooks.
-  # An agent tells what its own cluster sees: one Prometheus for several clusters gets an alert from each of them.
+  # Alert rules for Prometheus: promtool check rules charts/quorate/files/alerts.yaml. The chart only inserts the URL of
+  # the runbooks. Every metric is in docs/reference/metrics.md, and every alert has a page in docs/runbooks.
+  # An agent reports what its own cluster sees: with one Prometheus for several clusters each of them can raise the alert.
   groups:
     - name: quorate
       rules:
-        # A federation that is not born yet, or was deleted, has no voters and no quorum to lose.
+        # A federation that is not bootstrapped yet, or was deleted, has no voters.
         - alert: QuorateQuorumLost
           expr: quorate_margin < 0 and quorate_voters > 0
           for: 1m
@@ -1135,17 +1135,17 @@ spec:
             severity: critical
           annotations:
             summary: etcd {{ $labels.federation }} has lost its quorum
-            description: Fewer voters of {{ $labels.federation }} are alive than a majority needs. It answers no writes, and quorate changes nothing until members are back.
+            description: Fewer voters of {{ $labels.federation }} are alive than a majority needs. It accepts no writes, and quorate changes no membership until members are back.
             runbook_url: https://runbooks.example.com/quorate/quorum-lost.md
-        # A single voter, and two of two on the way to three, have no margin when all is well.
+        # A single voter, and two voters while scaling up to three, have no fault tolerance even if all are alive.
         - alert: QuorateNoMargin
           expr: quorate_margin == 0 and quorate_voters_alive < quorate_voters
           for: 5m
           labels:
             severity: critical
           annotations:
-            summary: etcd {{ $labels.federation }} can lose no further member
-            description: A voter of {{ $labels.federation }} is missing, and without one more writes stop.
+            summary: etcd {{ $labels.federation }} has no fault tolerance left
+            description: A voter of {{ $labels.federation }} is missing. One more failure stops writes.
             runbook_url: https://runbooks.example.com/quorate/no-margin.md
         - alert: QuorateVoterMissing
           expr: quorate_margin > 0 and quorate_voters_alive < quorate_voters
@@ -1154,9 +1154,9 @@ spec:
             severity: warning
           annotations:
             summary: a voter of etcd {{ $labels.federation }} is missing
-            description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes go on.
+            description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes continue.
             runbook_url: https://runbooks.example.com/quorate/alerts/voter-missing.md
-        # A new one is saved within a minute; an update of the agents takes a few.
+        # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
         - alert: QuorateBackupMissing
           expr: quorate_backup_ready == 0 and quorate_voters > 0
           for: 30m
@@ -1164,7 +1164,7 @@ spec:
             severity: warning
           annotations:
             summary: etcd {{ $labels.federation }} is not backed up
-            description: For 30 minutes {{ $labels.federation }} has had no new backup, or too few clusters hold a copy. Its condition BackupReady says why.
+            description: For 30 minutes {{ $labels.federation }} has had no new backup, or too few clusters hold a copy. Its condition BackupReady contains the reason.
             runbook_url: https://runbooks.example.com/quorate/alerts/backup-missing.md
         - alert: QuoratePeerSilent
           expr: quorate_peer_age_seconds > 60
@@ -1172,10 +1172,10 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: the agent of cluster {{ $labels.peer }} is silent
-            description: Nothing was heard from the agent of cluster {{ $labels.peer }} for {{ $value | humanizeDuration }}. Its etcd may be well; membership waits for it.
+            summary: the agent of cluster {{ $labels.peer }} is unreachable
+            description: No message from the agent of cluster {{ $labels.peer }} for {{ $value | humanizeDuration }}. Its etcd may be healthy; membership changes may wait for it.
             runbook_url: https://runbooks.example.com/quorate/alerts/peer-silent.md
-        # Beyond 400 ms no voters are placed (TooFar).
+        # Above 400 ms quorate places no voters (TooFar).
         - alert: QuoratePeerFar
           expr: quorate_peer_rtt_seconds > 0.4
           for: 10m
@@ -1183,17 +1183,17 @@ spec:
             severity: warning
           annotations:
             summary: cluster {{ $labels.peer }} is too far away for voters
-            description: The round trip to the agent of cluster {{ $labels.peer }} takes {{ $value | humanizeDuration }}. Elections of an etcd with voters here and there may not end.
+            description: The round trip to the agent of cluster {{ $labels.peer }} takes {{ $value | humanizeDuration }}. Elections of an etcd with voters at both sites may fail.
             runbook_url: https://runbooks.example.com/quorate/alerts/peer-far.md
-        # Leaves live for 90 days and are renewed at two thirds, so a leaf that gets this old could not be renewed.
+        # Leaf certificates are valid for 90 days and renewed after 60: one that gets this old could not be renewed.
         - alert: QuorateCertificateExpiring
           expr: quorate_certificate_expiry_seconds < 14 * 24 * 3600
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: the certificate "{{ $labels.certificate }}" of an agent ends soon
-            description: The certificate "{{ $labels.certificate }}" ends in {{ $value | humanizeDuration }}. Without it the agents do not speak to each other any more.
+            summary: the certificate "{{ $labels.certificate }}" of an agent expires soon
+            description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
             runbook_url: https://runbooks.example.com/quorate/alerts/certificate-expiring.md
         - alert: QuorateBallotConflict
           expr: increase(quorate_refusals_total{reason="BallotConflict"}[15m]) > 0
@@ -1201,10 +1201,10 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: clusters do not agree on the birth of an etcd
-            description: This cluster is bound to another etcd of the same name than the one that it is asked to vote for. Nothing is started.
+            summary: clusters disagree about the bootstrap of an etcd
+            description: This cluster belongs to another etcd of the same name than the one that it has to vote for. Nothing is started.
             runbook_url: https://runbooks.example.com/quorate/ballot-conflict.md
-        # A counter that begins with its first event has not increased yet: so ask for new series, too.
+        # A counter that starts with its first event has not increased yet, so new series match too.
         - alert: QuoratePlanRejected
           expr: >-
             increase(quorate_rejected_plans_total[1h]) > 0
@@ -1213,9 +1213,9 @@ spec:
             severity: warning
           annotations:
             summary: a step {{ $labels.kind }} did not pass the independent check
-            description: The planner wanted a step that the check refused. Nothing was done; this is a bug in quorate.
+            description: The planner chose a step that the check refused. Nothing was changed; this is a bug in quorate.
             runbook_url: https://runbooks.example.com/quorate/alerts/plan-rejected.md
-        # Only the active agent has this metric, so it is there as long as one is.
+        # Only the active agent has this metric.
         - alert: QuorateAgentAbsent
           expr: absent(quorate_loop_seconds_count)
           for: 5m
@@ -1223,7 +1223,7 @@ spec:
             severity: warning
           annotations:
             summary: no agent is active in this cluster, or none is scraped
-            description: etcd goes on without an agent, but nobody here replaces a lost member, renews certificates or moves the leader.
+            description: etcd keeps running without an agent, but lost members are not replaced, certificates not renewed and the leader not moved.
             runbook_url: https://runbooks.example.com/quorate/alerts/agent-absent.md
     - name: etcdbr
       rules:

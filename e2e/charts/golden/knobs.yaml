@@ -24,7 +24,7 @@ spec:
     - ports:
         - port: mesh
           protocol: TCP
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -33,7 +33,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: mesh
               app.kubernetes.io/instance: quorate
-    # Whoever scrapes, from any namespace of this cluster
+    # Monitoring, from any namespace of this cluster
     - ports:
         - port: http
           protocol: TCP
@@ -45,7 +45,7 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
-        # Its DNS pods listen there, behind port 53 of their Service.
+        # OpenShift's DNS pods listen there, behind port 53 of their Service.
         - port: 5353
           protocol: UDP
         - port: 5353
@@ -67,7 +67,7 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/managed-by: quorate
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -76,8 +76,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: mesh
               app.kubernetes.io/instance: quorate
-    # Agents and members of other clusters, on whatever ports they are exposed there. Their Services here have no pods behind
-    # them, so for this policy they are addresses outside.
+    # Agents and members of other clusters, on all ports, because each cluster exposes them on its own. Their Services here have
+    # no pods, so this policy treats them as external addresses.
     - ports:
         - protocol: TCP
     - ports:
@@ -100,7 +100,7 @@ metadata:
     cost-centre: "42"
 spec:
   minAvailable: 1
-  # Agents that do not run protect nobody, and must not hold up a drain.
+  # Agents that are not ready must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
@@ -123,7 +123,7 @@ metadata:
     cost-centre: "42"
   annotations:
     eks.amazonaws.com/role-arn: arn:aws:iam::123456789012:role/quorate
-# The pods of the agent ask for it; whatever else uses this account does not get it by accident.
+# The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
 automountServiceAccountToken: false
 ---
 # Source: quorate/templates/config.yaml
@@ -170,6 +170,7 @@ data:
         address: "etcd.example.com"
         clients: Local
       nodes: true
+      autoscaling: true
       trust: /etc/quorate-trust
 ---
 # Source: quorate/templates/dashboard.yaml
@@ -433,8 +434,8 @@ data:
         },
         {
           "id": 5,
-          "title": "Age of what a peer said last",
-          "description": "Above a minute the agent of that cluster is silent.",
+          "title": "Age of the last message from a peer",
+          "description": "Above a minute the agent of that cluster is unreachable.",
           "type": "timeseries",
           "datasource": {
             "type": "prometheus",
@@ -726,8 +727,8 @@ data:
     }
 ---
 # Source: quorate/templates/trust.yaml
-# The roots of the other clusters, as far as the values have them. The agents look at these files again and again, so a new
-# root needs no restart. It stays when it is empty: the pods mount it.
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -771,7 +772,7 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status]
     verbs: [patch]
-  # An owner that blocks its own deletion needs this there (OwnerReferencesPermissionEnforcement).
+  # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
   - apiGroups: [quorate.dev]
     resources: [federatedetcds/finalizers]
     verbs: [update]
@@ -783,15 +784,15 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
-    # update: records, under the version that was read
+    # update: records, with the resourceVersion that was read
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets make them, and no agent ever deletes data; patch: a volume grows.
+    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes kubelet look at a changed Secret at once; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
     verbs: [list, watch, patch, delete]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -807,12 +808,12 @@ rules:
     verbs: [create, patch]
   - apiGroups: [""]
     resources: [events]
-    # Why a pod is refused stands nowhere else.
+    # Only events contain the reason why a pod is rejected.
     verbs: [list, watch]
 ---
 # Source: quorate/templates/rbac.yaml
-# Which node is drained, and the addresses of members behind node ports. Without it whoever drains a node annotates the pods of
-# its members with quorate.dev/leave=true.
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -875,7 +876,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/rbac.yaml
-# In the release's own namespace, whatever the scope: what the agents need to be one.
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -890,7 +891,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
 rules:
-  # Creation cannot be bound to a name.
+  # A rule for creation cannot be limited to a name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -898,7 +899,7 @@ rules:
     resources: [leases]
     resourceNames: [quorate-mesh]
     verbs: [get, update]
-  # The roots of this cluster, with their keys
+  # The CA roots of this cluster, with their keys
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -906,7 +907,7 @@ rules:
     resources: [secrets]
     resourceNames: [quorate-mesh-site]
     verbs: [get]
-  # The roots of this cluster for others, and those of others that `kubectl quorate mesh connect` brings
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, create]
@@ -914,11 +915,11 @@ rules:
     resources: [configmaps]
     resourceNames: [quorate-mesh-bundle, quorate-mesh-client-roots]
     verbs: [patch]
-  # The agents that wait, which keep copies of backups
+  # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # Where the mesh Service leads
+  # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [create]
@@ -954,7 +955,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/metrics-service.yaml
-# All agents, for Prometheus: each is scraped by itself.
+# All agents, for Prometheus: each is a separate target.
 apiVersion: v1
 kind: Service
 metadata:
@@ -982,8 +983,8 @@ spec:
       targetPort: http
 ---
 # Source: quorate/templates/service.yaml
-# The way of the other clusters to the active agent. It has no selector: whoever holds the Lease writes its own address into
-# the EndpointSlice of the same name, and an agent that only waits is never called.
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
 apiVersion: v1
 kind: Service
 metadata:
@@ -1001,8 +1002,9 @@ metadata:
     team: platform
 spec:
   type: LoadBalancer
-  # Another cluster may begin with the other family.
+  # Another cluster may prefer the other address family.
   ipFamilyPolicy: SingleStack
+  ipFamilies: ["IPv4"]
   externalTrafficPolicy: Local
   loadBalancerIP: 192.0.2.10
   loadBalancerSourceRanges:
@@ -1013,7 +1015,7 @@ spec:
       protocol: TCP
 ---
 # Source: quorate/templates/statefulset.yaml
-# Each agent has a volume of its own with copies of backups, which outlives its pod.
+# Each agent has its own volume with copies of backups, which outlives its pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -1031,7 +1033,7 @@ metadata:
 spec:
   replicas: 3
   revisionHistoryLimit: 3
-  # Nobody asks DNS for one of them.
+  # No client uses the DNS names of single agents.
   serviceName: quorate-mesh
   podManagementPolicy: Parallel
   selector:
@@ -1041,8 +1043,8 @@ spec:
   template:
     metadata:
       annotations:
-        # The agents read their configuration when they start. The roots of others they read again, so those are left out.
-        checksum/config: b778e34e39789d179fb2fde9f4e6779970db65c17472d54d8c387c659cbccbb3
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
+        checksum/config: 16b50dc61982ca67cd11dd7133cbdcf5b474d393cd79353b7355b6e867607330
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.1.0
@@ -1057,19 +1059,20 @@ spec:
     spec:
       serviceAccountName: quorate-mesh
       automountServiceAccountToken: true
-      # Variables such as QUORATE_PORT, which Kubernetes makes of Services, would be taken for configuration.
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
       enableServiceLinks: false
       imagePullSecrets:
         - name: registry
         - name: mirror
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A large volume is not walked through at each start.
-        fsGroupChangePolicy: OnRootMismatch
+        seLinuxOptions:
+          level: s0:c1,c2
         seccompProfile:
           type: RuntimeDefault
       runtimeClassName: kata
@@ -1085,14 +1088,14 @@ spec:
         - name: agent
           image: registry.example.com:5000/example/quorate:1
           imagePullPolicy: Always
-          # The entry point of the image is the program, wherever it lies in there.
+          # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Another pod may have the same name.
+            # A later pod can have the same name.
             - name: POD_UID
               valueFrom:
                 fieldRef:
@@ -1113,10 +1116,10 @@ spec:
               value: $(POD_IP)
             - name: QUORATE_STATE_DIR
               value: /var/lib/quorate
-            # Backups are unpacked to be verified: not in memory.
+            # Backups are unpacked here for verification, not in memory.
             - name: TMPDIR
               value: /var/lib/quorate/backups
-            # With either of them alone the public authorities would not be believed any more.
+            # Both are necessary: with only one of them the public authorities would not be trusted.
             - name: SSL_CERT_FILE
               value: /etc/ssl/certs/ca-certificates.crt
             - name: SSL_CERT_DIR
@@ -1131,7 +1134,7 @@ spec:
               containerPort: 8443
             - name: http
               containerPort: 8080
-          # None of them depends on a quorum, on members or on other clusters, and an agent that waits for the Lease is ready.
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
           startupProbe:
             httpGet:
               path: /livez
@@ -1160,14 +1163,16 @@ spec:
               memory: 96Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: false
+            runAsNonRoot: true
           volumeMounts:
             - name: config
               mountPath: /etc/quorate
               readOnly: true
-            # Not below the other one: nothing can be mounted into a folder that cannot be written.
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
@@ -1187,7 +1192,7 @@ spec:
         - name: trust
           configMap:
             name: quorate-mesh-trust
-        # Keys are in it: never on a disk.
+        # In memory, because it contains private keys.
         - name: state
           emptyDir:
             medium: Memory
@@ -1235,12 +1240,12 @@ spec:
             storage: 50Gi
 ---
 # Source: quorate/templates/podmonitor.yaml
-# What each etcd says of itself, wherever federations are served.
+# The metrics of each etcd, in all namespaces with federations.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: quorate-mesh-members
-  namespace: quorate-system
+  namespace: monitoring
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1262,6 +1267,7 @@ spec:
       path: /metrics
       interval: 1m
       scrapeTimeout: 30s
+      honorLabels: true
       relabelings:
         - action: labeldrop
           regex: container
@@ -1276,7 +1282,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: quorate-mesh
-  namespace: quorate-system
+  namespace: monitoring
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1298,6 +1304,7 @@ spec:
       path: /metrics
       interval: 30s
       scrapeTimeout: 20s
+      honorLabels: true
       relabelings:
         - action: labeldrop
           regex: pod
@@ -1308,8 +1315,8 @@ spec:
           - __name__
 ---
 # Source: quorate/templates/admissionpolicy.yaml
-# Keeps what the agent has made from mistakes of people; it is no defence against malice, since whoever may change an object may
-# also release it. What Helm made has another managed-by and is not meant.
+# Protects the agent's objects against mistakes. It does not stop an attacker: a user who may change an object may also release
+# it. Objects of Helm have another managed-by and are not affected.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -1328,13 +1335,13 @@ spec:
     objectSelector:
       matchLabels:
         app.kubernetes.io/managed-by: quorate
-    # Not pods: to delete one is the ordinary way to restart a member, and evictions are the budget's business.
+    # Not pods: deleting one is the usual way to restart a member, and budgets control evictions.
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [services, configmaps, secrets]
         operations: [UPDATE, DELETE]
-      # Storage drivers and people who need more room do change claims.
+      # Storage drivers change claims, and users who need more space.
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [persistentvolumeclaims]
@@ -1355,7 +1362,7 @@ spec:
         apiVersions: [v1]
         resources: [networkpolicies]
         operations: [UPDATE, DELETE]
-  # Whoever is excluded here is not asked at all.
+  # The policy does not apply to these users.
   matchConditions:
     - name: not-the-agent
       expression: >-
@@ -1379,7 +1386,7 @@ spec:
         object != null && has(object.metadata.annotations) && "quorate.dev/unprotected" in object.metadata.annotations
         && object.metadata.annotations["quorate.dev/unprotected"] == "true"
   validations:
-    # Either one, so that the annotation can be put on and taken off again.
+    # Either one, so that the annotation can be added and removed.
     - expression: variables.wasReleased || variables.isReleased
       messageExpression: >-
         "quorate keeps " + request.resource.resource + " " + oldObject.metadata.name

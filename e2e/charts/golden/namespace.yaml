@@ -42,8 +42,8 @@ data:
       trust: /etc/quorate-trust
 ---
 # Source: quorate/templates/trust.yaml
-# The roots of the other clusters, as far as the values have them. The agents look at these files again and again, so a new
-# root needs no restart. It stays when it is empty: the pods mount it.
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -60,8 +60,8 @@ data:
   {}
 ---
 # Source: quorate/templates/rbac.yaml
-# Which node is drained, and the addresses of members behind node ports. Without it whoever drains a node annotates the pods of
-# its members with quorate.dev/leave=true.
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -100,7 +100,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/rbac.yaml
-# In the release's own namespace, whatever the scope: what the agents need to be one.
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -114,7 +114,7 @@ metadata:
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
-  # Creation cannot be bound to a name.
+  # A rule for creation cannot be limited to a name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -122,7 +122,7 @@ rules:
     resources: [leases]
     resourceNames: [quorate]
     verbs: [get, update]
-  # The roots of this cluster, with their keys
+  # The CA roots of this cluster, with their keys
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -130,7 +130,7 @@ rules:
     resources: [secrets]
     resourceNames: [quorate-site]
     verbs: [get]
-  # The roots of this cluster for others, and those of others that `kubectl quorate mesh connect` brings
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, create]
@@ -138,11 +138,11 @@ rules:
     resources: [configmaps]
     resourceNames: [quorate-bundle, quorate-client-roots]
     verbs: [patch]
-  # The agents that wait, which keep copies of backups
+  # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # Where the mesh Service leads
+  # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [create]
@@ -186,15 +186,15 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
-    # update: records, under the version that was read
+    # update: records, with the resourceVersion that was read
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets make them, and no agent ever deletes data; patch: a volume grows.
+    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes kubelet look at a changed Secret at once; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
     verbs: [list, watch, patch, delete]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -207,7 +207,7 @@ rules:
     verbs: [create, patch]
   - apiGroups: [""]
     resources: [events]
-    # Why a pod is refused stands nowhere else.
+    # Only events contain the reason why a pod is rejected.
     verbs: [list, watch]
 ---
 # Source: quorate/templates/rbac.yaml
@@ -255,7 +255,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/metrics-service.yaml
-# All agents, for Prometheus: each is scraped by itself.
+# All agents, for Prometheus: each is a separate target.
 apiVersion: v1
 kind: Service
 metadata:
@@ -282,8 +282,8 @@ spec:
       targetPort: http
 ---
 # Source: quorate/templates/service.yaml
-# The way of the other clusters to the active agent. It has no selector: whoever holds the Lease writes its own address into
-# the EndpointSlice of the same name, and an agent that only waits is never called.
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
 apiVersion: v1
 kind: Service
 metadata:
@@ -299,7 +299,7 @@ metadata:
     app.kubernetes.io/component: mesh
 spec:
   type: NodePort
-  # Another cluster may begin with the other family.
+  # Another cluster may prefer the other address family.
   ipFamilyPolicy: PreferDualStack
   ports:
     - name: mesh
@@ -308,7 +308,7 @@ spec:
       nodePort: 30843
 ---
 # Source: quorate/templates/statefulset.yaml
-# Each agent has a volume of its own with copies of backups, which outlives its pod.
+# Each agent has its own volume with copies of backups, which outlives its pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -325,7 +325,7 @@ metadata:
 spec:
   replicas: 1
   revisionHistoryLimit: 3
-  # Nobody asks DNS for one of them.
+  # No client uses the DNS names of single agents.
   serviceName: quorate
   podManagementPolicy: Parallel
   selector:
@@ -335,7 +335,7 @@ spec:
   template:
     metadata:
       annotations:
-        # The agents read their configuration when they start. The roots of others they read again, so those are left out.
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
         checksum/config: a7d13702521725b7144279d65a13bde81c7ad3fc31b358fbeffd53f136fc5e25
       labels:
         helm.sh/chart: quorate-0.1.0
@@ -348,30 +348,29 @@ spec:
     spec:
       serviceAccountName: somebody
       automountServiceAccountToken: true
-      # Variables such as QUORATE_PORT, which Kubernetes makes of Services, would be taken for configuration.
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A large volume is not walked through at each start.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: agent
           image: ghcr.io/quorate/quorate:0.1.0
           imagePullPolicy: IfNotPresent
-          # The entry point of the image is the program, wherever it lies in there.
+          # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Another pod may have the same name.
+            # A later pod can have the same name.
             - name: POD_UID
               valueFrom:
                 fieldRef:
@@ -392,7 +391,7 @@ spec:
               value: $(POD_IP)
             - name: QUORATE_STATE_DIR
               value: /var/lib/quorate
-            # Backups are unpacked to be verified: not in memory.
+            # Backups are unpacked here for verification, not in memory.
             - name: TMPDIR
               value: /var/lib/quorate/backups
           ports:
@@ -400,7 +399,7 @@ spec:
               containerPort: 8443
             - name: http
               containerPort: 8080
-          # None of them depends on a quorum, on members or on other clusters, and an agent that waits for the Lease is ready.
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
           startupProbe:
             httpGet:
               path: /livez
@@ -429,14 +428,15 @@ spec:
               memory: 96Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: config
               mountPath: /etc/quorate
               readOnly: true
-            # Not below the other one: nothing can be mounted into a folder that cannot be written.
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
@@ -451,7 +451,7 @@ spec:
         - name: trust
           configMap:
             name: quorate-trust
-        # Keys are in it: never on a disk.
+        # In memory, because it contains private keys.
         - name: state
           emptyDir:
             medium: Memory
@@ -464,7 +464,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -473,7 +473,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
   volumeClaimTemplates:
     - metadata:

@@ -28,7 +28,7 @@ spec:
             cidr: "10.99.0.0/16"
         - ipBlock:
             cidr: "fd00::/64"
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -37,7 +37,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-    # Whoever scrapes, from any namespace of this cluster
+    # Monitoring, from any namespace of this cluster
     - ports:
         - port: http
           protocol: TCP
@@ -71,7 +71,7 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/managed-by: quorate
-    # Each other, with copies of backups
+    # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
           protocol: TCP
@@ -80,8 +80,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-    # Agents and members of other clusters, on whatever ports they are exposed there. Their Services here have no pods behind
-    # them, so for this policy they are addresses outside.
+    # Agents and members of other clusters, on all ports, because each cluster exposes them on its own. Their Services here have
+    # no pods, so this policy treats them as external addresses.
     - ports:
         - protocol: TCP
       to:
@@ -105,7 +105,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 spec:
   minAvailable: 1
-  # Agents that do not run protect nobody, and must not hold up a drain.
+  # Agents that are not ready must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
@@ -125,7 +125,7 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
-# The pods of the agent ask for it; whatever else uses this account does not get it by accident.
+# The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
 automountServiceAccountToken: false
 ---
 # Source: quorate/templates/config.yaml
@@ -184,8 +184,8 @@ data:
       trust: /etc/quorate-trust
 ---
 # Source: quorate/templates/trust.yaml
-# The roots of the other clusters, as far as the values have them. The agents look at these files again and again, so a new
-# root needs no restart. It stays when it is empty: the pods mount it.
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -236,15 +236,15 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
-    # update: records, under the version that was read
+    # update: records, with the resourceVersion that was read
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets make them, and no agent ever deletes data; patch: a volume grows.
+    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes kubelet look at a changed Secret at once; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
     verbs: [list, watch, patch, delete]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -257,12 +257,12 @@ rules:
     verbs: [create, patch]
   - apiGroups: [""]
     resources: [events]
-    # Why a pod is refused stands nowhere else.
+    # Only events contain the reason why a pod is rejected.
     verbs: [list, watch]
 ---
 # Source: quorate/templates/rbac.yaml
-# Which node is drained, and the addresses of members behind node ports. Without it whoever drains a node annotates the pods of
-# its members with quorate.dev/leave=true.
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -322,7 +322,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/rbac.yaml
-# In the release's own namespace, whatever the scope: what the agents need to be one.
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -336,7 +336,7 @@ metadata:
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
-  # Creation cannot be bound to a name.
+  # A rule for creation cannot be limited to a name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
@@ -344,7 +344,7 @@ rules:
     resources: [leases]
     resourceNames: [quorate]
     verbs: [get, update]
-  # The roots of this cluster, with their keys
+  # The CA roots of this cluster, with their keys
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
@@ -352,7 +352,7 @@ rules:
     resources: [secrets]
     resourceNames: [quorate-site]
     verbs: [get]
-  # The roots of this cluster for others, and those of others that `kubectl quorate mesh connect` brings
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, create]
@@ -360,11 +360,11 @@ rules:
     resources: [configmaps]
     resourceNames: [quorate-bundle, quorate-client-roots]
     verbs: [patch]
-  # The agents that wait, which keep copies of backups
+  # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # Where the mesh Service leads
+  # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [create]
@@ -396,7 +396,7 @@ subjects:
     namespace: quorate-system
 ---
 # Source: quorate/templates/metrics-service.yaml
-# All agents, for Prometheus: each is scraped by itself.
+# All agents, for Prometheus: each is a separate target.
 apiVersion: v1
 kind: Service
 metadata:
@@ -423,8 +423,8 @@ spec:
       targetPort: http
 ---
 # Source: quorate/templates/service.yaml
-# The way of the other clusters to the active agent. It has no selector: whoever holds the Lease writes its own address into
-# the EndpointSlice of the same name, and an agent that only waits is never called.
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
 apiVersion: v1
 kind: Service
 metadata:
@@ -442,7 +442,7 @@ metadata:
     quorate.test/pool: mesh
 spec:
   type: LoadBalancer
-  # Another cluster may begin with the other family.
+  # Another cluster may prefer the other address family.
   ipFamilyPolicy: PreferDualStack
   loadBalancerClass: quorate.test/lb
   ports:
@@ -451,7 +451,7 @@ spec:
       protocol: TCP
 ---
 # Source: quorate/templates/statefulset.yaml
-# Each agent has a volume of its own with copies of backups, which outlives its pod.
+# Each agent has its own volume with copies of backups, which outlives its pod.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -468,7 +468,7 @@ metadata:
 spec:
   replicas: 2
   revisionHistoryLimit: 3
-  # Nobody asks DNS for one of them.
+  # No client uses the DNS names of single agents.
   serviceName: quorate
   podManagementPolicy: Parallel
   selector:
@@ -478,7 +478,7 @@ spec:
   template:
     metadata:
       annotations:
-        # The agents read their configuration when they start. The roots of others they read again, so those are left out.
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
         checksum/config: 38de3a866d6a8a808967fe36acf0423b3ac2695fe01044b7ec65941afcb55a57
       labels:
         helm.sh/chart: quorate-0.1.0
@@ -491,32 +491,31 @@ spec:
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: true
-      # Variables such as QUORATE_PORT, which Kubernetes makes of Services, would be taken for configuration.
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
       enableServiceLinks: false
       imagePullSecrets:
         - name: registry
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A large volume is not walked through at each start.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: agent
           image: ghcr.io/quorate/quorate@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
           imagePullPolicy: IfNotPresent
-          # The entry point of the image is the program, wherever it lies in there.
+          # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Another pod may have the same name.
+            # A later pod can have the same name.
             - name: POD_UID
               valueFrom:
                 fieldRef:
@@ -537,7 +536,7 @@ spec:
               value: $(POD_IP)
             - name: QUORATE_STATE_DIR
               value: /var/lib/quorate
-            # Backups are unpacked to be verified: not in memory.
+            # Backups are unpacked here for verification, not in memory.
             - name: TMPDIR
               value: /var/lib/quorate/backups
           ports:
@@ -545,7 +544,7 @@ spec:
               containerPort: 8443
             - name: http
               containerPort: 8080
-          # None of them depends on a quorum, on members or on other clusters, and an agent that waits for the Lease is ready.
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
           startupProbe:
             httpGet:
               path: /livez
@@ -574,14 +573,15 @@ spec:
               memory: 96Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: config
               mountPath: /etc/quorate
               readOnly: true
-            # Not below the other one: nothing can be mounted into a folder that cannot be written.
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
@@ -596,7 +596,7 @@ spec:
         - name: trust
           configMap:
             name: quorate-trust
-        # Keys are in it: never on a disk.
+        # In memory, because it contains private keys.
         - name: state
           emptyDir:
             medium: Memory
@@ -609,7 +609,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -618,7 +618,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate
               app.kubernetes.io/instance: quorate
-          # Each revision is spread for itself: the pods of the old one do not hold up an update.
+          # Each revision is spread separately, so that old pods do not block an update.
           matchLabelKeys: [controller-revision-hash]
   volumeClaimTemplates:
     - metadata:
@@ -633,8 +633,8 @@ spec:
             storage: 10Gi
 ---
 # Source: quorate/templates/admissionpolicy.yaml
-# Keeps what the agent has made from mistakes of people; it is no defence against malice, since whoever may change an object may
-# also release it. What Helm made has another managed-by and is not meant.
+# Protects the agent's objects against mistakes. It does not stop an attacker: a user who may change an object may also release
+# it. Objects of Helm have another managed-by and are not affected.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -652,13 +652,13 @@ spec:
     objectSelector:
       matchLabels:
         app.kubernetes.io/managed-by: quorate
-    # Not pods: to delete one is the ordinary way to restart a member, and evictions are the budget's business.
+    # Not pods: deleting one is the usual way to restart a member, and budgets control evictions.
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [services, configmaps, secrets]
         operations: [UPDATE, DELETE]
-      # Storage drivers and people who need more room do change claims.
+      # Storage drivers change claims, and users who need more space.
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [persistentvolumeclaims]
@@ -679,7 +679,7 @@ spec:
         apiVersions: [v1]
         resources: [networkpolicies]
         operations: [UPDATE, DELETE]
-  # Whoever is excluded here is not asked at all.
+  # The policy does not apply to these users.
   matchConditions:
     - name: not-the-agent
       expression: >-
@@ -703,7 +703,7 @@ spec:
         object != null && has(object.metadata.annotations) && "quorate.dev/unprotected" in object.metadata.annotations
         && object.metadata.annotations["quorate.dev/unprotected"] == "true"
   validations:
-    # Either one, so that the annotation can be put on and taken off again.
+    # Either one, so that the annotation can be added and removed.
     - expression: variables.wasReleased || variables.isReleased
       messageExpression: >-
         "quorate keeps " + request.resource.resource + " " + oldObject.metadata.name

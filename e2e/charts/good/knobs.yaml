@@ -20,6 +20,7 @@ mesh:
     loadBalancerSourceRanges: [198.51.100.0/24]
     externalTrafficPolicy: Local
     ipFamilyPolicy: SingleStack
+    ipFamilies: [IPv4]
   exposure:
     mode: External
     address: etcd.example.com
@@ -64,21 +65,25 @@ affinity:
         preference:
           matchExpressions: [{key: disk, operator: In, values: [nvme]}]
 podSecurityContext: {seLinuxOptions: {level: "s0:c1,c2"}}
+securityContext: {runAsNonRoot: true, readOnlyRootFilesystem: false}
 serviceAccount:
   annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::123456789012:role/quorate"}
 stateSize: 128Mi
 monitoring:
+  namespace: monitoring
   dashboard:
     enabled: true
     labels: {grafana_dashboard: "yes"}
   serviceMonitor:
     enabled: true
+    honorLabels: true
     scrapeTimeout: 20s
     relabelings: [{action: labeldrop, regex: pod}]
     metricRelabelings: [{action: drop, regex: go_.*, sourceLabels: [__name__]}]
   podMonitor:
     enabled: true
     interval: 1m
+    honorLabels: true
     scrapeTimeout: 30s
     relabelings: [{action: labeldrop, regex: container}]
     metricRelabelings: [{action: drop, regex: go_.*, sourceLabels: [__name__]}]
