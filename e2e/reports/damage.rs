@@ -125,7 +125,7 @@ fn the_database_of_an_etcd_that_runs(lab: &Lab) -> Result<usize> {
     lab.fill(&source, "k", 5)?;
     let (file, folder) = (lab.file("source/member/snap/db"), lab.file("restored"));
     let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder])?;
-    said.refused(3, &["open", "snapshot save"])?;
+    said.refused(3, &["running etcd", "snapshot save"])?;
     ensure!(!lab.path("restored").exists(), "something was restored");
     lab.kill(&source)?;
     let after = Host::new("after");

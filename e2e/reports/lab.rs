@@ -260,7 +260,7 @@ impl Lab {
     /// Saves a snapshot with etcdctl.
     pub(crate) fn saved(&self, host: &Host, name: &str) -> Result<String> {
         let file = self.file(name);
-        self.ctl(host, &["snapshot", "save", &file])?.done()?;
+        self.ctl(host, &["snapshot", "save", &file, "--command-timeout=60s"])?.done()?;
         Ok(file)
     }
 
