@@ -74,8 +74,13 @@ fn certificates(minor: Minor) -> Result<Outcome> {
         refused(&house, "an expired certificate", &pair("expired"), &["connection refused", "xpired"])
             .await?;
         west.issue_at(&Leaf::Agent, &pair("early"), now + year)?;
-        refused(&house, "a certificate of the future", &pair("early"), &["connection refused", "valid"])
-            .await?;
+        refused(
+            &house,
+            "a certificate of the future",
+            &pair("early"),
+            &["connection refused", "not valid yet"],
+        )
+        .await?;
         // Made for a server only.
         server_only(&west, &pair("server"))?;
         refused(
