@@ -143,8 +143,11 @@ for check in "$@"; do
   declare -F "check_$check" >/dev/null || die "no check $check; there are: ${all[*]}"
 done
 
-tools=$("$stack/setup.sh" build deny)
-export PATH="$tools:$PATH"
+"$stack/setup.sh" build
+if [[ " $* " == *" deny "* ]]; then
+  tools=$("$stack/setup.sh" deny)
+  export PATH="$tools:$PATH"
+fi
 
 failed=()
 for check in "$@"; do
