@@ -12,6 +12,7 @@ mod list;
 mod prune;
 mod restore;
 mod save;
+mod scratch;
 mod source;
 mod verify;
 mod whom;

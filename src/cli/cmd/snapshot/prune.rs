@@ -10,13 +10,12 @@ use quorate_link::backup::place::Place;
 use quorate_link::backup::prune::{Old, Prune};
 use quorate_link::backup::remote::Meter;
 use quorate_link::store::Store;
-use quorate_snapshot::Error;
 use quorate_snapshot::catalogue::{Wish, plans};
-use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::retention::Keep;
 use serde_json::json;
 
 use super::etcd::failed;
+use super::scratch::Scratch;
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
@@ -63,13 +62,9 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     let newest = plans(files, Wish::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
     // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
-    let meter: Arc<dyn Meter> = Arc::new(Bar::strict("verifying"));
-    let verified = place.with(Some(name), Wish::Latest, &meter, |chain| {
-        let file = tempfile::tempfile().map_err(Error::from)?;
-        let built = chain.build(&file, None)?;
-        inspect(&file)?;
-        Ok(built)
-    });
+    let scratch = Arc::new(Scratch::new(Bar::strict("verifying")));
+    let meter: Arc<dyn Meter> = scratch.clone();
+    let verified = place.with(Some(name), Wish::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
     let damaged = |refused| Failure::new(Exit::Usage, anyhow::Error::new(refused).context(url.clone()));
     let built = verified.await.map_err(failed)?.map_err(damaged)?;
     drop(meter);

@@ -1,0 +1,61 @@
+//! Verifies a backup in a temporary file, at a pace that leaves disk and processors to an etcd on the same host.
+
+use std::fs::File;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use quorate_core::comparison::is_small;
+use quorate_link::backup::remote::Meter;
+use quorate_link::clock::Clock;
+use quorate_snapshot::Error;
+use quorate_snapshot::chain::{Built, Chain};
+
+use crate::output::progress::Bar;
+
+/// The longest pause after a part.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A meter that flushes the temporary file after each part that is read from the backup. The kernel would otherwise
+/// write gigabytes at once, while etcd waits for its log.
+pub(super) struct Scratch {
+    bar: Bar,
+    file: Mutex<Option<File>>,
+}
+
+impl Scratch {
+    pub(super) const fn new(bar: Bar) -> Self {
+        Self { bar, file: Mutex::new(None) }
+    }
+
+    /// Builds the database and reads every page of it.
+    pub(super) fn verify(&self, chain: &Chain) -> Result<Built, Error> {
+        let file = tempfile::tempfile()?;
+        if !chain.size().is_some_and(is_small) {
+            *self.file.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.try_clone()?);
+            // For this thread and those that it starts; the result does not depend on it.
+            let _ = rustix::process::nice(10);
+        }
+        chain.build(&file, None)
+    }
+}
+
+impl Meter for Scratch {
+    fn total(&self, bytes: u64) {
+        self.bar.total(bytes);
+    }
+
+    fn read(&self, bytes: u64) {
+        self.bar.read(bytes);
+        if let Some(file) = &*self.file.lock().unwrap_or_else(PoisonError::into_inner) {
+            let clock = Clock::start();
+            // The file need not be durable, and what a disk loses of it fails the verification.
+            let _ = file.sync_data();
+            #[expect(clippy::disallowed_methods, reason = "backups are read on threads that may block")]
+            std::thread::sleep(clock.elapsed().min(PAUSE));
+        }
+    }
+
+    fn without(&self, text: &str) -> bool {
+        self.bar.without(text)
+    }
+}
