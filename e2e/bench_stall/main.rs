@@ -1,6 +1,7 @@
 //! `quorate-bench-stall`: compares a large etcd that quorate manages with the same one without quorate. Both get the
 //! same load, and their latencies should be indistinguishable. The last line is JSON.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use quorate_core::report::FederationReport;
 use quorate_e2e::field::{FEDERATION, Field, UP, etcd};
 use quorate_e2e::suite::Minor;
 use quorate_link::backup::journal::Journal;
+use quorate_link::backup::place::created;
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Pair, Root};
 use quorate_link::store::Store;
@@ -30,6 +32,8 @@ const SITES: [&str; 3] = ["east", "west", "north"];
 const NETWORK: u8 = 78;
 /// The health and metrics port of the first member of a site.
 const METRICS: u16 = 2381;
+/// Seconds between incremental backups.
+const INTERVAL_S: u64 = 30;
 /// Counts how often a member had to read all its data for a hash.
 const HASHES: &str = "etcd_mvcc_hash_rev_duration_seconds_count ";
 
@@ -93,10 +97,8 @@ impl Users {
 async fn main() -> Result<ExitCode> {
     let options = Options::parse();
     let field = Field::new(&SITES).await?;
-    let spec = field.spec(
-        &SITES,
-        &["etcd: {quotaBytes: 8589934592}", "backup: {fullIntervalSeconds: 600, changesIntervalSeconds: 30}"],
-    );
+    let backup = format!("backup: {{fullIntervalSeconds: 600, changesIntervalSeconds: {INTERVAL_S}}}");
+    let spec = field.spec(&SITES, &["etcd: {quotaBytes: 8589934592}", &backup]);
     field.raise(&spec, SITES.len()).await?;
     let result = compare(&field, &options).await;
     result.map_err(|error| field.explain(&error))
@@ -124,16 +126,13 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
     )
     .await?;
     let db = field.site(SITES[0])?.client().await?.status().await?.db_size;
-    let (hashes, files) = (hashes(field).await?, backups(field).await?);
+    let (hashes, begun) = (hashes(field).await?, Clock::unix_seconds().cast_signed());
     // Together: the etcd that was full first would otherwise measure how the other one is filled.
     futures::future::try_join(ours.start(), theirs.start()).await?;
     events(field, &bare, options).await?;
     let compared = compared(field).await?;
     let (ours, theirs) = futures::future::try_join(ours.end(), theirs.end()).await?;
-    let (hashes, files) = (self::hashes(field).await? - hashes, {
-        let now = backups(field).await?;
-        (now.0.saturating_sub(files.0), now.1.saturating_sub(files.1))
-    });
+    let (hashes, made) = (self::hashes(field).await? - hashes, backups(field, begun).await?);
     bare.stop(run);
     #[expect(clippy::cast_precision_loss, reason = "for people")]
     let gib = db as f64 / f64::from(1 << 30);
@@ -145,7 +144,8 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
             "put_p999_ms": ours.put_p999_ms, "bare_put_p999_ms": theirs.put_p999_ms,
             "put_max_ms": ours.put_max_ms, "bare_put_max_ms": theirs.put_max_ms,
             "keepalive_max_ms": ours.keepalive_max_ms, "bare_keepalive_max_ms": theirs.keepalive_max_ms,
-            "members_compared": compared, "hashkv_calls": hashes, "full_backups": files.0, "incremental_backups": files.1,
+            "members_compared": compared, "hashkv_calls": hashes, "full_backups": made.full,
+            "incremental_backups": made.incremental, "backup_gap_s": made.gap_s,
         })
     );
     // When the leader changes, etcd may drop one pending write of each of the four writers, with or without quorate.
@@ -154,8 +154,8 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
         && ours.put_max_ms <= theirs.put_max_ms + 300.0
         && ours.keepalive_max_ms <= 1_500.0
         && compared > 0
-        && files.0 > 0
-        && files.1 > 0;
+        && made.full > 0
+        && made.incremental as u64 >= (options.seconds / INTERVAL_S / 2).max(1);
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -230,17 +230,29 @@ async fn hashes(field: &Field) -> Result<u64> {
     Ok(all)
 }
 
-/// The numbers of full and incremental backups at the site that has the most.
-async fn backups(field: &Field) -> Result<(usize, usize)> {
+/// The backups that were made during the load.
+struct Made {
+    full: usize,
+    incremental: usize,
+    /// The longest time without a new one, in seconds.
+    gap_s: i64,
+}
+
+/// The backups since a time in seconds since 1970, from the manifests of all sites.
+async fn backups(field: &Field, begun: i64) -> Result<Made> {
     let statuses = field.watch.statuses();
     let uid = statuses.values().find_map(|status| status.uid).context("no uid")?;
-    let mut most = (0, 0);
+    let mut files = BTreeMap::new();
     for site in &field.mesh.sites {
         let folder = site.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"));
         let journal = Journal::read(&Store::open(&folder.display().to_string())?, &uid.to_string()).await?;
-        let files: Vec<_> = journal.entries.iter().filter_map(|entry| entry.segment.as_ref()).collect();
-        let full = files.iter().filter(|segment| segment.kind == Content::Full).count();
-        most = most.max((full, files.len() - full));
+        for entry in journal.entries.iter().filter(|entry| created(entry) >= begun) {
+            files.extend(entry.segment.as_ref().map(|file| ((created(entry), file.id.clone()), file.kind)));
+        }
     }
-    Ok(most)
+    let times = || files.keys().map(|(at, _)| *at);
+    let ends = times().chain([Clock::unix_seconds().cast_signed()]);
+    let gap_s = [begun].into_iter().chain(times()).zip(ends).map(|(from, to)| to - from).max().unwrap_or(0);
+    let full = files.values().filter(|kind| **kind == Content::Full).count();
+    Ok(Made { full, incremental: files.len() - full, gap_s })
 }

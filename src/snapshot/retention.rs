@@ -47,6 +47,10 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
     }
     let verified = |chain: &Chain<'_>| verified(entries, chain.id);
     let Some(safe) = chains.iter().rposition(verified) else { return Vec::new() };
+    // Incremental backups continue during a full snapshot, so the newest set may not have caught up yet.
+    let end = |chain: &Chain<'_>| (chain.epoch, chain.segments.iter().map(|segment| segment.last_rev).max());
+    let furthest = chains.iter().enumerate().max_by_key(|(_, chain)| end(chain));
+    let safe = furthest.map_or(safe, |(number, _)| number.min(safe));
     let (mut taken, mut gone) = (BTreeSet::new(), BTreeSet::new());
     for (number, chain) in chains.iter().enumerate().rev() {
         let (whole, full) = match keep {
@@ -141,6 +145,19 @@ mod tests {
     fn gone(entries: &[Entry], keep: Keep) -> String {
         let gone = retire(entries, keep, |entry| entry.at.parse().unwrap());
         gone.iter().map(|segment| segment.id.as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_set_stays_until_the_next_one_has_caught_up() {
+        let until = |id, revision| {
+            let mut entry = segment(id, 0);
+            entry.segment.as_mut().unwrap().last_rev = revision;
+            entry
+        };
+        let mut entries = vec![until("f1", 1), until("d1", 9), until("f2", 5), verified("f2", true)];
+        assert_eq!(gone(&entries, Keep::Newest(1)), "");
+        entries.push(until("d2", 9));
+        assert_eq!(gone(&entries, Keep::Newest(1)), "f1 d1");
     }
 
     #[test]

@@ -8,6 +8,7 @@
 
 mod child;
 mod copy;
+mod file;
 pub mod keeper;
 pub(crate) mod pack;
 mod save;
@@ -33,6 +34,9 @@ use vault::Vault;
 
 /// How often a site that makes no backups checks its copies.
 const LOOK: Duration = Duration::from_mins(1);
+/// How long backups continue while no leader is known. A busy leader may miss a few status requests, and a full snapshot
+/// of minutes must not start again each time.
+const LEADERLESS: Duration = Duration::from_secs(10);
 
 /// The parts that automatic backups need.
 pub struct Backups<R> {
@@ -97,6 +101,14 @@ fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
 impl<R: Runtime> Backups<R> {
     /// Runs until the federation's task ends.
     pub async fn run(self) {
+        // A verification may take minutes, and does not depend on which site makes the backups.
+        tokio::select! {
+            () = self.follow_duty() => {}
+            () = self.vault.tend() => {}
+        }
+    }
+
+    async fn follow_duty(&self) {
         let mut snapshots = self.federation.watch();
         loop {
             let (uid, duty) = {
@@ -124,7 +136,6 @@ impl<R: Runtime> Backups<R> {
             tokio::select! {
                 open = changed => if !open { return },
                 () = work => {}
-                () = self.vault.tend() => {}
             }
         }
     }
@@ -156,7 +167,17 @@ async fn other(
     uid: Option<Uid>,
 ) -> bool {
     let differs = |snapshot: &Arc<Snapshot>| snapshot.status.uid != uid || duty(snapshot, me).as_ref() != now;
-    snapshots.wait_for(differs).await.is_ok()
+    let leaderless = |snapshot: &Arc<Snapshot>| {
+        now.is_some_and(|duty| (Some(duty.uid), duty.epoch) == (snapshot.status.uid, snapshot.status.epoch))
+            && snapshot.view.as_ref().is_some_and(|view| view.leader.is_none())
+    };
+    while snapshots.wait_for(differs).await.is_ok() {
+        let known = tokio::time::timeout(LEADERLESS, snapshots.wait_for(|snapshot| !leaderless(snapshot)));
+        if !matches!(known.await, Ok(Ok(snapshot)) if !differs(&snapshot)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn fault(error: &quorate_link::backup::Error) -> Fault {

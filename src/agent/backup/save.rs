@@ -2,31 +2,22 @@
 
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::{FutureExt as _, future};
 use quorate_core::backup::{self, Past, Work, due};
-use quorate_core::comparison::is_small;
-use quorate_core::id::Revision;
 use quorate_core::reason::{Code, Reason};
-use quorate_link::backup::full::Identity;
-use quorate_link::backup::incoming::{Incoming, key};
 use quorate_link::clock::Clock;
-use quorate_snapshot::manifest::{Break, Entry, Hash, Kind, Writer};
-use uuid::Uuid;
+use quorate_snapshot::manifest::{Break, Entry, Kind};
+use tokio::sync::Notify;
 
 use super::vault::Chain;
-use super::{Backups, Duty, fault, leading};
-use crate::host::ThreadRng;
-use crate::ports::{Etcd as _, Interrupted, Rng as _, Runtime};
+use super::{Backups, Duty, leading};
+use crate::ports::{Interrupted, Runtime};
 
 /// How often it is checked whether a backup is due.
 const BEAT: Duration = Duration::from_secs(1);
 /// After an error; doubled each time.
 const AGAIN: Duration = Duration::from_secs(5);
 const AGAIN_MAX: Duration = Duration::from_mins(5);
-/// etcd is asked for a hash once per this many files.
-const HASH_EACH: usize = 10;
-/// The time limit for that.
-const HASH: Duration = Duration::from_mins(1);
 
 impl<R: Runtime> Backups<R> {
     /// Makes every backup that is due. Never returns.
@@ -43,9 +34,11 @@ impl<R: Runtime> Backups<R> {
             self.vault.open(duty.uid).await;
             let chain = self.vault.chain(duty.epoch).await;
             let snapshot = self.federation.snapshot();
-            let status = leading(&snapshot, &self.names.site).map(|(_, status)| status);
-            let (revision, size) =
-                status.map_or((Revision(0), 0), |status| (status.revision, status.db_size));
+            let Some((_, status)) = leading(&snapshot, &self.names.site) else {
+                tokio::time::sleep(BEAT).await;
+                continue;
+            };
+            let (revision, size) = (status.revision, status.db_size);
             let moved = chain.as_ref().is_none_or(|chain| revision > chain.last);
             let last_s = chain.as_ref().map_or(u64::MAX, |chain| chain.last_s);
             let before =
@@ -70,12 +63,14 @@ impl<R: Runtime> Backups<R> {
                 tokio::time::sleep(BEAT).await;
                 continue;
             };
-            let after = chain.as_ref().filter(|_| work == Work::Changes);
+            let interval = Duration::from_secs(duty.schedule.changes_s());
+            let next = (work == Work::Full && !broken)
+                .then(|| interval.saturating_sub(Duration::from_millis(past.since_ms)));
             let begun = Clock::start();
-            let saved = match self.vault.room_for(work == Work::Full, size).await {
+            let saved = match chain.as_ref().filter(|_| work == Work::Changes) {
+                Some(chain) => self.incremental(duty, chain).await,
                 // Boxed: this waits most of the time, once for each federation.
-                Ok(()) => Box::pin(self.segment(duty, after)).await,
-                Err(full) => Err(full.into()),
+                None => Box::pin(self.full(duty, size, next)).await,
             };
             match saved {
                 Ok(()) => {
@@ -96,66 +91,69 @@ impl<R: Runtime> Backups<R> {
                 Err(Interrupted::Fault(fault)) => {
                     let trouble = Reason::new(Code::BackupFailed).site(&self.names.site);
                     self.vault.trouble(self.names.site.as_str(), Some(trouble.place(fault.to_string())));
-                    tokio::time::sleep(wait).await;
+                    Box::pin(self.meanwhile(duty, next, tokio::time::sleep(wait))).await;
                     wait = (wait * 2).min(AGAIN_MAX);
                 }
             }
         }
     }
 
-    /// Makes a full backup, or an incremental one that continues a backup set.
-    async fn segment(&self, duty: &Duty, after: Option<&Chain>) -> Result<(), Interrupted> {
-        let mut parts = self.runtime.segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
-        let Some(first) = parts.next().await.transpose()? else { return Ok(()) };
-        let (id, federation) = (Uuid::from_u128(ThreadRng.uuid()).to_string(), duty.uid.to_string());
-        let store = self.vault.store()?;
-        let mut incoming = Incoming::begin(&store, &federation, &id).await.map_err(|error| fault(&error))?;
-        incoming.write(&first).await.map_err(|error| fault(&error))?;
-        while let Some(part) = parts.next().await.transpose()? {
-            incoming.write(&part).await.map_err(|error| fault(&error))?;
+    /// Adds an incremental backup to a backup set.
+    async fn incremental(&self, duty: &Duty, chain: &Chain) -> Result<(), Interrupted> {
+        self.vault.room_for(false, 0).await?;
+        // Boxed: the callers wait most of the time, once for each federation.
+        if let Some(entry) = Box::pin(self.file(duty, Some(chain))).await? {
+            self.vault.keep(entry).await?;
         }
-        let (found, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
-        if let Some(chain) = after
-            && found.auth != chain.auth
-        {
-            self.vault.discard(&federation, &id).await;
-            return Err(Interrupted::Gone(
-                "users or roles were changed, which incremental backups do not contain".to_owned(),
-            ));
-        }
-        let status = self.etcd.status(&duty.slot).await;
-        let asked = after.is_none_or(|chain| chain.files.len().is_multiple_of(HASH_EACH));
-        let small = status.as_ref().is_some_and(|status| is_small(status.db_size));
-        let hash = if asked { self.hash(duty, found.revision, small).await } else { None };
-        let chain = after.map_or_else(|| id.clone(), |chain| chain.id.clone());
-        let segment = found.describe(id.clone(), key(&id), chain, &sha256, hash);
-        let kind = if after.is_none() { Kind::Full } else { Kind::Delta };
-        let mut entry = Entry { segment: Some(segment), ..self.entry(duty, kind) };
-        entry.etcd.cluster_id = found.header.cluster_id;
-        if let Some(status) = status {
-            entry.etcd.version = status.version.to_string();
-            let (member, raft_term) = (status.member.0, status.term.0);
-            entry.writer = Writer { member, raft_term, ..entry.writer };
-        }
-        Ok(self.vault.keep(entry).await?)
+        Ok(())
     }
 
-    fn entry(&self, duty: &Duty, kind: Kind) -> Entry {
-        let epoch = u32::try_from(duty.epoch.0).unwrap_or(u32::MAX);
-        let identity = Identity { epoch, ..Identity::of(0, self.names.site.to_string()) };
-        Entry { federation: duty.uid.to_string(), ..identity.entry(kind, None) }
+    /// Begins a new backup set. The previous one grows meanwhile, see [`Self::meanwhile`].
+    async fn full(&self, duty: &Duty, size: u64, next: Option<Duration>) -> Result<(), Interrupted> {
+        self.vault.room_for(true, size).await?;
+        let Some(full) = self.meanwhile(duty, next, self.file(duty, None)).await? else { return Ok(()) };
+        let previous = self.vault.chain(duty.epoch).await.filter(|_| next.is_some());
+        let new = full.segment.as_ref().map(|segment| Chain::of(&full, segment));
+        // The new set replaces the previous one, so it has to reach at least as far.
+        let mut rest = None;
+        if let Some(new) = new.filter(|new| previous.is_some_and(|previous| previous.last > new.last)) {
+            let made = self.file(duty, Some(&new)).await;
+            if made.is_err() {
+                self.vault.discard(&full.federation, &new.id).await;
+            }
+            rest = made?;
+        }
+        for entry in [Some(full), rest].into_iter().flatten() {
+            self.vault.keep(entry).await?;
+        }
+        Ok(())
     }
 
-    /// The hash of all data up to `saved`. A large etcd would have to read everything: it is asked for a hash in
-    /// memory, of the data before some compaction. These have to be in the backup.
-    async fn hash(&self, duty: &Duty, saved: u64, small: bool) -> Option<Hash> {
-        let (revision, hash) = if small {
-            let at = Revision(i64::try_from(saved).ok()?);
-            (at, self.etcd.hash(&duty.slot, at, HASH).await?)
-        } else {
-            self.etcd.remembered(&duty.slot).await?
+    /// Continues incremental backups until `work` is done: a full snapshot of gigabytes takes several intervals. The
+    /// first one is due after `next`; none if the backup set cannot be continued.
+    async fn meanwhile<T>(
+        &self,
+        duty: &Duty,
+        mut next: Option<Duration>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let done = Notify::new();
+        let incremental = async {
+            while let Some(pause) = next
+                && tokio::time::timeout(pause.max(BEAT), done.notified()).await.is_err()
+                && let Some(chain) = self.vault.chain(duty.epoch).await
+            {
+                let begun = Clock::start();
+                match self.incremental(duty, &chain).await {
+                    Ok(()) => self.vault.cover(&chain.id, begun).await,
+                    Err(Interrupted::Gone(_)) => return,
+                    Err(Interrupted::Fault(fault)) => {
+                        tracing::warn!(federation = %self.names.federation, %fault, "incremental backup failed");
+                    }
+                }
+                next = Some(Duration::from_secs(duty.schedule.changes_s()).saturating_sub(begun.elapsed()));
+            }
         };
-        let rev = u64::try_from(revision.0).ok().filter(|revision| *revision <= saved)?;
-        Some(Hash { rev, hash: hash.hash, compact_rev: hash.compacted.0 })
+        future::join(work.inspect(|_| done.notify_one()), incremental).await.0
     }
 }

@@ -2,6 +2,7 @@
 //! restore it when no site is left.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 
 use quorate_link::backup::incoming::Incoming;
 use quorate_link::backup::journal::{Journal, folder};
@@ -108,23 +109,41 @@ impl<R: Runtime> Backups<R> {
 
     /// Returns what is known, unless everything is to be read again: it must not grow without limit.
     async fn stowed(&self, duty: &Duty, mut stock: Box<Stock>) -> Result<Option<Box<Stock>>, Fault> {
-        let Some(chain) = self.vault.chain(duty.epoch).await else { return Ok(Some(stock)) };
+        let mut news = self.vault.news();
+        let full = self.supply(duty, &mut stock).await?;
+        let mut unverified = full && stock.excludes;
+        let (url, credentials, uid) =
+            (stock.store.url().to_owned(), stock.credentials.clone(), duty.uid.to_string());
+        let options = ["--of", &uid];
+        while std::mem::take(&mut unverified) {
+            // What stays is the same as with `quorate snapshot prune`.
+            let mut thinning = pin!(self.vault.thin(&url, &options, credentials.as_ref()));
+            // That downloads the whole backup set; new files do not wait for it.
+            let mut supplied = Ok(false);
+            let thinned = loop {
+                tokio::select! {
+                    thinned = &mut thinning => break thinned,
+                    _ = news.changed(), if supplied.is_ok() => supplied = self.supply(duty, &mut stock).await,
+                }
+                unverified |= matches!(supplied, Ok(true));
+            };
+            if let Err(fault) = thinned {
+                tracing::warn!(store = url, %fault, "backup not verified; nothing was deleted");
+            }
+            supplied?;
+        }
+        Ok((!full).then_some(stock))
+    }
+
+    /// Copies what is missing. Returns whether a full snapshot was among it.
+    async fn supply(&self, duty: &Duty, stock: &mut Stock) -> Result<bool, Fault> {
+        let Some(chain) = self.vault.chain(duty.epoch).await else { return Ok(false) };
         let (there, mut full) = (stock.holds(), false);
         for file in chain.files.into_iter().filter(|(id, _)| !there.contains(&id.to_string())) {
             let entry = self.vault.entry(file).await?;
             full |= entry.kind == Kind::Full;
             stock.take(&self.vault.store()?, entry).await?;
         }
-        if full && stock.excludes {
-            // What stays is the same as with `quorate snapshot prune`.
-            let thinned = self
-                .vault
-                .thin(stock.store.url(), &["--of", &duty.uid.to_string()], stock.credentials.as_ref())
-                .await;
-            if let Err(fault) = thinned {
-                tracing::warn!(store = stock.store.url(), %fault, "backup not verified; nothing was deleted");
-            }
-        }
-        Ok((!full).then_some(stock))
+        Ok(full)
     }
 }

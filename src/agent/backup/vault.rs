@@ -87,6 +87,24 @@ pub(super) struct Chain {
     pub(super) files: Vec<(Uuid, u64)>,
 }
 
+impl Chain {
+    /// The backup set that begins with this full snapshot.
+    pub(super) fn of(entry: &Entry, full: &Segment) -> Self {
+        let (last, made_s) = (revision(full.last_rev), created(entry).try_into().unwrap_or(0));
+        Self {
+            id: full.id.clone(),
+            epoch: entry.epoch,
+            made_s,
+            size: full.size,
+            full: last,
+            last,
+            last_s: made_s,
+            auth: full.auth_rev,
+            files: Vec::new(),
+        }
+    }
+}
+
 fn revision(of: u64) -> Revision {
     Revision(i64::try_from(of).unwrap_or(i64::MAX))
 }
@@ -106,17 +124,7 @@ impl State {
         let last = revision(segment.last_rev);
         let made_s = created(entry).try_into().unwrap_or(0);
         if segment.kind == Kind::Full {
-            self.chains.push(Chain {
-                id: segment.id.clone(),
-                epoch: entry.epoch,
-                made_s,
-                size: segment.size,
-                full: last,
-                last,
-                last_s: made_s,
-                auth: segment.auth_rev,
-                files: Vec::new(),
-            });
+            self.chains.push(Chain::of(entry, segment));
         }
         if let Some(chain) = self.chains.iter_mut().rfind(|chain| chain.id == segment.chain) {
             chain.last = chain.last.max(last);
@@ -210,7 +218,8 @@ impl Vault {
     pub(super) async fn cover(&self, chain: &str, since: Clock) {
         let state = self.0.state.lock().await;
         if state.as_ref().is_some_and(|state| state.verified.as_deref() == Some(chain)) {
-            *lock(&self.0.covered) = Some(since);
+            let mut covered = lock(&self.0.covered);
+            *covered = covered.iter().copied().chain([since]).min_by_key(Clock::elapsed);
         }
     }
 
@@ -253,11 +262,13 @@ impl Vault {
     async fn sweep(&self, uid: Uid) -> Result<State, Fault> {
         durable::create_folder(&self.0.folder).map_err(|error| Fault::from_error(&error))?;
         let (state, live) = self.read(uid).await?;
-        let store = self.store()?;
-        let objects = store.list(&format!("{}/data", folder(&uid.to_string()))).await;
-        for object in objects.map_err(|error| fault(&error.into()))? {
-            if !live.iter().any(|key| object.key.ends_with(key)) {
-                store.remove(&object.key).await.map_err(|error| fault(&error.into()))?;
+        // Not through the store, whose list leaves out unfinished uploads.
+        let data = std::fs::read_dir(self.0.folder.join(folder(&uid.to_string())).join("data"));
+        for path in data.into_iter().flatten().flatten().map(|file| file.path()) {
+            if path.is_file() && !live.iter().any(|key| path.ends_with(key)) {
+                tokio::fs::remove_file(&path)
+                    .await
+                    .map_err(|error| Fault::new(format!("cannot delete {}: {error}", path.display())))?;
             }
         }
         Ok(state)

@@ -61,7 +61,9 @@ async fn a_copy_is_kept_once_and_found_again() {
     assert_eq!((first.held().last, first.lacks(vec![id]).await.len()), (Revision(5), 0));
 
     // A file that the last agent did not complete is deleted at the next start, and nothing else.
-    std::fs::write(folder.path().join(format!("backups/q1/{UID}/data/half.qseg")), "half").unwrap();
+    for name in ["half.qseg", "upload.qseg#1"] {
+        std::fs::write(folder.path().join(format!("backups/q1/{UID}/data/{name}")), "half").unwrap();
+    }
     let second = vault(&folder);
     second.open(UID).await;
     assert_eq!((second.held(), files(&folder)), (first.held(), 1));
