@@ -16,6 +16,8 @@ replicas:
 
 # -- Labels of all objects of the chart.
 commonLabels: {}
+# -- Annotations of all objects of the chart; an object's own have precedence. For pods see `podAnnotations`.
+commonAnnotations: {}
 
 image:
   # -- The image of quorate. An init container of each member runs it too.
@@ -102,6 +104,13 @@ mesh:
     loadBalancerClass: ""
     # -- Annotations of the exposing Services.
     annotations: {}
+    # -- Labels of the exposing Services.
+    labels: {}
+    # -- Clients allowed at the load balancers, as CIDRs; empty = all. They must cover the agents, members and applications of the other
+    # clusters. No effect in modes without load balancers.
+    loadBalancerSourceRanges: []
+    # -- Cluster or Local; empty = Cluster. Local keeps the addresses of clients, and requires the mode LoadBalancerPerMember.
+    externalTrafficPolicy: ""
 
 # Sizes and placement are defaults: a FederatedEtcd can override them (`spec.kubernetes`).
 members:
@@ -117,6 +126,12 @@ members:
     class: ""
     # -- The size of a member's volume: room for the database, its log and one more copy.
     size: 8Gi
+    # -- Labels of the claims of new members.
+    labels: {}
+    # -- Annotations of the claims of new members.
+    annotations: {}
+    # -- The VolumeAttributesClass of the claims of new members.
+    volumeAttributesClassName: ""
   # -- Resources of a member's etcd container. No limits by default: a throttled leader causes elections.
   resources:
     requests:
@@ -143,6 +158,11 @@ members:
   runtimeClassName: ""
   # -- Their ServiceAccount, which gives them no token; empty = `default`. On OpenShift it needs an SCC that admits uid 65532.
   serviceAccountName: ""
+  # -- Security context of their pods, such as `runAsUser`, `runAsGroup` and `fsGroup`; merged over the default (65532, not root).
+  # Set the user before members exist: their files belong to the user that wrote them.
+  podSecurityContext: {}
+  # -- Additional environment variables of etcd, as in a container, such as `GOMEMLIMIT`. ETCD_* and QUORATE_* are refused.
+  extraEnv: []
   # -- Labels of their pods.
   podLabels: {}
   # -- Annotations of their pods.

@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Affinity, Toleration, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{
+    Affinity, EnvVar, PodSecurityContext, Toleration, TopologySpreadConstraint,
+};
 use quorate_core::id::SiteName;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::config::Kubernetes;
 use crate::native::{self, Native};
@@ -53,7 +56,7 @@ pub struct Workload {
 
 /// See [`Workload`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct VolumeSection {
     /// The storage class.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,6 +66,16 @@ pub struct VolumeSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub size: Option<String>,
+    /// Additional labels of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Annotations of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<BTreeMap<String, String>>,
+    /// The volume attributes class of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub volume_attributes_class_name: Option<String>,
 }
 
 /// Requests and limits, as quantities.
@@ -117,12 +130,38 @@ pub struct Pods {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub service_account_name: Option<String>,
+    /// The security context of the pod, merged over the default (user, group and `fsGroup` 65532, not root). Set the
+    /// user before members exist: their files belong to the user that wrote them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "native::object")]
+    pub security_context: Option<Box<Native<PodSecurityContext>>>,
+    /// Additional environment variables of etcd, as in a container, such as `GOMEMLIMIT`. Names that begin with `ETCD_`
+    /// or `QUORATE_` are refused.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "variables")]
+    #[schemars(schema_with = "native::list")]
+    pub extra_env: Option<Vec<Native<EnvVar>>>,
     /// Additional labels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     /// Additional annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
+}
+
+/// Reads environment variables, and refuses those that etcd or its supervisor would take as settings.
+fn variables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Native<EnvVar>>>, D::Error> {
+    let given: Option<Vec<Native<EnvVar>>> = Option::deserialize(deserializer)?;
+    for Native(EnvVar { name, .. }) in given.iter().flatten() {
+        if name.is_empty() {
+            return Err(D::Error::custom("each variable must have a name"));
+        }
+        if name.starts_with("ETCD_") || name.starts_with("QUORATE_") {
+            return Err(D::Error::custom(format!(
+                "{name} is not allowed: ETCD_* and QUORATE_* would change settings that quorate manages"
+            )));
+        }
+    }
+    Ok(given)
 }
 
 /// The Service for clients.
@@ -183,6 +222,8 @@ impl Pods {
             priority_class_name,
             runtime_class_name,
             service_account_name,
+            security_context,
+            extra_env,
             labels,
             annotations,
         } = special;
@@ -193,6 +234,8 @@ impl Pods {
         over(&mut self.priority_class_name, priority_class_name.as_ref());
         over(&mut self.runtime_class_name, runtime_class_name.as_ref());
         over(&mut self.service_account_name, service_account_name.as_ref());
+        over(&mut self.security_context, security_context.as_ref());
+        over(&mut self.extra_env, extra_env.as_ref());
         over(&mut self.labels, labels.as_ref());
         over(&mut self.annotations, annotations.as_ref());
     }

@@ -34,6 +34,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 
+{{/* The field `annotations` of an object that has none of its own. */}}
+{{- define "quorate.annotations" -}}
+{{- with .Values.commonAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- end }}
+
 {{- define "quorate.serviceAccount" -}}
 {{- if .Values.serviceAccount.create }}
 {{- default (include "quorate.fullname" .) .Values.serviceAccount.name }}
@@ -160,6 +168,11 @@ kubernetes:
     class: {{ . | quote }}
     {{- end }}
     size: {{ .Values.members.storage.size | quote }}
+    {{- range $name, $value := pick .Values.members.storage "labels" "annotations" "volumeAttributesClassName" }}
+    {{- with $value }}
+    {{ $name }}: {{ . | toJson }}
+    {{- end }}
+    {{- end }}
   {{- with .Values.members.resources }}
   resources:
     {{- range $kind, $amounts := . }}
@@ -193,6 +206,14 @@ kubernetes:
       {{ $name | quote }}: {{ $value | quote }}
       {{- end }}
     {{- end }}
+    {{- if and (eq (toString .Values.mesh.exposure.externalTrafficPolicy) "Local") (ne .Values.mesh.exposure.mode "LoadBalancerPerMember") }}
+    {{- fail "mesh.exposure.externalTrafficPolicy: Local requires mode LoadBalancerPerMember: nodes without the member drop its traffic" }}
+    {{- end }}
+    {{- range $name, $value := pick .Values.mesh.exposure "labels" "loadBalancerSourceRanges" "externalTrafficPolicy" }}
+    {{- with $value }}
+    {{ $name }}: {{ . | toJson }}
+    {{- end }}
+    {{- end }}
   nodes: {{ include "quorate.nodes" . | default false }}
   {{- if .Values.members.autoscaling }}
   autoscaling: true
@@ -212,9 +233,15 @@ kubernetes:
 {{/* The settings of the members' pods that have a value, as JSON. */}}
 {{- define "quorate.pods" -}}
 {{- $given := dict }}
-{{- range $name, $value := pick . "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "runtimeClassName" "serviceAccountName" }}
+{{- range $name, $value := pick . "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "runtimeClassName" "serviceAccountName" "extraEnv" }}
 {{- if $value }}{{ $_ := set $given $name $value }}{{ end }}
 {{- end }}
+{{- range .extraEnv }}
+{{- if regexMatch "^(ETCD|QUORATE)_" .name }}
+{{- fail (printf "members.extraEnv: %s is not allowed: ETCD_* and QUORATE_* would change settings that quorate manages" .name) }}
+{{- end }}
+{{- end }}
+{{- with .podSecurityContext }}{{ $_ := set $given "securityContext" . }}{{ end }}
 {{- with .podLabels }}{{ $_ := set $given "labels" . }}{{ end }}
 {{- with .podAnnotations }}{{ $_ := set $given "annotations" . }}{{ end }}
 {{- $given | toJson }}

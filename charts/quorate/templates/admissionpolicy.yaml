@@ -8,6 +8,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
@@ -85,6 +86,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $name }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:

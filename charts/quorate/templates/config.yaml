@@ -3,6 +3,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.fullname" . }}-config
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 data:

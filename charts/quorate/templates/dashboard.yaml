@@ -4,6 +4,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.fullname" . }}-dashboard
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.dashboard.labels }}

@@ -4,6 +4,7 @@ kind: Service
 metadata:
   name: {{ include "quorate.fullname" . }}-metrics
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     app.kubernetes.io/component: metrics

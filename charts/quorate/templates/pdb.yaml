@@ -4,6 +4,7 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "quorate.fullname" . }}
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:

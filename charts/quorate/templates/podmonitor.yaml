@@ -5,6 +5,7 @@ kind: PodMonitor
 metadata:
   name: {{ include "quorate.fullname" . }}-members
   namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}

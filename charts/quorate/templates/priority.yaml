@@ -5,6 +5,7 @@ kind: ResourceQuota
 metadata:
   name: {{ include "quorate.fullname" . }}-priority
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:

@@ -4,6 +4,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "quorate.fullname" . }}
   namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}

@@ -7,6 +7,7 @@ kind: Role
 metadata:
   name: {{ $fullname }}
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 rules:
@@ -57,6 +58,7 @@ kind: RoleBinding
 metadata:
   name: {{ $fullname }}
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 roleRef:
@@ -80,6 +82,7 @@ metadata:
   {{- with $namespace }}
   namespace: {{ . }}
   {{- end }}
+  {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
 rules:
@@ -92,6 +95,7 @@ metadata:
   {{- with $namespace }}
   namespace: {{ . }}
   {{- end }}
+  {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
 roleRef:
@@ -111,6 +115,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $clusterwide }}-nodes
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 rules:
@@ -122,6 +127,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $clusterwide }}-nodes
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 roleRef:

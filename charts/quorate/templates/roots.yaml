@@ -8,6 +8,7 @@ kind: Certificate
 metadata:
   name: {{ include "quorate.fullname" $ }}-{{ . }}-ca
   namespace: {{ $.Release.Namespace }}
+  {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
 spec:

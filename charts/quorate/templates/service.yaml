@@ -11,7 +11,7 @@ metadata:
     {{- with .Values.mesh.service.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- with .Values.mesh.service.annotations }}
+  {{- with merge (dict) (.Values.mesh.service.annotations | default dict) (.Values.commonAnnotations | default dict) }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

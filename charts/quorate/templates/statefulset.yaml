@@ -4,6 +4,7 @@ kind: StatefulSet
 metadata:
   name: {{ include "quorate.fullname" . }}
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     app.kubernetes.io/component: agent

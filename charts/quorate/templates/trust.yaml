@@ -11,6 +11,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "quorate.fullname" . }}-trust
   namespace: {{ .Release.Namespace }}
+  {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 data:

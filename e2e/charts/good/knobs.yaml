@@ -6,6 +6,7 @@ global:
   imageRegistry: registry.example.com:5000
   imagePullSecrets: [{name: mirror}]
 commonLabels: {cost-centre: "42"}
+commonAnnotations: {example.com/contact: platform}
 nameOverride: mesh
 image:
   repository: ghcr.io/example/quorate
@@ -25,6 +26,9 @@ mesh:
     mode: External
     address: etcd.example.com
     clients: Local
+    labels: {team: platform}
+    loadBalancerSourceRanges: [198.51.100.0/24]
+    externalTrafficPolicy: Cluster
 members:
   etcdImages:
     "3.5": ghcr.io/example/etcd:3.5
@@ -43,6 +47,12 @@ members:
   priorityClassName: etcd
   runtimeClassName: kata
   serviceAccountName: etcd
+  podSecurityContext: {runAsUser: 1000680000, runAsGroup: 1000, fsGroup: 1000}
+  extraEnv: [{name: GOMEMLIMIT, value: 1GiB}]
+  storage:
+    labels: {team: platform}
+    annotations: {example.com/backup: "false"}
+    volumeAttributesClassName: gold
   podLabels: {team: platform}
   podAnnotations: {sidecar.istio.io/inject: "false"}
   clientService:

@@ -23,8 +23,15 @@ fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&str> {
 
 /// The claim template of a StatefulSet: the API server rejects an update that contains another one.
 pub(super) fn made_with(set: &StatefulSet) -> Option<Storage> {
-    let claim = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?.spec.as_ref();
-    Some(Storage { class: claim?.storage_class_name.clone(), size: requested(claim)?.to_owned() })
+    let template = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?;
+    let claim = template.spec.as_ref();
+    Some(Storage {
+        class: claim?.storage_class_name.clone(),
+        size: requested(claim)?.to_owned(),
+        labels: template.metadata.labels.clone(),
+        annotations: template.metadata.annotations.clone(),
+        volume_attributes_class_name: claim?.volume_attributes_class_name.clone(),
+    })
 }
 
 /// A quantity as a number: an integer or a decimal, then `k`, `Ki`, … or an exponent.

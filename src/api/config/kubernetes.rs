@@ -7,6 +7,7 @@ use quorate_core::id::ObjectName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Cidr;
 use crate::workload::{ClientService, Pods, Resources, VolumeSection, Workload};
 
 /// Settings for an agent in a Kubernetes cluster.
@@ -75,12 +76,22 @@ pub enum PullPolicy {
 
 /// The volumes of the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Storage {
     /// The storage class; none = the default of the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
     /// The size as a quantity.
     pub size: String,
+    /// Additional labels of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Annotations of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<BTreeMap<String, String>>,
+    /// The volume attributes class of the claims of new members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_attributes_class_name: Option<String>,
 }
 
 /// How members of other sites reach those of this one (docs/design/networking.md).
@@ -101,6 +112,25 @@ pub struct Exposure {
     /// Annotations of the exposing Services.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
+    /// Additional labels of the exposing Services.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The clients that load balancers admit, as CIDRs; empty = all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub load_balancer_source_ranges: Vec<String>,
+    /// Which nodes forward to a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external_traffic_policy: Option<TrafficPolicy>,
+}
+
+/// Which nodes forward to a member: `Cluster`, all; or `Local`, only its own, which keeps the addresses of clients and
+/// requires mode `LoadBalancerPerMember`. Default: `Cluster`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum TrafficPolicy {
+    /// All nodes.
+    Cluster,
+    /// The node of the member.
+    Local,
 }
 
 /// How other sites reach the members of this one. `PodNetwork`: at the address of the pod, in a network that all sites
@@ -189,6 +219,12 @@ struct StorageFile {
     class: Option<String>,
     /// The size. Default: `8Gi`.
     size: Option<String>,
+    /// Additional labels of the claims of new members.
+    labels: Option<BTreeMap<String, String>>,
+    /// Annotations of the claims of new members.
+    annotations: Option<BTreeMap<String, String>>,
+    /// The volume attributes class of the claims of new members.
+    volume_attributes_class_name: Option<String>,
 }
 
 /// See [`Exposure`].
@@ -205,6 +241,48 @@ struct ExposureFile {
     load_balancer_class: Option<String>,
     /// Annotations of the exposing Services.
     annotations: Option<BTreeMap<String, String>>,
+    /// Additional labels of the exposing Services.
+    labels: Option<BTreeMap<String, String>>,
+    /// The clients that load balancers admit, as CIDRs. Default: all.
+    load_balancer_source_ranges: Option<Vec<String>>,
+    /// Which nodes forward to a member. `Local` requires mode `LoadBalancerPerMember`. Default: `Cluster`.
+    external_traffic_policy: Option<TrafficPolicy>,
+}
+
+impl ExposureFile {
+    fn check(self, wrong: &mut dyn FnMut(&str, String)) -> Exposure {
+        let mode = self.mode.unwrap_or_default();
+        let address = given(self.address);
+        if mode == ExposureMode::External && address.is_none() {
+            wrong("kubernetes.exposure.address", "must be given with mode External".to_owned());
+        }
+        // Node ports are published for any nodes, and a shared load balancer has one health check for all its ports.
+        if self.external_traffic_policy == Some(TrafficPolicy::Local)
+            && mode != ExposureMode::LoadBalancerPerMember
+        {
+            wrong(
+                "kubernetes.exposure.externalTrafficPolicy",
+                "Local requires mode LoadBalancerPerMember: nodes without the member drop its traffic"
+                    .to_owned(),
+            );
+        }
+        let ranges = self.load_balancer_source_ranges.unwrap_or_default();
+        for (i, range) in ranges.iter().enumerate() {
+            if let Err(error) = range.parse::<Cidr>() {
+                wrong(&format!("kubernetes.exposure.loadBalancerSourceRanges[{i}]"), error.to_string());
+            }
+        }
+        Exposure {
+            mode,
+            address,
+            clients: self.clients.unwrap_or_default(),
+            load_balancer_class: given(self.load_balancer_class),
+            annotations: self.annotations.unwrap_or_default(),
+            labels: self.labels.unwrap_or_default(),
+            load_balancer_source_ranges: ranges,
+            external_traffic_policy: self.external_traffic_policy,
+        }
+    }
 }
 
 fn given(text: Option<String>) -> Option<String> {
@@ -222,11 +300,11 @@ impl KubernetesFile {
             pull_policy,
             pull_secrets,
             etcd_images,
-            storage: StorageFile { class, size },
+            storage: StorageFile { class, size, labels, annotations, volume_attributes_class_name },
             resources,
             pods,
             client_service,
-            exposure: ExposureFile { mode, address, clients, load_balancer_class, annotations },
+            exposure,
             nodes,
             autoscaling,
             trust,
@@ -265,11 +343,8 @@ impl KubernetesFile {
                 "must name an image for a minor at least, for example \"3.6\"".to_owned(),
             );
         }
-        let mode = mode.unwrap_or_default();
-        let address = given(address);
-        if mode == ExposureMode::External && address.is_none() {
-            wrong("kubernetes.exposure.address", "must be given with mode External".to_owned());
-        }
+        let exposure = exposure.check(wrong);
+        let mode = exposure.mode;
         Some(Kubernetes {
             namespace: namespace?,
             watch: watch.into_iter().collect::<Option<_>>()?,
@@ -278,17 +353,17 @@ impl KubernetesFile {
             pull_policy: pull_policy.unwrap_or_default(),
             pull_secrets: pull_secrets.unwrap_or_default(),
             etcd_images,
-            storage: Storage { class: given(class), size: given(size).unwrap_or_else(|| "8Gi".to_owned()) },
+            storage: Storage {
+                class: given(class),
+                size: given(size).unwrap_or_else(|| "8Gi".to_owned()),
+                labels,
+                annotations,
+                volume_attributes_class_name: given(volume_attributes_class_name),
+            },
             resources: resources.unwrap_or_default(),
             pods,
             client_service,
-            exposure: Exposure {
-                mode,
-                address,
-                clients: clients.unwrap_or_default(),
-                load_balancer_class: given(load_balancer_class),
-                annotations: annotations.unwrap_or_default(),
-            },
+            exposure,
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
             autoscaling: autoscaling.unwrap_or(false),
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
@@ -304,9 +379,15 @@ impl Kubernetes {
     #[must_use]
     pub fn with(mut self, special: &Workload) -> Self {
         let Workload { storage, resources, pods, client_service } = special;
-        if let Some(VolumeSection { class, size }) = storage {
+        if let Some(VolumeSection { class, size, labels, annotations, volume_attributes_class_name }) =
+            storage
+        {
             self.storage.class = class.clone().or(self.storage.class);
             self.storage.size = size.clone().unwrap_or(self.storage.size);
+            self.storage.labels = labels.clone().or(self.storage.labels);
+            self.storage.annotations = annotations.clone().or(self.storage.annotations);
+            self.storage.volume_attributes_class_name =
+                given(volume_attributes_class_name.clone().or(self.storage.volume_attributes_class_name));
         }
         if let Some(resources) = resources {
             self.resources = resources.clone();
@@ -366,6 +447,40 @@ mod tests {
         assert_eq!(own.pods.node_selector, Some(BTreeMap::new()));
         assert_eq!(own.pods.priority_class_name, site.pods.priority_class_name);
         assert_eq!((&own.resources, own.client_service.names.unwrap().len()), (&site.resources, 1));
+    }
+
+    fn with_line(line: &str) -> String {
+        format!(
+            "{SITE}kubernetes:\n  namespace: q\n  image: q:1\n  etcdImages: {{\"3.6\": etcd}}\n  {line}\n"
+        )
+    }
+
+    #[test]
+    fn settings_of_members_and_their_services_are_written_as_read() {
+        for line in [
+            "pods: {securityContext: {runAsUser: 1000}, extraEnv: [{name: GOMEMLIMIT, value: 1GiB}]}",
+            "storage: {labels: {a: b}, annotations: {c: d}, volumeAttributesClassName: gold}",
+            "exposure: {mode: LoadBalancerPerMember, externalTrafficPolicy: Local}",
+            "exposure: {labels: {a: b}, loadBalancerSourceRanges: [192.0.2.0/24]}",
+        ] {
+            let config = parse(&with_line(line)).unwrap();
+            assert_eq!(parse(&config.to_yaml()).unwrap().kubernetes, config.kubernetes, "{line}");
+        }
+    }
+
+    #[test]
+    fn settings_that_would_break_members_are_refused() {
+        for (line, expected) in [
+            ("pods: {extraEnv: [{name: ETCD_NAME, value: a}]}", "ETCD_NAME is not allowed"),
+            ("pods: {extraEnv: [{name: QUORATE_LOG, value: a}]}", "QUORATE_LOG is not allowed"),
+            ("pods: {extraEnv: [{value: a}]}", "must have a name"),
+            ("exposure: {mode: NodePort, externalTrafficPolicy: Local}", "Local requires"),
+            ("exposure: {mode: SharedLoadBalancer, externalTrafficPolicy: Local}", "Local requires"),
+            ("exposure: {loadBalancerSourceRanges: [192.0.2.0/33]}", "loadBalancerSourceRanges[0]"),
+        ] {
+            let error = parse(&with_line(line)).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[test]

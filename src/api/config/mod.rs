@@ -17,7 +17,7 @@ use serde::Serialize;
 
 pub use cidr::Cidr;
 pub use file::Key;
-pub use kubernetes::{ClientScope, Exposure, ExposureMode, Kubernetes, PullPolicy, Storage};
+pub use kubernetes::{ClientScope, Exposure, ExposureMode, Kubernetes, PullPolicy, Storage, TrafficPolicy};
 pub use ports::{MemberPorts, Ports};
 
 use crate::problem::{Problem, joined};

@@ -93,7 +93,9 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
     let name = &owner.federation.name;
     let shared = exposure.mode == ExposureMode::SharedLoadBalancer;
     let balanced = exposure.mode != ExposureMode::NodePort;
-    let mut labels = names::labels(name);
+    // The labels that identify the Service take precedence.
+    let mut labels = exposure.labels.clone();
+    labels.extend(names::labels(name));
     let mut selector = super::service::members(name);
     labels.insert(names::KIND.to_owned(), names::EXPOSURE.to_owned());
     if let (false, Some(slot)) = (shared, slots.first()) {
@@ -116,6 +118,9 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
         publish_not_ready_addresses: Some(true),
         ip_family_policy: Some(super::service::BOTH_FAMILIES.to_owned()),
         load_balancer_class: exposure.load_balancer_class.clone().filter(|_| balanced),
+        load_balancer_source_ranges: (balanced && !exposure.load_balancer_source_ranges.is_empty())
+            .then(|| exposure.load_balancer_source_ranges.clone()),
+        external_traffic_policy: exposure.external_traffic_policy.map(|policy| format!("{policy:?}")),
         ..ServiceSpec::default()
     };
     let mut metadata = owner.metadata(service, labels);

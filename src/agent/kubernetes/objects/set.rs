@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::DeepMerge;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
     Affinity, Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction,
@@ -127,6 +128,8 @@ fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {
         image: Some(image.to_owned()),
         image_pull_policy: Some(policy(section.pull_policy)),
         command: Some(command.into_iter().chain(remote).collect()),
+        // etcd inherits the environment of its supervisor.
+        env: section.pods.extra_env.as_ref().map(|all| all.iter().map(|Native(one)| one.clone()).collect()),
         ports: Some(own.chain(exposed).map(container_port).collect()),
         resources: Some(resources(section)),
         volume_mounts: Some(vec![
@@ -210,10 +213,28 @@ fn spread(
     all
 }
 
+/// The default security context, with the configured fields merged over it.
+fn unprivileged(wanted: Option<&Native<PodSecurityContext>>) -> PodSecurityContext {
+    let mut context = PodSecurityContext {
+        run_as_non_root: Some(true),
+        run_as_user: Some(USER),
+        run_as_group: Some(USER),
+        fs_group: Some(USER),
+        // Avoids a recursive change of permissions on a large volume at each start.
+        fs_group_change_policy: Some("OnRootMismatch".to_owned()),
+        seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
+        ..PodSecurityContext::default()
+    };
+    if let Some(Native(wanted)) = wanted {
+        context.merge_from(wanted.clone());
+    }
+    context
+}
+
 fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
     let slot_name = &slot.name(federation);
     let pull = |name: &String| LocalObjectReference { name: name.clone() };
-    // Labels and annotations are set in the template.
+    // Labels and annotations are set in the template, variables in the container.
     let Pods {
         node_selector,
         tolerations,
@@ -222,6 +243,8 @@ fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) 
         priority_class_name,
         runtime_class_name,
         service_account_name,
+        security_context,
+        extra_env: _,
         labels: _,
         annotations: _,
     } = &section.pods;
@@ -246,33 +269,26 @@ fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) 
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         termination_grace_period_seconds: Some(GRACE_SECONDS),
-        security_context: Some(PodSecurityContext {
-            run_as_non_root: Some(true),
-            run_as_user: Some(USER),
-            run_as_group: Some(USER),
-            fs_group: Some(USER),
-            // Avoids a recursive change of permissions on a large volume at each start.
-            fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-            seccomp_profile: Some(SeccompProfile {
-                type_: "RuntimeDefault".to_owned(),
-                localhost_profile: None,
-            }),
-            ..PodSecurityContext::default()
-        }),
+        security_context: Some(unprivileged(security_context.as_deref())),
         ..PodSpec::default()
     }
 }
 
-fn claim(section: &Kubernetes, labels: BTreeMap<String, String>) -> PersistentVolumeClaim {
+fn claim(section: &Kubernetes, own: BTreeMap<String, String>) -> PersistentVolumeClaim {
+    // The labels that identify the claim take precedence.
+    let mut labels = section.storage.labels.clone().unwrap_or_default();
+    labels.extend(own);
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(names::VOLUME.to_owned()),
             labels: Some(labels),
+            annotations: section.storage.annotations.clone(),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             storage_class_name: section.storage.class.clone(),
+            volume_attributes_class_name: section.storage.volume_attributes_class_name.clone(),
             resources: Some(VolumeResourceRequirements {
                 requests: Some(BTreeMap::from([(
                     "storage".to_owned(),

@@ -2,7 +2,7 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use quorate_api::config::{ExposureMode, Kubernetes, SiteConfig, parse};
+use quorate_api::config::{ExposureMode, Kubernetes, SiteConfig, TrafficPolicy, parse};
 use quorate_core::federation::layout::default_zone;
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::id::{FederationKey, ObjectName, SiteName, Slot, ZoneName};
@@ -120,6 +120,64 @@ fn a_federation_has_its_own_sizes_and_places() {
     let slot = slot("east", 1, Some("east-b"));
     insta::assert_snapshot!("own_set", text(&member_set(&owner, &own, &slot, "example.com/etcd:3.6")));
     insta::assert_snapshot!("own_clients", text(&clients(&owner, &own)));
+}
+
+fn set_of(section: &Kubernetes) -> k8s_openapi::api::apps::v1::StatefulSet {
+    let federation = federation();
+    let owner = Owner { federation: &federation, reference: None };
+    member_set(&owner, section, &slot("east", 0, None), "example.com/etcd:3.6")
+}
+
+#[test]
+fn a_pod_gets_its_user_and_its_variables() {
+    let own = r#"{"pods": {
+        "securityContext": {"runAsUser": 1000, "fsGroup": 2000},
+        "extraEnv": [{"name": "GOMEMLIMIT", "value": "1GiB"}]
+    }}"#;
+    let own = section().with(&serde_json::from_str(own).unwrap());
+    let pod = set_of(&own).spec.unwrap().template.spec.unwrap();
+    assert_eq!(pod.containers[0].env.as_ref().unwrap()[0].name, "GOMEMLIMIT");
+    let context = pod.security_context.unwrap();
+    assert_eq!((context.run_as_user, context.fs_group), (Some(1000), Some(2000)));
+    assert_eq!((context.run_as_group, context.run_as_non_root), (Some(65_532), Some(true)));
+}
+
+#[test]
+fn only_a_new_set_gets_the_settings_of_claims() {
+    let own = r#"{"storage": {
+        "labels": {"team": "platform", "quorate.dev/federation": "other"},
+        "annotations": {"backup": "no"}, "volumeAttributesClassName": "gold"
+    }}"#;
+    let own = section().with(&serde_json::from_str(own).unwrap());
+    let claim = set_of(&own).spec.unwrap().volume_claim_templates.unwrap().remove(0);
+    let labels = claim.metadata.labels.unwrap();
+    assert_eq!(labels["team"], "platform");
+    assert_eq!(labels["quorate.dev/federation"], "main");
+    assert_eq!(claim.metadata.annotations.unwrap()["backup"], "no");
+    assert_eq!(claim.spec.unwrap().volume_attributes_class_name.as_deref(), Some("gold"));
+    for (running, wanted) in [(set_of(&own), section()), (set_of(&section()), own)] {
+        let storage = crate::kubernetes::volume::made_with(&running).unwrap();
+        assert_eq!(set_of(&Kubernetes { storage, ..wanted }), running);
+    }
+}
+
+#[test]
+fn exposing_services_get_the_settings_that_their_type_permits() {
+    let (federation, mut exposure) = (federation(), section().exposure);
+    let owner = Owner { federation: &federation, reference: None };
+    exposure.labels.insert("team".to_owned(), "platform".to_owned());
+    exposure.labels.insert("quorate.dev/federation".to_owned(), "other".to_owned());
+    exposure.load_balancer_source_ranges.push("192.0.2.0/24".to_owned());
+    exposure.external_traffic_policy = Some(TrafficPolicy::Cluster);
+    for (mode, limited) in [(ExposureMode::LoadBalancerPerMember, true), (ExposureMode::NodePort, false)] {
+        exposure.mode = mode;
+        let service = exposing_services(&owner, &exposure, &[slot("east", 0, None)]).remove(0);
+        let (labels, spec) = (service.metadata.labels.unwrap(), service.spec.unwrap());
+        assert_eq!(labels["team"], "platform");
+        assert_eq!(labels["quorate.dev/federation"], "main");
+        assert_eq!(spec.load_balancer_source_ranges.is_some(), limited);
+        assert_eq!(spec.external_traffic_policy.as_deref(), Some("Cluster"));
+    }
 }
 
 #[test]
