@@ -10,7 +10,7 @@ use quorate_link::backup::incoming::{Incoming, key};
 use quorate_snapshot::manifest::{Entry, Hash, Kind, Writer};
 use uuid::Uuid;
 
-use super::vault::Chain;
+use super::vault::{Chain, Unlisted};
 use super::{Backups, Duty, fault};
 use crate::host::ThreadRng;
 use crate::ports::{Etcd as _, Interrupted, Rng as _, Runtime};
@@ -27,7 +27,7 @@ impl<R: Runtime> Backups<R> {
         &self,
         duty: &Duty,
         after: Option<&Chain>,
-    ) -> Result<Option<Entry>, Interrupted> {
+    ) -> Result<Option<(Entry, Unlisted)>, Interrupted> {
         let mut parts = self.runtime.segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
         let (id, federation) = (Uuid::from_u128(ThreadRng.uuid()).to_string(), duty.uid.to_string());
@@ -38,10 +38,10 @@ impl<R: Runtime> Backups<R> {
             incoming.write(&part).await.map_err(|error| fault(&error))?;
         }
         let (found, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
+        let file = self.vault.unlisted(&federation, &id);
         if let Some(chain) = after
             && found.auth != chain.auth
         {
-            self.vault.discard(&federation, &id).await;
             return Err(Interrupted::Gone(
                 "users or roles were changed, which incremental backups do not contain".to_owned(),
             ));
@@ -60,7 +60,7 @@ impl<R: Runtime> Backups<R> {
             let (member, raft_term) = (status.member.0, status.term.0);
             entry.writer = Writer { member, raft_term, ..entry.writer };
         }
-        Ok(Some(entry))
+        Ok(Some((entry, file)))
     }
 
     pub(super) fn entry(&self, duty: &Duty, kind: Kind) -> Entry {

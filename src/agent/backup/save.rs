@@ -102,7 +102,8 @@ impl<R: Runtime> Backups<R> {
     async fn incremental(&self, duty: &Duty, chain: &Chain) -> Result<(), Interrupted> {
         self.vault.room_for(false, 0).await?;
         // Boxed: the callers wait most of the time, once for each federation.
-        if let Some(entry) = Box::pin(self.file(duty, Some(chain))).await? {
+        if let Some((entry, file)) = Box::pin(self.file(duty, Some(chain))).await? {
+            file.keep();
             self.vault.keep(entry).await?;
         }
         Ok(())
@@ -111,19 +112,24 @@ impl<R: Runtime> Backups<R> {
     /// Begins a new backup set. The previous one grows meanwhile, see [`Self::meanwhile`].
     async fn full(&self, duty: &Duty, size: u64, next: Option<Duration>) -> Result<(), Interrupted> {
         self.vault.room_for(true, size).await?;
-        let Some(full) = self.meanwhile(duty, next, self.file(duty, None)).await? else { return Ok(()) };
+        let Some((full, file)) = self.meanwhile(duty, next, self.file(duty, None)).await? else {
+            return Ok(());
+        };
         let previous = self.vault.chain(duty.epoch).await.filter(|_| next.is_some());
         let new = full.segment.as_ref().map(|segment| Chain::of(&full, segment));
         // The new set replaces the previous one, so it has to reach at least as far.
         let mut rest = None;
         if let Some(new) = new.filter(|new| previous.is_some_and(|previous| previous.last > new.last)) {
-            let made = self.file(duty, Some(&new)).await;
-            if made.is_err() {
-                self.vault.discard(&full.federation, &new.id).await;
+            let mut made = self.file(duty, Some(&new)).await;
+            // A second try is much cheaper than another full snapshot.
+            if matches!(made, Err(Interrupted::Fault(_))) {
+                tokio::time::sleep(AGAIN).await;
+                made = self.file(duty, Some(&new)).await;
             }
             rest = made?;
         }
-        for entry in [Some(full), rest].into_iter().flatten() {
+        for (entry, file) in [Some((full, file)), rest].into_iter().flatten() {
+            file.keep();
             self.vault.keep(entry).await?;
         }
         Ok(())

@@ -2,13 +2,14 @@
 //! restore it when no site is left.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 
+use futures::{FutureExt as _, future};
 use quorate_link::backup::incoming::Incoming;
 use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::store::Store;
 use quorate_snapshot::manifest::{Entry, Kind, live};
 use quorate_snapshot::seal;
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::{Backups, Duty, fault};
@@ -117,16 +118,18 @@ impl<R: Runtime> Backups<R> {
         let options = ["--of", &uid];
         while std::mem::take(&mut unverified) {
             // What stays is the same as with `quorate snapshot prune`.
-            let mut thinning = pin!(self.vault.thin(&url, &options, credentials.as_ref()));
+            let thinning = self.vault.thin(&url, &options, credentials.as_ref());
             // That downloads the whole backup set; new files do not wait for it.
-            let mut supplied = Ok(false);
-            let thinned = loop {
-                tokio::select! {
-                    thinned = &mut thinning => break thinned,
-                    _ = news.changed(), if supplied.is_ok() => supplied = self.supply(duty, &mut stock).await,
+            let done = Notify::new();
+            let supplying = async {
+                loop {
+                    tokio::select! {
+                        () = done.notified() => return Ok::<(), Fault>(()),
+                        _ = news.changed() => unverified |= self.supply(duty, &mut stock).await?,
+                    }
                 }
-                unverified |= matches!(supplied, Ok(true));
             };
+            let (thinned, supplied) = future::join(thinning.inspect(|_| done.notify_one()), supplying).await;
             if let Err(fault) = thinned {
                 tracing::warn!(store = url, %fault, "backup not verified; nothing was deleted");
             }

@@ -32,8 +32,9 @@ use crate::ports::{Fault, Variables};
 const FREE: u64 = 1 << 30;
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
-/// Pause after a failed verification.
-const AGAIN: Duration = Duration::from_mins(10);
+/// Pause after a failed verification; doubled each time.
+const AGAIN: Duration = Duration::from_secs(20);
+const AGAIN_MAX: Duration = Duration::from_mins(10);
 
 /// See the module; cheap to clone.
 #[derive(Debug, Clone)]
@@ -101,6 +102,25 @@ impl Chain {
             last_s: made_s,
             auth: full.auth_rev,
             files: Vec::new(),
+        }
+    }
+}
+
+/// A file without an entry. It is deleted when this is dropped, as it is when leadership moves.
+pub(super) struct Unlisted(Option<PathBuf>);
+
+impl Unlisted {
+    /// Keeps the file. This comes before its entry is written: an entry must never lack its file.
+    pub(super) fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Unlisted {
+    fn drop(&mut self) {
+        if let Some(path) = &self.0 {
+            // If this fails, the next start deletes it.
+            let _ = std::fs::remove_file(path);
         }
     }
 }
@@ -419,7 +439,7 @@ impl Vault {
         if self.lacks(vec![id]).await.is_empty() {
             return Ok(segment.sha256.clone());
         }
-        self.room(segment.size).await?;
+        self.room(segment.size, self.most()).await?;
         let store = self.store()?;
         let mut incoming =
             Incoming::begin(&store, &federation, &name).await.map_err(|error| fault(&error))?;
@@ -433,35 +453,32 @@ impl Vault {
         let (found, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
         let sha256 = seal::text(&sha256);
         if sha256 != segment.sha256 || Uuid::from_bytes(found.header.federation) != Uuid::from_u128(uid.0) {
-            self.discard(&federation, &name).await;
+            drop(self.unlisted(&federation, &name));
             return Err(Fault::new("its bytes are not those that its entry names"));
         }
         self.keep(entry).await?;
         Ok(sha256)
     }
 
-    /// Deletes a file without an entry; if that fails, the next start does it.
-    pub(super) async fn discard(&self, federation: &str, id: &str) {
-        if let Ok(store) = self.store()
-            && let Err(error) = store.remove(&format!("{}/{}", folder(federation), key(id))).await
-        {
-            tracing::warn!(error = crate::chain(&error), "a file of a backup cannot be removed");
-        }
+    /// Guards a finished file until its entry is written.
+    pub(super) fn unlisted(&self, federation: &str, id: &str) -> Unlisted {
+        Unlisted(Some(self.0.folder.join(folder(federation)).join(key(id))))
     }
 
     /// Checks that there is room for the next backup: a full snapshot takes about as much as the last one.
     pub(super) async fn room_for(&self, full: bool, database: u64) -> Result<(), Fault> {
         let before = self.0.state.lock().await.as_ref().and_then(|state| Some(state.newest()?.size));
-        self.room(if full { before.unwrap_or(database) } else { 0 }).await
+        // The rest is for what is written meanwhile, which other sites have to accept too.
+        self.room(if full { before.unwrap_or(database) } else { 0 }, self.most() / 20 * 19).await
     }
 
     /// Checks that so many more bytes fit (docs/design/backup.md): a backup must never fill a disk that others need.
-    async fn room(&self, bytes: u64) -> Result<(), Fault> {
+    async fn room(&self, bytes: u64, usable: u64) -> Result<(), Fault> {
         let used = self.0.state.lock().await.as_ref().map(|state| state.used).ok_or_else(unread)?;
         let most = self.0.most.load(Ordering::Relaxed);
         let needed = used.saturating_add(bytes);
         let place = self.0.folder.display();
-        if needed > most / 20 * 19 {
+        if needed > usable {
             let text = format!(
                 "{place} is limited to {most} bytes, and {needed} are needed; raise spec.etcd.quotaBytes"
             );
@@ -480,7 +497,7 @@ impl Vault {
 
     /// Verifies each new full snapshot, and then deletes expired files. Never returns.
     pub(super) async fn tend(&self) {
-        let mut news = self.news();
+        let (mut news, mut wait) = (self.news(), AGAIN);
         loop {
             let chain = news.borrow_and_update().chain.clone();
             let good = self.0.state.lock().await.as_ref().and_then(|state| state.verified.clone());
@@ -488,9 +505,11 @@ impl Vault {
                 && let Err(fault) = self.prune().await
             {
                 tracing::warn!(%fault, "backups not verified; nothing was deleted");
-                tokio::time::sleep(AGAIN).await;
+                let _ = tokio::time::timeout(wait, news.wait_for(|held| held.chain != chain)).await;
+                wait = (wait * 2).min(AGAIN_MAX);
                 continue;
             }
+            wait = AGAIN;
             // This does not fail: the sender lives as long as `self`.
             let _ = news.wait_for(|held| held.chain != chain).await;
         }

@@ -13,6 +13,8 @@ use super::place::created;
 
 /// The number of manifest entries between two checkpoints (docs/design/backup.md).
 const ENTRIES: u64 = 256;
+/// How often expired files are selected anew, because a backup was added to the manifest meanwhile.
+const TRIES: u32 = 3;
 
 /// An expired backup file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +58,15 @@ impl Prune<'_> {
 
     /// Records the verification, and deletes expired files, leftovers of earlier runs and old manifest entries.
     pub async fn run(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Old>, Error> {
-        let old = self.remove(verified, keep).await?;
+        let mut removed = self.remove(verified.clone(), keep).await;
+        for _ in 1..TRIES {
+            if !matches!(removed, Err(Error::Taken { .. })) {
+                break;
+            }
+            self.journal = Journal::read(self.store, &self.identity.federation.to_string()).await?;
+            removed = self.remove(verified.clone(), keep).await;
+        }
+        let old = removed?;
         self.journal.shorten(self.identity.entry(Kind::Checkpoint, None), ENTRIES).await?;
         Ok(old)
     }
@@ -82,7 +92,7 @@ impl Prune<'_> {
         if ids.is_empty() {
             return Ok(old);
         }
-        // A writer that was replaced meanwhile cannot write this entry, so it deletes nothing.
+        // This fails if a backup was added since the manifest was read, so nothing is deleted on old knowledge.
         let retire = Some(Retire { segments: ids.into_iter().collect() });
         self.journal.append(Entry { retire, ..self.identity.entry(Kind::Retire, None) }).await?;
         for old in &mut old {

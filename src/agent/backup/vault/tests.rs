@@ -128,7 +128,7 @@ async fn no_copy_is_taken_for_which_there_is_no_room() {
     let (entry, bytes) = copy().await;
     let vault = vault(&folder);
     vault.open(UID).await;
-    vault.limit(bytes.len() as u64);
+    vault.limit(bytes.len() as u64 - 1);
     let said = take(&vault, &entry, &bytes).await.unwrap_err();
     assert!(said.contains("raise spec.etcd.quota") && files(&folder) == 0, "{said}");
     vault.limit(bytes.len() as u64 * 2);
