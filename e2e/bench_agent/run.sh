@@ -14,8 +14,9 @@ cd "$root"
 profile=${QUORATE_BENCH_PROFILE:-release}
 say "bench-agent: building"
 cargo build --workspace --all-features --bins >&2
-[[ $profile == debug ]] || cargo build --release -p quorate --bin quorate >&2
 target=$(target_dir)
+quorate=$target/debug/quorate
+[[ $profile == debug ]] || quorate=$("$stack/static.sh")
 
 # In memory, like the state of an agent's pod. Only one run at a time.
 dir=/dev/shm/quorate-bench netns=quorate-bench
@@ -39,5 +40,5 @@ code=0
 # shellcheck disable=SC2016
 "${inside[@]}" unshare --mount bash -c 'ulimit -n "$(ulimit -Hn)"; mount --bind "$0/hosts" /etc/hosts && exec "$@"' "$dir" \
   env KUBECONFIG="$dir/bench.kubeconfig" "$target/debug/quorate-bench-agent" --folder "$dir" --audit "$dir/logs/audit.log" \
-  --quorate "$target/$profile/quorate" --kubeconfig "$dir/agent.kubeconfig" "$@" || code=$?
+  --quorate "$quorate" --kubeconfig "$dir/agent.kubeconfig" "$@" || code=$?
 exit "$code"

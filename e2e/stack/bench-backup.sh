@@ -9,9 +9,9 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build >/dev/null
 cd "$root"
 say "bench-backup: building"
-cargo build --release -p quorate --bin quorate >&2
+quorate=$("$stack/static.sh")
 program=$("$stack/build.sh" bench-backup)/bench-backup
 peer=${QUORATE_EBR:-$("$stack/build.sh" etcdbrctl)/etcdbrctl}
 folder=$(mktemp -d /dev/shm/quorate-backup.XXXXXX)
 trap 'rm -rf "$folder"' EXIT
-"$program" -folder "$folder" -quorate "$(target_dir)/release/quorate" -etcdbrctl "$peer" "$@"
+"$program" -folder "$folder" -quorate "$quorate" -etcdbrctl "$peer" "$@"

@@ -9,7 +9,7 @@ export QUORATE_ETCD_DIR
 cd "$root"
 say "bench-stall: building"
 cargo build --workspace --all-features --bins >&2
-cargo build --release -p quorate --bin quorate >&2
+quorate=$("$stack/static.sh")
 target=$(target_dir)
 linear=$("$stack/build.sh" linear)
-QUORATE_BIN=$target/release/quorate QUORATE_LINEAR=$linear/linear exec "$target/debug/quorate-bench-stall" "$@"
+QUORATE_BIN=$quorate QUORATE_LINEAR=$linear/linear exec "$target/debug/quorate-bench-stall" "$@"
