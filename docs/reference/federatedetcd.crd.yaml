@@ -249,6 +249,16 @@ spec:
                               description: Additional annotations.
                               nullable: true
                               type: object
+                            extraEnv:
+                              description: |-
+                                Additional environment variables of etcd, as in a container, such as `GOMEMLIMIT`. Names that begin with `ETCD_`
+                                or `QUORATE_` are refused.
+                              items:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                              maxItems: 32
+                              nullable: true
+                              type: array
                             labels:
                               additionalProperties:
                                 type: string
@@ -273,6 +283,13 @@ spec:
                               maxLength: 253
                               nullable: true
                               type: string
+                            securityContext:
+                              description: |-
+                                The security context of the pod, merged over the default (user, group and `fsGroup` 65532, not root). Set the
+                                user before members exist: their files belong to the user that wrote them.
+                              nullable: true
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
                             serviceAccountName:
                               description: >-
                                 The ServiceAccount. No token is mounted; admission policies may depend on its
@@ -320,14 +337,31 @@ spec:
                             existing volume keeps its class.
                           nullable: true
                           properties:
+                            annotations:
+                              additionalProperties:
+                                type: string
+                              description: Annotations of the claims of new members.
+                              nullable: true
+                              type: object
                             class:
                               description: The storage class.
                               maxLength: 253
                               nullable: true
                               type: string
+                            labels:
+                              additionalProperties:
+                                type: string
+                              description: Additional labels of the claims of new members.
+                              nullable: true
+                              type: object
                             size:
                               description: The size, for example `20Gi`.
                               maxLength: 32
+                              nullable: true
+                              type: string
+                            volumeAttributesClassName:
+                              description: The volume attributes class of the claims of new members.
+                              maxLength: 253
                               nullable: true
                               type: string
                           type: object
@@ -550,6 +584,16 @@ spec:
                         description: Additional annotations.
                         nullable: true
                         type: object
+                      extraEnv:
+                        description: |-
+                          Additional environment variables of etcd, as in a container, such as `GOMEMLIMIT`. Names that begin with `ETCD_`
+                          or `QUORATE_` are refused.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        maxItems: 32
+                        nullable: true
+                        type: array
                       labels:
                         additionalProperties:
                           type: string
@@ -574,6 +618,13 @@ spec:
                         maxLength: 253
                         nullable: true
                         type: string
+                      securityContext:
+                        description: |-
+                          The security context of the pod, merged over the default (user, group and `fsGroup` 65532, not root). Set the
+                          user before members exist: their files belong to the user that wrote them.
+                        nullable: true
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
                       serviceAccountName:
                         description: >-
                           The ServiceAccount. No token is mounted; admission policies may depend on its
@@ -621,14 +672,31 @@ spec:
                       existing volume keeps its class.
                     nullable: true
                     properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the claims of new members.
+                        nullable: true
+                        type: object
                       class:
                         description: The storage class.
                         maxLength: 253
                         nullable: true
                         type: string
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels of the claims of new members.
+                        nullable: true
+                        type: object
                       size:
                         description: The size, for example `20Gi`.
                         maxLength: 32
+                        nullable: true
+                        type: string
+                      volumeAttributesClassName:
+                        description: The volume attributes class of the claims of new members.
+                        maxLength: 253
                         nullable: true
                         type: string
                     type: object
