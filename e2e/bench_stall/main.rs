@@ -160,13 +160,13 @@ async fn compare(field: &Field, options: &Options) -> Result<ExitCode> {
 }
 
 /// The events during the load: an agent restarts, a full backup is requested, and leadership moves in both clusters.
-/// Both are compacted as kube-apiserver does it; quorate compares members by the hashes of these compactions.
+/// Both are compacted, because quorate compares members by the hashes of compactions.
 async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     let (clock, length) = (Clock::start(), Duration::from_secs(options.seconds));
     let until =
         async |part: f64| tokio::time::sleep(length.mul_f64(part).saturating_sub(clock.elapsed())).await;
     until(0.1).await;
-    compact(field, bare).await?;
+    compact(field, bare, 100).await?;
     until(0.25).await;
     let leader = field.leader().await?;
     eprintln!("the agent of {leader} restarts");
@@ -185,7 +185,7 @@ async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     role.arg("--cert").arg(pair.cert).arg("--key").arg(pair.key).args(["role", "add", "bench"]);
     ensure!(role.stdout(Stdio::null()).status().await?.success(), "etcdctl role add");
     until(0.5).await;
-    compact(field, bare).await?;
+    compact(field, bare, 200).await?;
     until(0.6).await;
     let next = field.other_than(&[&leader])?;
     eprintln!("leadership moves from {leader} to {next}, and in the other etcd");
@@ -196,17 +196,18 @@ async fn events(field: &Field, bare: &Bare, options: &Options) -> Result<()> {
     let other = clients.get(usize::from(first) % clients.len()).context("no follower")?;
     leads.move_leader(other.status().await?.header.member_id).await?;
     until(0.8).await;
-    compact(field, bare).await?;
+    compact(field, bare, 300).await?;
     until(1.0).await;
     Ok(())
 }
 
-/// Compacts the older half of the history in both clusters.
-async fn compact(field: &Field, bare: &Bare) -> Result<()> {
+/// Compacts both clusters at an early revision. etcd reads everything before it and blocks writes meanwhile: for seconds
+/// if gigabytes are not in the page cache, which would hide every stall that quorate causes.
+async fn compact(field: &Field, bare: &Bare, revision: i64) -> Result<()> {
     eprintln!("both are compacted");
     let theirs = bare.clients().await?.pop().context("no member")?;
     for client in [field.site(SITES[0])?.client().await?, theirs] {
-        client.compact(client.status().await?.header.revision / 2).await?;
+        client.compact(revision).await?;
     }
     Ok(())
 }
