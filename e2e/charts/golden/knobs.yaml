@@ -5,6 +5,8 @@ kind: NetworkPolicy
 metadata:
   name: quorate-mesh
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -90,6 +92,8 @@ kind: PodDisruptionBudget
 metadata:
   name: quorate-mesh
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -123,6 +127,7 @@ metadata:
     cost-centre: "42"
   annotations:
     eks.amazonaws.com/role-arn: arn:aws:iam::123456789012:role/quorate
+    example.com/contact: platform
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
 automountServiceAccountToken: false
 ---
@@ -132,6 +137,8 @@ kind: ConfigMap
 metadata:
   name: quorate-mesh-config
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -159,16 +166,22 @@ data:
         "3.7": "registry.example.com:5000/example/etcd:3.7"
       storage:
         size: "8Gi"
+        annotations: {"example.com/backup":"false"}
+        labels: {"team":"platform"}
+        volumeAttributesClassName: "gold"
       resources:
         requests:
           "cpu": "100m"
           "memory": "256Mi"
-      pods: {"affinity":{"nodeAffinity":{"preferredDuringSchedulingIgnoredDuringExecution":[{"preference":{"matchExpressions":[{"key":"disk","operator":"In","values":["nvme"]}]},"weight":1}]}},"annotations":{"sidecar.istio.io/inject":"false"},"labels":{"team":"platform"},"nodeSelector":{"pool":"etcd"},"priorityClassName":"etcd","runtimeClassName":"kata","serviceAccountName":"etcd","tolerations":[{"key":"etcd","operator":"Exists"}],"topologySpreadConstraints":[{"maxSkew":1,"topologyKey":"rack","whenUnsatisfiable":"DoNotSchedule"}]}
+      pods: {"affinity":{"nodeAffinity":{"preferredDuringSchedulingIgnoredDuringExecution":[{"preference":{"matchExpressions":[{"key":"disk","operator":"In","values":["nvme"]}]},"weight":1}]}},"annotations":{"sidecar.istio.io/inject":"false"},"extraEnv":[{"name":"GOMEMLIMIT","value":"1GiB"}],"labels":{"team":"platform"},"nodeSelector":{"pool":"etcd"},"priorityClassName":"etcd","runtimeClassName":"kata","securityContext":{"fsGroup":1000,"runAsGroup":1000,"runAsUser":1000680000},"serviceAccountName":"etcd","tolerations":[{"key":"etcd","operator":"Exists"}],"topologySpreadConstraints":[{"maxSkew":1,"topologyKey":"rack","whenUnsatisfiable":"DoNotSchedule"}]}
       clientService: {"annotations":{"example.com/internal":"true"},"labels":{"team":"platform"},"loadBalancerClass":"internal","type":"LoadBalancer"}
       exposure:
         mode: External
         address: "etcd.example.com"
         clients: Local
+        externalTrafficPolicy: "Cluster"
+        labels: {"team":"platform"}
+        loadBalancerSourceRanges: ["198.51.100.0/24"]
       nodes: true
       autoscaling: true
       trust: /etc/quorate-trust
@@ -179,6 +192,8 @@ kind: ConfigMap
 metadata:
   name: quorate-mesh-dashboard
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -734,6 +749,8 @@ kind: ConfigMap
 metadata:
   name: quorate-mesh-trust
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -750,6 +767,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: quorate-system-quorate-mesh-federations
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -818,6 +837,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: quorate-system-quorate-mesh-nodes
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -836,6 +857,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-mesh-federations
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -858,6 +881,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-mesh-nodes
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -882,6 +907,8 @@ kind: Role
 metadata:
   name: quorate-mesh
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -937,6 +964,8 @@ kind: RoleBinding
 metadata:
   name: quorate-mesh
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -961,6 +990,8 @@ kind: Service
 metadata:
   name: quorate-mesh-metrics
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1000,6 +1031,8 @@ metadata:
     cost-centre: "42"
     app.kubernetes.io/component: mesh
     team: platform
+  annotations:
+    example.com/contact: platform
 spec:
   type: LoadBalancer
   # Another cluster may prefer the other address family.
@@ -1021,6 +1054,8 @@ kind: StatefulSet
 metadata:
   name: quorate-mesh
   namespace: quorate-system
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1044,7 +1079,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 16b50dc61982ca67cd11dd7133cbdcf5b474d393cd79353b7355b6e867607330
+        checksum/config: fcfc7ce195d22893ddc21d9350a9bb1c42a7989200523528cbd31c01dea4a35f
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.1.0
@@ -1246,6 +1281,8 @@ kind: PodMonitor
 metadata:
   name: quorate-mesh-members
   namespace: monitoring
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1283,6 +1320,8 @@ kind: ServiceMonitor
 metadata:
   name: quorate-mesh
   namespace: monitoring
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1321,6 +1360,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: quorate-system-quorate-mesh-protection
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
@@ -1398,6 +1439,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: quorate-system-quorate-mesh-protection
+  annotations:
+    example.com/contact: platform
   labels:
     helm.sh/chart: quorate-0.1.0
     app.kubernetes.io/name: mesh
