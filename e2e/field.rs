@@ -13,9 +13,11 @@ use quorate_cli::demo::process::Kind;
 use quorate_cli::demo::verify::{Proof, verify};
 use quorate_cli::demo::watch::{Statuses, Watch, member_ids, settled};
 use quorate_cli::demo::writer::Writer;
+use quorate_link::backup::journal::Journal;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::store::Store;
 use serde::Deserialize;
 use tokio::process::Command;
 
@@ -37,6 +39,11 @@ const NETWORK: u8 = 77;
 /// The file in which a site's agent stores its record of a federation.
 pub fn record_file(site: &Site, federation: &str) -> PathBuf {
     site.state().join("federations").join(format!("{NAMESPACE}.{federation}")).join("record.json")
+}
+
+/// The folder with the backups that a site holds.
+pub fn backup_folder(site: &Site) -> PathBuf {
+    site.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"))
 }
 
 /// Sites with their agents.
@@ -449,6 +456,13 @@ impl Field {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// The manifest of the backups that a site holds.
+    pub async fn backups(&self, site: &str) -> Result<Journal> {
+        let uid = self.watch.statuses().values().find_map(|status| status.uid).context("no uid")?;
+        let store = Store::open(&backup_folder(self.site(site)?).display().to_string())?;
+        Ok(Journal::read(&store, &uid.to_string()).await?)
     }
 
     /// The process ids of all etcds, by site.

@@ -15,11 +15,9 @@ use quorate_cli::demo::socket;
 use quorate_core::report::FederationReport;
 use quorate_e2e::field::{FEDERATION, Field, UP, etcd};
 use quorate_e2e::suite::Minor;
-use quorate_link::backup::journal::Journal;
 use quorate_link::backup::place::created;
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Pair, Root};
-use quorate_link::store::Store;
 use quorate_member::process::probe;
 use quorate_snapshot::manifest::Kind as Content;
 use serde::Deserialize;
@@ -241,12 +239,9 @@ struct Made {
 
 /// The backups since a time in seconds since 1970, from the manifests of all sites.
 async fn backups(field: &Field, begun: i64) -> Result<Made> {
-    let statuses = field.watch.statuses();
-    let uid = statuses.values().find_map(|status| status.uid).context("no uid")?;
     let mut files = BTreeMap::new();
-    for site in &field.mesh.sites {
-        let folder = site.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"));
-        let journal = Journal::read(&Store::open(&folder.display().to_string())?, &uid.to_string()).await?;
+    for site in SITES {
+        let journal = field.backups(site).await?;
         for entry in journal.entries.iter().filter(|entry| created(entry) >= begun) {
             files.extend(entry.segment.as_ref().map(|file| ((created(entry), file.id.clone()), file.kind)));
         }

@@ -8,11 +8,15 @@ use quorate_cli::demo::process::Kind;
 use quorate_e2e::net::Traffic;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::Refused;
+use quorate_link::pki::Root;
+use serde_json::json;
+use tokio::process::Command;
 
 use crate::stage::{FOUR, QUIET, Stage, THREE};
 
 pub(crate) const CASES: &[Case] = &[
     Case { name: "s53_no_space_freezes_the_membership", minors: ALL, short: None, run: s53 },
+    Case { name: "no_space_alarm_of_a_removed_member", minors: ALL, short: None, run: left_behind },
     Case { name: "s55_silent_inconsistency", minors: ALL, short: None, run: s55 },
     Case { name: "s58_quorum_lost_and_a_minority_left", minors: ALL, short: None, run: s58 },
 ];
@@ -56,6 +60,49 @@ fn s53(minor: Minor) -> Result<Outcome> {
         stage.writes().await?;
         stage.end(&SWAPPED, 0).await
     })
+}
+
+/// Every member reports every alarm, and etcd keeps one after its member is removed. quorate names the member that has
+/// it, and disarms it once that member is replaced.
+fn left_behind(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, &[], |field| async move {
+        let stage = Stage::raise(field, &THREE).await?;
+        let [leader, site, _] = stage.cast().await?;
+        let id = stage.member(&site)?;
+        stage.saved().await?;
+        stage.field.watch.from_now();
+        no_space(&stage, &leader, &id).await?;
+        let refused = stage.client(&leader).await?.put("key", "value").await.err();
+        ensure!(refused.and_then(|error| error.refused()) == Some(Refused::NoSpace), "writes are accepted");
+        stage.wipe(&site)?;
+        stage.said(&["I13 AlarmActive", &format!("member {id} at site {site}")]).await?;
+        let exception = format!("override: {{rule: I13, operation: ReplaceDead/{id}, by: test}}");
+        stage.field.apply(&stage.field.spec(&THREE, &["members: 3", &exception]))?;
+        stage.replaced(&site, &id, &THREE).await?;
+        stage.writes().await?;
+        stage.end(&THREE, 0).await
+    })
+}
+
+/// Raises NOSPACE for one member, as that member does when its database is full. etcdctl has no command for it.
+async fn no_space(stage: &Stage, through: &str, member: &str) -> Result<()> {
+    let (site, member) = (stage.field.site(through)?, u64::from_str_radix(member, 16)?);
+    let (pair, root) = (site.user_pair(), site.pki()?.root_path(Root::Client));
+    let alarm = json!({"action": "ACTIVATE", "memberID": member.to_string(), "alarm": "NOSPACE"});
+    let mut curl = Command::new("curl");
+    curl.args([
+        "--silent",
+        "--show-error",
+        "--fail-with-body",
+        "--noproxy",
+        "*",
+        "--data",
+        &alarm.to_string(),
+    ]);
+    curl.arg("--cacert").arg(root).arg("--cert").arg(pair.cert).arg("--key").arg(pair.key);
+    let output = curl.arg(format!("https://{}:2379/v3/maintenance/alarm", site.address)).output().await?;
+    ensure!(output.status.success(), "cannot raise the alarm: {output:?}");
+    Ok(())
 }
 
 /// Changes values in the database of a stopped member, as a bad disk would. etcd's file has no checksum over them.

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::NAMESPACE;
 use quorate_cli::demo::process::{Kind, Process};
-use quorate_e2e::field::{FEDERATION, UP, binary};
+use quorate_e2e::field::UP;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 use rustix::process::Signal;
-use serde_json::Value;
 
 use crate::stage::{Stage, THREE};
 
@@ -87,16 +85,7 @@ fn slow(minor: Minor) -> Result<Outcome> {
         let ended = || Ok((!stage.field.mesh.run.processes().contains(&verification)).then_some(()));
         stage.for_a("the end of the verification", ended).await?;
 
-        let folder =
-            stage.field.site(&next)?.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"));
-        let mut verify = tokio::process::Command::new(binary().await?);
-        let output = verify.args(["snapshot", "verify", "-o", "json"]).arg(folder).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let found: Value = serde_json::from_slice(&output.stdout)?;
-        ensure!(
-            found["revision"].as_i64().context("no revision")? >= revision,
-            "not up to {revision}: {found}"
-        );
+        stage.verified(&next, revision).await?;
         stage.end(&THREE, 0).await
     })
 }

@@ -1,6 +1,7 @@
 //! The failures of the scenario list, one by one. Rows without a case are listed with the reason.
 
 mod authentication;
+mod busy;
 mod capacity;
 mod corrupt;
 mod executor;
@@ -45,6 +46,7 @@ fn main() -> Result<ExitCode> {
         capacity::CASES,
         recovery::CASES,
         authentication::CASES,
+        busy::CASES,
         corrupt::CASES,
         large::CASES,
         leases::CASES,

@@ -12,7 +12,7 @@ use quorate_cli::demo::verify::verify;
 use quorate_cli::demo::watch::{Statuses, member_ids, settled};
 use quorate_cli::demo::writer::Writer;
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
-use quorate_e2e::field::{FEDERATION, Field, UP};
+use quorate_e2e::field::{FEDERATION, Field, UP, backup_folder, binary};
 use quorate_e2e::suite::Outcome;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
@@ -225,6 +225,17 @@ impl Stage {
         let saves =
             |status: &Status| status.backup.revision.is_some_and(|saved| saved.cast_signed() >= revision);
         self.until("a backup of what is written", |now| now.values().any(saves)).await.map(drop)
+    }
+
+    /// Verifies the backups that a site holds; they have to reach this revision.
+    pub(crate) async fn verified(&self, site: &str, revision: i64) -> Result<()> {
+        let mut verify = Command::new(binary().await?);
+        verify.args(["snapshot", "verify", "-o", "json"]).arg(backup_folder(self.field.site(site)?));
+        let output = verify.output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let found: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        ensure!(found["revision"].as_i64() >= Some(revision), "not up to {revision}: {found}");
+        Ok(())
     }
 
     /// The sum of a metric, by the beginning of its line, over all members.

@@ -1,0 +1,82 @@
+//! Incremental backups of an etcd with many writes, and of one whose spec keeps changing.
+
+use anyhow::{Context as _, Result, ensure};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
+use quorate_link::clock::Clock;
+use quorate_snapshot::manifest::Kind;
+
+use crate::stage::{PATIENCE, Stage};
+
+pub(crate) const CASES: &[Case] = &[
+    Case { name: "busy_cluster_needs_no_full_snapshot", minors: ALL, short: None, run: busy },
+    Case { name: "backup_interval_outlasts_specs", minors: ALL, short: None, run: specs },
+];
+
+/// Backups read from the leader alone, so further members would only take processor time from other cases.
+const SITE: &str = "east";
+/// Six seconds of a very busy cluster.
+const REVISIONS: u64 = 60_000;
+/// An interval for full snapshots that does not end during a case.
+const WEEK_S: u32 = 7 * 86_400;
+
+fn intervals(changes_s: u32, full_s: u32) -> String {
+    format!(
+        "backup: {{changesIntervalSeconds: {changes_s}, fullIntervalSeconds: {full_s}, maxAgeSeconds: 7200}}"
+    )
+}
+
+/// All revisions of a busy interval go into one incremental backup.
+fn busy(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &[SITE], &[], |field| async move {
+        let [often, rarely] = [10, 3_600].map(|seconds| field.spec(&[SITE], &[&intervals(seconds, WEEK_S)]));
+        let stage = Stage::with(field, &often, 1).await?;
+        // The first incremental backup of a set does not wait for the interval.
+        for _ in 0..2 {
+            stage.writes().await?;
+            stage.saved().await?;
+        }
+        stage.field.change(&rarely, 1).await?;
+        let client = &stage.client(SITE).await?;
+        let put =
+            |number| async move { client.put(&format!("busy/{}", number % 1_000), "value").await.map(drop) };
+        stream::iter(0..REVISIONS).map(put).buffer_unordered(128).try_collect::<()>().await?;
+        stage.field.change(&often, 1).await?;
+        stage.saved().await?;
+
+        let journal = stage.field.backups(SITE).await?;
+        ensure!(journal.entries.iter().all(|entry| entry.kind != Kind::Break), "the backup has a gap");
+        let files = || journal.entries.iter().filter_map(|entry| entry.segment.as_ref());
+        let largest = files().filter(|file| file.kind == Kind::Delta).max_by_key(|file| file.rows);
+        let largest = largest.context("no incremental backup")?;
+        ensure!(largest.rows >= REVISIONS, "no incremental backup has more than {} changes", largest.rows);
+        let later = files().find(|file| file.kind == Kind::Full && file.last_rev >= largest.first_rev);
+        ensure!(later.is_none(), "a full snapshot followed: {later:?}");
+        stage.verified(SITE, largest.last_rev.cast_signed()).await?;
+        stage.end(&[SITE], 0).await
+    })
+}
+
+/// A backup is made although the spec changes several times in each interval.
+fn specs(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &[SITE], &[], |field| async move {
+        let first = field.spec(&[SITE], &[&intervals(30, WEEK_S)]);
+        let stage = Stage::with(field, &first, 1).await?;
+        for _ in 0..2 {
+            stage.writes().await?;
+            stage.saved().await?;
+        }
+        stage.writes().await?;
+        let revision = stage.client(SITE).await?.status().await?.header.revision.cast_unsigned();
+        let (clock, mut changes) = (Clock::start(), 0);
+        while stage.field.watch.statuses().values().all(|status| status.backup.revision < Some(revision)) {
+            ensure!(clock.elapsed() < PATIENCE, "no backup during {changes} changes of the spec");
+            changes += 1;
+            // The time of full snapshots depends on their interval, so the other one changes.
+            let spec = stage.field.spec(&[SITE], &[&intervals(30 + changes % 2, WEEK_S)]);
+            stage.field.change(&spec, 1).await?;
+        }
+        ensure!(changes > 1, "the spec changed only once within the interval");
+        stage.end(&[SITE], 0).await
+    })
+}
