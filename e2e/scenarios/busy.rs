@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use quorate_e2e::field::Field;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 use quorate_snapshot::manifest::Kind;
@@ -20,16 +21,18 @@ const REVISIONS: u64 = 60_000;
 /// An interval for full snapshots that does not end during a case.
 const WEEK_S: u32 = 7 * 86_400;
 
-fn intervals(changes_s: u32, full_s: u32) -> String {
-    format!(
-        "backup: {{changesIntervalSeconds: {changes_s}, fullIntervalSeconds: {full_s}, maxAgeSeconds: 7200}}"
+fn spec(field: &Field, changes_s: u32) -> String {
+    let intervals = format!("changesIntervalSeconds: {changes_s}, fullIntervalSeconds: {WEEK_S}");
+    field.spec(
+        &[SITE],
+        &["members: 1", "allowSingleVoter: true", &format!("backup: {{{intervals}, maxAgeSeconds: 7200}}")],
     )
 }
 
 /// All revisions of a busy interval go into one incremental backup.
 fn busy(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &[SITE], &[], |field| async move {
-        let [often, rarely] = [10, 3_600].map(|seconds| field.spec(&[SITE], &[&intervals(seconds, WEEK_S)]));
+        let [often, rarely] = [10, 3_600].map(|seconds| spec(&field, seconds));
         let stage = Stage::with(field, &often, 1).await?;
         // The first incremental backup of a set does not wait for the interval.
         for _ in 0..2 {
@@ -60,7 +63,7 @@ fn busy(minor: Minor) -> Result<Outcome> {
 /// A backup is made although the spec changes several times in each interval.
 fn specs(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &[SITE], &[], |field| async move {
-        let first = field.spec(&[SITE], &[&intervals(30, WEEK_S)]);
+        let first = spec(&field, 30);
         let stage = Stage::with(field, &first, 1).await?;
         for _ in 0..2 {
             stage.writes().await?;
@@ -72,9 +75,7 @@ fn specs(minor: Minor) -> Result<Outcome> {
         while stage.field.watch.statuses().values().all(|status| status.backup.revision < Some(revision)) {
             ensure!(clock.elapsed() < PATIENCE, "no backup during {changes} changes of the spec");
             changes += 1;
-            // The time of full snapshots depends on their interval, so the other one changes.
-            let spec = stage.field.spec(&[SITE], &[&intervals(30 + changes % 2, WEEK_S)]);
-            stage.field.change(&spec, 1).await?;
+            stage.field.change(&spec(&stage.field, 30 + changes % 2), 1).await?;
         }
         ensure!(changes > 1, "the spec changed only once within the interval");
         stage.end(&[SITE], 0).await
