@@ -17,6 +17,10 @@ pub(crate) const CASES: &[Case] = &[
     case!(a_log_on_another_disk, short),
     case!(snapshots_of_two_etcds),
     case!(what_is_no_snapshot),
+    case!(a_folder_with_all_kinds_of_things, short),
+    case!(names_with_any_characters),
+    case!(the_newest_file_cannot_be_used, short),
+    case!(paths_that_lead_to_no_snapshot, short),
 ];
 
 /// An etcd with 20 keys, and then 20 more. Saves a snapshot after each step.
@@ -195,4 +199,87 @@ fn what_is_no_snapshot(lab: &Lab) -> Result<usize> {
     lab.quorate(&["snapshot", "verify", &place])?
         .refused(2, &["holds no backup", "it is a text file"])
         .map(|()| 0)
+}
+
+/// Nothing else in a folder keeps its snapshots from being restored.
+fn a_folder_with_all_kinds_of_things(lab: &Lab) -> Result<usize> {
+    std::fs::create_dir(lab.path("disk"))?;
+    two(lab, "disk/1.db", "disk/2.db")?;
+    lab.shell(
+        r"cd disk; mkdir -m 700 lost+found private; chown 65534 lost+found private
+          ln -s . here; ln -s gone latest; mkfifo pipe; touch $'Icon\r' $'St\xe4dte.txt'",
+    )?;
+    let place = lab.file("disk");
+    let said = lab.quorate_unprivileged(&["snapshot", "list", &place, "-o", "json"])?.done()?;
+    ensure!(said.json()?.as_array().is_some_and(|all| all.len() == 2), "{}", said.out);
+    for other in
+        ["private cannot be read: Permission denied", r"Icon\r cannot be read", "dte.txt cannot be read"]
+    {
+        ensure!(said.err.contains(other), "{other} is not reported: {}", said.err);
+    }
+    ensure!(said.err.lines().count() == 3, "more is reported: {}", said.err);
+    restored(lab, &place, "later", &[])
+}
+
+/// The newest snapshot is used, whatever characters its name has.
+fn names_with_any_characters(lab: &Lab) -> Result<usize> {
+    two(lab, "old", "new")?;
+    let mut lost = 0;
+    for (number, name) in
+        ["etcd [1].db", "100%25 full.db", "Zürich.db", "备份.db", "a#b?~{c}.db"].iter().enumerate()
+    {
+        let folder = format!("Sicherung {number} [ü]");
+        lab.shell(&format!("mkdir '{folder}'; cp old '{folder}'; cp new '{folder}/{name}'"))?;
+        lost += restored(lab, &lab.file(&folder), "later", &[])?;
+    }
+    Ok(lost)
+}
+
+/// An older snapshot is not taken for the latest without a warning.
+fn the_newest_file_cannot_be_used(lab: &Lab) -> Result<usize> {
+    std::fs::create_dir(lab.path("backup"))?;
+    two(lab, "backup/etcd-2026-12-20.db", "new")?;
+    lab.shell("echo text > backup/notes-2026-12-01.txt")?;
+    let place = lab.file("backup");
+    let said = lab.quorate(&["snapshot", "verify", &place])?.done()?;
+    ensure!(!said.err.contains("warning"), "nothing is newer: {}", said.err);
+    for (number, (make, cause)) in [
+        ("install -m 600 -o 65534 new $f", "Permission denied"),
+        ("head -c 9000 new > $f", ""),
+        (": > $f", "it is empty"),
+        (r"printf '\3757zXZ\0 and so on and so on' > $f", "xz -dk"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        lab.shell(&format!("f=backup/etcd-2026-12-21.db; rm -f $f; {make}"))?;
+        let folder = lab.file(&format!("restored-{number}"));
+        let said =
+            lab.quorate_unprivileged(&["snapshot", "restore", &place, "--data-dir", &folder])?.done()?;
+        let warned =
+            said.err.contains("warning: etcd-2026-12-21.db may be newer") && said.err.contains(cause);
+        ensure!(warned, "no warning after `{make}`: {}", said.err);
+    }
+    restored(lab, &place, "k", &[])
+}
+
+/// The error has the true cause, and the path once.
+fn paths_that_lead_to_no_snapshot(lab: &Lab) -> Result<usize> {
+    lab.shell("touch file; ln -s gone link; mkfifo pipe; mkdir -m 700 private; touch private/s.db; chown 65534 private")?;
+    for (command, path, cause) in [
+        ("verify", "typo.db", "No such file"),
+        ("list", "typo", "No such file"),
+        ("verify", "link", "No such file"),
+        ("verify", "file/s.db", "Not a directory"),
+        ("verify", "pipe", "write the snapshot to a file first"),
+        ("list", "file", "needs a folder"),
+        ("verify", "private", "the user who owns it"),
+        ("verify", "private/s.db", "Permission denied"),
+    ] {
+        let path = lab.file(path);
+        let said = lab.quorate_unprivileged(&["snapshot", command, &path])?;
+        said.refused(2, &[cause])?;
+        ensure!(said.err.matches(&path).count() == 1, "the path is not there once: {}", said.err);
+    }
+    Ok(0)
 }

@@ -230,6 +230,12 @@ impl Lab {
         said(clean(&self.quorate).args(args).envs(variables.iter().copied()))
     }
 
+    /// The same without root's right to read the files of other users.
+    pub(crate) fn quorate_unprivileged(&self, args: &[&str]) -> Result<Said> {
+        let mut setpriv = clean(Path::new("setpriv"));
+        said(setpriv.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(&self.quorate).args(args))
+    }
+
     /// The same with a file system at `folder` that only this program sees. Fails if the program leaves files there.
     pub(crate) fn quorate_beside(&self, options: &str, folder: &str, args: &[&str]) -> Result<Said> {
         const RUN: &str = r#"mount -t tmpfs -o "$1" none "$2"; folder=$2; program=$3; shift 3

@@ -5,6 +5,7 @@
 
 mod environment;
 mod gently;
+mod survey;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -17,13 +18,14 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt as _, PutMode, WriteMultipart};
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, WriteMultipart};
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use url::Url;
 
 pub use environment::is_meant;
 use gently::Gently;
+pub use survey::Survey;
 
 /// The size of the parts of a large object. Providers accept parts from 5 MiB on, and at most 10,000 of them, which is
 /// enough for 48 GiB.
@@ -48,6 +50,15 @@ pub enum Error {
     InUse {
         /// Which file.
         path: PathBuf,
+    },
+    /// A file or folder on this host cannot be read.
+    #[error("cannot read {name}")]
+    Unreadable {
+        /// Which one.
+        name: String,
+        /// The error of the operating system.
+        #[source]
+        source: std::io::Error,
     },
     /// The store is unreachable or refuses the operation.
     #[error("{url}: cannot {action} {key:?}")]
@@ -161,7 +172,9 @@ impl Store {
     }
 
     fn path(&self, key: &str) -> Path {
-        self.prefix.parts().chain(Path::from(key).parts()).collect()
+        // A listed key has to stay as it is: `from` escapes `%`, `[` and every letter beyond ASCII.
+        let below = Path::parse(key).unwrap_or_else(|_| Path::from(key));
+        self.prefix.parts().chain(below.parts()).collect()
     }
 
     fn failed(&self, action: &'static str, key: &str) -> impl FnOnce(object_store::Error) -> Error {
@@ -187,14 +200,24 @@ impl Store {
         Ok(objects)
     }
 
+    /// All objects of the store. Unlike [`Store::list`] it continues past what cannot be read, and needs the folder to
+    /// exist.
+    pub async fn survey(&self) -> Result<Survey, Error> {
+        if self.disk.is_none() {
+            return Ok(Survey { objects: self.list("").await?, unreadable: Vec::new() });
+        }
+        let root = PathBuf::from("/").join(self.prefix.as_ref());
+        let survey = gently::blocking(move || survey::folder(&root)).await;
+        survey.map_err(|source| Error::Unreadable { name: self.url.clone(), source })
+    }
+
     /// Opens the object as a file, if the store is a folder.
     pub async fn file(&self, key: &str) -> Result<Option<(File, PathBuf)>, Error> {
-        if !self.url.starts_with("file:") && self.url.contains("://") {
-            return Ok(None);
-        }
-        match self.inner.get(&self.path(key)).await.map_err(self.failed("read", key))?.payload {
-            GetResultPayload::File(file, path) => Ok(Some((file, path))),
-            GetResultPayload::Stream(_) => Ok(None),
+        let Some(disk) = &self.disk else { return Ok(None) };
+        let path = disk.path_to_filesystem(&self.path(key)).map_err(self.failed("read", key))?;
+        match tokio::fs::File::open(&path).await {
+            Ok(file) => Ok(Some((file.into_std().await, path))),
+            Err(source) => Err(Error::Unreadable { name: format!("{}/{key}", self.url), source }),
         }
     }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::store::{self, Object, Store};
+use crate::store::{self, Object, Store, Survey};
 use jiff::Timestamp;
 use quorate_snapshot::artefact::{Artefact, Name};
 use quorate_snapshot::catalogue::{Listed, Plan, Wish, plans};
@@ -14,6 +14,7 @@ use quorate_snapshot::manifest::{Entry, Segment, live};
 use quorate_snapshot::restore::Refused;
 
 use super::journal::Journal;
+pub use super::plain::Other;
 use super::remote::{Meter, Metered};
 use super::{Error, plain, remote, work};
 
@@ -22,8 +23,8 @@ pub struct Place {
     store: Store,
     /// By the uid of a federation, or by the folder of another tool.
     pub backups: BTreeMap<String, Vec<Listed>>,
-    /// Files that are not snapshots, with a description; only if there is no backup in a known layout.
-    pub others: Vec<(String, String)>,
+    /// What cannot be read; without a backup in a known layout also the files that are not snapshots.
+    pub others: Vec<Other>,
 }
 
 impl Place {
@@ -32,7 +33,9 @@ impl Place {
         let store = Store::open(url)?;
         let mut backups = BTreeMap::<_, Vec<_>>::new();
         let mut ours = Vec::new();
-        let objects = store.list("").await?;
+        let Survey { objects, unreadable } = store.survey().await?;
+        let mut others: Vec<_> =
+            unreadable.into_iter().map(|(key, what)| Other { key, what, created: None }).collect();
         for object in &objects {
             if let Some((federation, _)) = object.key.strip_prefix("q1/").and_then(|key| key.split_once('/'))
             {
@@ -42,15 +45,17 @@ impl Place {
             }
         }
         if ours.is_empty() && backups.is_empty() {
-            let plain::Found { backups, others } = plain::look(&store, &objects).await;
-            return Ok(Self { store, backups, others });
+            let found = plain::look(&store, &objects).await;
+            others.extend(found.others);
+            others.sort_by_key(|other| other.created.is_some());
+            return Ok(Self { store, backups: found.backups, others });
         }
         ours.dedup();
         for federation in ours {
             let journal = Journal::read(&store, &federation).await?;
             backups.insert(federation, live(&journal.entries).into_iter().map(own).collect());
         }
-        Ok(Self { store, backups, others: Vec::new() })
+        Ok(Self { store, backups, others })
     }
 
     /// The backup with this name; without a name, the only one. Returns its name as well.
@@ -59,7 +64,8 @@ impl Place {
         match (found.next(), found.next()) {
             (Some((name, files)), None) => Ok((name, files)),
             (None, _) => {
-                let others = self.others.iter().take(3).map(|(key, what)| format!("; {key}: {what}"));
+                let others =
+                    self.others.iter().take(3).map(|Other { key, what, .. }| format!("; {key}: {what}"));
                 let of = name.map(|name| format!(" of {name}"));
                 Err(self.nothing(of.into_iter().chain(others).collect()))
             }
@@ -68,6 +74,12 @@ impl Place {
                 Err(self.nothing(format!(" of a single etcd; use --of with one of {}", names.join(", "))))
             }
         }
+    }
+
+    /// What may have been meant instead of the newest of these files: later files, and those that cannot be read.
+    pub fn passed_over(&self, files: &[Listed]) -> impl Iterator<Item = &Other> + use<'_> {
+        let newest = files.iter().map(|file| file.created).max();
+        self.others.iter().filter(move |other| other.created.is_none() || other.created > newest)
     }
 
     fn nothing(&self, wish: String) -> Error {

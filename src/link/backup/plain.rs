@@ -10,18 +10,29 @@ use quorate_snapshot::inspect::{Glance, glance};
 
 use super::{remote, work};
 use crate::causes::chain;
-use crate::store::{Object, Store};
+use crate::store::{self, Object, Store};
 
 /// The number of files that are read. A location with more of them is not used for snapshots.
 const FILES: usize = 1_000;
+
+/// A file or folder that is not used as a snapshot.
+#[derive(Debug)]
+pub struct Other {
+    /// Its key.
+    pub key: String,
+    /// What it is instead, or why it cannot be read.
+    pub what: String,
+    /// When it was made, in seconds since 1970; none if it cannot be read.
+    pub created: Option<i64>,
+}
 
 /// The files at a location without a backup in a known layout.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// By folder; if a folder has snapshots of several etcd clusters, by the newest file of each.
     pub(super) backups: BTreeMap<String, Vec<Listed>>,
-    /// All other files, with a description.
-    pub(super) others: Vec<(String, String)>,
+    /// All other files.
+    pub(super) others: Vec<Other>,
 }
 
 /// Reads the metadata of each file.
@@ -29,13 +40,14 @@ pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
     let mut found = Found::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for object in objects.iter().filter(|object| !beside(&object.key)).take(FILES) {
+        let created = dated(&object.key).unwrap_or(object.modified);
         let what = match remote::open(store, &object.key, object.size).await {
-            Ok(bytes) => seen(object, bytes).await,
-            Err(error) => Err(chain(&error)),
+            Ok(bytes) => seen(object, bytes).await.map_err(|what| (what, Some(created))),
+            Err(store::Error::Unreadable { source, .. }) => Err((source.to_string(), None)),
+            Err(error) => Err((chain(&error), None)),
         };
         match what {
             Ok(seen) => {
-                let created = dated(&object.key).unwrap_or(object.modified);
                 let listed = Listed {
                     key: object.key.clone(),
                     full: true,
@@ -49,7 +61,7 @@ pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
                 let folder = object.key.rsplit_once('/').map_or("", |(folder, _)| folder);
                 folders.entry(folder.to_owned()).or_default().push((listed, seen));
             }
-            Err(what) => found.others.push((object.key.clone(), what)),
+            Err((what, created)) => found.others.push(Other { key: object.key.clone(), what, created }),
         }
     }
     for (folder, files) in folders {

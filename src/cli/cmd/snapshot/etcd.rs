@@ -170,6 +170,10 @@ pub(super) fn failed(error: backup::Error) -> Failure {
         backup::Error::Store(store::Error::InUse { .. }) | backup::Error::Taken { .. } => {
             (Exit::Unsafe, None)
         }
+        backup::Error::Store(store::Error::Unreadable { source, .. }) => {
+            let denied = source.kind() == ErrorKind::PermissionDenied;
+            (Exit::Usage, denied.then(|| "run this as the user who owns it".to_owned()))
+        }
         backup::Error::Store(error) if is_stranger(error) => (Exit::Unreachable, Some(AUTHORITY.to_owned())),
         backup::Error::Store(_) => (Exit::Unreachable, None),
         _ => (Exit::Usage, None),

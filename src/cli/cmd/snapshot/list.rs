@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use k8s_openapi::jiff::Timestamp;
-use quorate_link::backup::place::Place;
+use quorate_link::backup::place::{Other, Place};
 use serde_json::json;
 
 use super::etcd::failed;
@@ -43,8 +43,8 @@ pub(super) async fn run(args: Args) -> Outcome {
             })
         })
         .collect();
-    for (key, what) in &place.others {
-        eprintln!("{key} is no snapshot: {what}");
+    for Other { key, what, created } in &place.others {
+        eprintln!("{key} {}: {what}", if created.is_some() { "is no snapshot" } else { "cannot be read" });
     }
     print(&match args.output {
         Plain::Json => json::json(&value)?,

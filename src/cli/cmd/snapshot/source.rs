@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::jiff::Timestamp;
-use quorate_link::backup::place::{self, Place};
+use quorate_link::backup::place::{self, Other, Place};
 use quorate_link::backup::remote::Meter;
 use quorate_link::backup::work;
 use quorate_snapshot::catalogue::Wish;
@@ -19,6 +19,9 @@ use super::etcd::failed;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
 use crate::output::table::bytes;
+
+/// The most files that are named as passed over.
+const WARNINGS: usize = 3;
 
 /// Selects a backup, and the revision or time up to which it is used.
 #[derive(Debug, clap::Args)]
@@ -69,9 +72,24 @@ impl Source {
             work(move || on(&chain)).await
         } else {
             let place = Place::open(&self.place).await.map_err(failed)?;
+            self.warn(&place)?;
             place.with(self.of.as_deref(), self.wish(), &meter, on).await.map_err(failed)?
         };
         done.map_err(|refused| self.refused(refused, size.load(Ordering::Relaxed)))
+    }
+
+    /// Names files that are passed over: an older state must not be taken for the latest.
+    fn warn(&self, place: &Place) -> Result<(), Failure> {
+        let (_, files) = place.backup(self.of.as_deref()).map_err(failed)?;
+        let mut others = place.passed_over(files);
+        for Other { key, what, .. } in others.by_ref().take(WARNINGS) {
+            eprintln!("warning: {key} may be newer, and is not used: {what}");
+        }
+        let more = others.count();
+        if more > 0 {
+            eprintln!("warning: {more} more; `quorate snapshot list {}` shows all", self.place);
+        }
+        Ok(())
     }
 
     /// The failure with a hint; `size` is that of the database, or 0 if it is unknown.
