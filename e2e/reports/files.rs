@@ -19,6 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(what_is_no_snapshot),
     case!(a_folder_with_all_kinds_of_things, short),
     case!(names_with_any_characters),
+    case!(more_than_a_thousand_snapshots),
     case!(the_newest_file_cannot_be_used, short),
     case!(paths_that_lead_to_no_snapshot, short),
 ];
@@ -233,6 +234,17 @@ fn names_with_any_characters(lab: &Lab) -> Result<usize> {
         lost += restored(lab, &lab.file(&folder), "later", &[])?;
     }
     Ok(lost)
+}
+
+/// Hourly snapshots of seven weeks: the last one is restored.
+fn more_than_a_thousand_snapshots(lab: &Lab) -> Result<usize> {
+    std::fs::create_dir(lab.path("hourly"))?;
+    two(lab, "old", "hourly/etcd-snapshot-1770000000")?;
+    for hour in 1..=1_200 {
+        let name = format!("hourly/etcd-snapshot-{}", 1_770_000_000 - hour * 3_600);
+        std::fs::hard_link(lab.path("old"), lab.path(&name))?;
+    }
+    restored(lab, &lab.file("hourly"), "later", &[])
 }
 
 /// An older snapshot is not taken for the latest without a warning.

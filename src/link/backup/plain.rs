@@ -1,5 +1,6 @@
 //! Snapshots of etcd's own tools and of Kubernetes distributions: files with a date in their names, among other files.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::{remote, work};
 use crate::causes::chain;
 use crate::store::{self, Object, Store};
 
-/// The number of files that are read. A location with more of them is not used for snapshots.
+/// The number of files that are read, the newest first: a packed one has to be unpacked for that.
 const FILES: usize = 1_000;
 
 /// A file or folder that is not used as a snapshot.
@@ -39,8 +40,7 @@ pub(super) struct Found {
 pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
     let mut found = Found::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
-    for object in objects.iter().filter(|object| !beside(&object.key)).take(FILES) {
-        let created = dated(&object.key).unwrap_or(object.modified);
+    for (object, created) in newest(objects) {
         let what = match remote::open(store, &object.key, object.size).await {
             Ok(bytes) => seen(object, bytes).await.map_err(|what| (what, Some(created))),
             Err(store::Error::Unreadable { source, .. }) => Err((source.to_string(), None)),
@@ -74,6 +74,17 @@ pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
         found.backups.extend(etcds.into_iter().filter_map(named));
     }
     found
+}
+
+/// The files to read with the times when they were made, by their keys.
+fn newest(objects: &[Object]) -> Vec<(&Object, i64)> {
+    let files = objects.iter().filter(|object| !beside(&object.key));
+    let mut files: Vec<_> =
+        files.map(|object| (object, dated(&object.key).unwrap_or(object.modified))).collect();
+    files.sort_by_key(|(_, created)| Reverse(*created));
+    files.truncate(FILES);
+    files.sort_by(|(one, _), (other, _)| one.key.cmp(&other.key));
+    files
 }
 
 async fn seen(object: &Object, bytes: Bytes) -> Result<Glance, String> {
