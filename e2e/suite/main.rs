@@ -62,11 +62,12 @@ fn main() -> Result<ExitCode> {
     Ok(if failed == 0 && passed > 0 && lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether a `test(…)` of the filter matches a row. A filter without one matches every row.
+/// Whether a `test(…)` of the filter matches the name of a row. A filter without one matches every row.
 fn named(filter: &str, row: &str) -> bool {
     let words: Vec<&str> =
         filter.split("test(").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0.trim())).collect();
-    words.is_empty() || words.iter().any(|word| row.contains(word))
+    let name = row.split_once(':').map_or(row, |(name, _)| name);
+    words.is_empty() || words.iter().any(|word| name.contains(word))
 }
 
 /// The outcome of each case; `None` if it failed or never ran.
