@@ -18,8 +18,9 @@ use crate::seal::Seal;
 
 /// The fastest compression level: a backup must not take processor time from etcd.
 const LEVEL: i32 = 1;
-/// Number of frames in progress, of at most 8 MiB each. Two are compressed while the others wait.
-const PACKERS: usize = 4;
+/// Number of frames in progress, of at most 8 MiB each. Two are compressed while the third waits; with a fourth, a full
+/// snapshot needs more than 64 MiB.
+const PACKERS: usize = 3;
 /// Bytes to read at once.
 const CHUNK: usize = 1 << 20;
 
