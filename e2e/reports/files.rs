@@ -257,7 +257,7 @@ fn the_newest_file_cannot_be_used(lab: &Lab) -> Result<usize> {
     ensure!(!said.err.contains("warning"), "nothing is newer: {}", said.err);
     for (number, (make, cause)) in [
         ("install -m 600 -o 65534 new $f", "Permission denied"),
-        ("head -c 9000 new > $f", ""),
+        ("head -c 9000 new > $f", "cut off"),
         (": > $f", "it is empty"),
         (r"printf '\3757zXZ\0 and so on and so on' > $f", "xz -dk"),
     ]

@@ -5,11 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::NAMESPACE;
 use quorate_cli::demo::verify::verify;
 use quorate_cli::demo::watch::{Statuses, condition, settled};
 use quorate_core::condition::{ConditionStatus, ConditionType};
-use quorate_e2e::field::{FEDERATION, Field, UP, binary};
+use quorate_e2e::field::{FEDERATION, Field, UP, backup_folder, binary};
 use quorate_e2e::suite::{Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 use serde_json::Value;
@@ -21,7 +20,7 @@ const SITES: [&str; 3] = ["east", "north", "west"];
 
 /// The output of `quorate snapshot` for the backups at a site.
 async fn snapshot(field: &Field, site: &str, command: &str) -> Result<Value> {
-    let folder = field.site(site)?.state().join("backups").join(format!("{NAMESPACE}.{FEDERATION}"));
+    let folder = backup_folder(field.site(site)?);
     let program = binary().await?;
     let run = move || ask(&program, command, &folder);
     run().with_context(|| format!("{command} at {site}"))
