@@ -41,19 +41,16 @@ impl Changes {
         all.entry(place).or_default().subscribe()
     }
 
-    /// Notifies the federations that an object can belong to by its name alone; returns whether there are any.
-    pub(super) fn tell_owner(&self, namespace: &str, object: &str) -> bool {
+    /// Notifies the federations that an object can belong to by its name alone.
+    pub(super) fn tell_owner(&self, namespace: &str, object: &str) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let from = (namespace.to_owned(), String::new());
         let here = all.range(from..).take_while(|((of, _), _)| of == namespace);
         let named =
             |federation: &str| object.strip_prefix(federation).is_some_and(|rest| rest.starts_with('-'));
-        let mut any = false;
         for (_, changes) in here.filter(|((_, name), _)| named(name)) {
             changes.send_modify(|count| *count += 1);
-            any = true;
         }
-        any
     }
 
     /// Notifies the federation that an object belongs to, or all.

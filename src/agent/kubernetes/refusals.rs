@@ -15,10 +15,17 @@ use super::index::{Changes, PAGE};
 /// The events of controllers that could not make the pod of a StatefulSet.
 const FIELDS: &str = "involvedObject.kind=StatefulSet,reason=FailedCreate";
 
-/// The newest refusal for each StatefulSet, by namespace and name; cheap to clone.
+/// The message of an event, which lasts as long as that event.
+struct Refusal {
+    event: Option<String>,
+    message: String,
+}
+
+/// The newest refusal for each StatefulSet, by namespace and name; cheap to clone. Those of unknown StatefulSets are
+/// kept too: an agent that starts lists the events before it has opened its federations.
 #[derive(Clone)]
 pub(super) struct Refusals {
-    all: Arc<Mutex<BTreeMap<(String, String), String>>>,
+    all: Arc<Mutex<BTreeMap<(String, String), Refusal>>>,
     changes: Changes,
 }
 
@@ -27,13 +34,13 @@ impl Refusals {
         Self { all: Arc::default(), changes }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), String>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Refusal>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Why the pod of this StatefulSet was refused.
     pub(super) fn of(&self, namespace: &str, set: &str) -> Option<String> {
-        self.lock().get(&(namespace.to_owned(), set.to_owned())).cloned()
+        self.lock().get(&(namespace.to_owned(), set.to_owned())).map(|refusal| refusal.message.clone())
     }
 
     /// Forgets the refusal, because the pod exists now.
@@ -46,10 +53,14 @@ impl Refusals {
         let (Some(namespace), Some(set), Some(message)) = (about.namespace, about.name, event.message) else {
             return;
         };
-        // Ignore the StatefulSets of others, of which there may be many.
-        if self.changes.tell_owner(&namespace, &set) {
-            self.lock().insert((namespace, set), message);
-        }
+        let refusal = Refusal { event: event.metadata.uid, message };
+        self.lock().insert((namespace.clone(), set.clone()), refusal);
+        self.changes.tell_owner(&namespace, &set);
+    }
+
+    /// Forgets the refusal of an event that has expired, unless a newer event has replaced it.
+    fn expired(&self, event: &Event) {
+        self.lock().retain(|_, refusal| refusal.event != event.metadata.uid);
     }
 
     /// Watches the events of some namespaces, or of the whole Kubernetes cluster, until dropped.
@@ -63,6 +74,7 @@ impl Refusals {
         loop {
             match events.try_next().await {
                 Ok(Some(watcher::Event::InitApply(event) | watcher::Event::Apply(event))) => self.take(event),
+                Ok(Some(watcher::Event::Delete(event))) => self.expired(&event),
                 Ok(Some(_)) => {}
                 Ok(None) => return,
                 Err(error) => {
@@ -85,7 +97,22 @@ mod tests {
 
     fn event(set: &str, message: &str) -> Event {
         let about = json!({"kind": "StatefulSet", "namespace": "etcd", "name": set});
-        serde_json::from_value(json!({"metadata": {}, "involvedObject": about, "message": message})).unwrap()
+        let metadata = json!({"uid": format!("{set}: {message}")});
+        serde_json::from_value(json!({"metadata": metadata, "involvedObject": about, "message": message}))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_refusal_from_before_the_federation_was_opened_stands_until_its_event_expires() {
+        let refusals = Refusals::new(Changes::default());
+        let (old, new) =
+            (event("main-east-0", "violates PodSecurity"), event("main-east-0", "exceeded quota"));
+        refusals.take(old.clone());
+        refusals.take(new.clone());
+        refusals.expired(&old);
+        assert_eq!(refusals.of("etcd", "main-east-0").as_deref(), Some("exceeded quota"));
+        refusals.expired(&new);
+        assert_eq!(refusals.of("etcd", "main-east-0"), None);
     }
 
     #[test]
@@ -101,7 +128,6 @@ mod tests {
         refusals.take(event("database", "exceeded quota: small"));
         assert!(ours.has_changed().unwrap() && !others.has_changed().unwrap());
         assert_eq!(refusals.of("etcd", "main-east-0").as_deref(), Some("exceeded quota: small"));
-        assert_eq!(refusals.of("etcd", "database"), None, "nobody here asks for it");
         refusals.over("etcd", "main-east-0");
         assert_eq!(refusals.of("etcd", "main-east-0"), None);
     }
