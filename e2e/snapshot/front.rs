@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -23,9 +24,17 @@ pub(crate) struct Answer(pub(crate) u16, pub(crate) String);
 /// Returns the answer to a request, or `None` to forward it to the server.
 pub(crate) type Rule = fn(&Parts) -> Option<Answer>;
 
+/// What all connections share.
+#[derive(Default)]
+struct Line {
+    seen: Mutex<Vec<Parts>>,
+    /// The time that one byte takes. Requests take turns, by holding the lock.
+    byte: tokio::sync::Mutex<Duration>,
+}
+
 /// The proxy. It ends with the test.
 pub(crate) struct Front {
-    seen: Arc<Mutex<Vec<Parts>>>,
+    line: Arc<Line>,
     drain: Drain,
     _runtime: tokio::runtime::Runtime,
 }
@@ -44,8 +53,8 @@ impl Front {
         } else {
             format!("http://{address}")
         };
-        let (seen, drain) = (Arc::<Mutex<Vec<Parts>>>::default(), Drain::new());
-        let (all, ends) = (Arc::clone(&seen), drain.clone());
+        let (line, drain) = (Arc::<Line>::default(), Drain::new());
+        let (all, ends) = (Arc::clone(&line), drain.clone());
         runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let (all, tls) = (Arc::clone(&all), tls.clone());
@@ -62,12 +71,17 @@ impl Front {
                 });
             }
         });
-        Self { seen, drain, _runtime: runtime }
+        Self { line, drain, _runtime: runtime }
+    }
+
+    /// Limits the bytes per second of all requests together.
+    pub(crate) fn limit(&self, rate: u32) {
+        *self.line.byte.blocking_lock() = Duration::from_secs(1) / rate;
     }
 
     /// The received requests, in order.
     pub(crate) fn seen<T>(&self, what: impl FnMut(&Parts) -> Option<T>) -> Vec<T> {
-        self.seen.lock().unwrap().iter().filter_map(what).collect()
+        self.line.seen.lock().unwrap().iter().filter_map(what).collect()
     }
 }
 
@@ -77,14 +91,17 @@ impl Drop for Front {
     }
 }
 
-async fn serve<S>(client: S, server: SocketAddr, rule: Rule, seen: &Mutex<Vec<Parts>>)
+async fn serve<S>(client: S, server: SocketAddr, rule: Rule, line: &Line)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(|request: Request<Incoming>| async move {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        seen.lock().unwrap().push(parts.clone());
+        line.seen.lock().unwrap().push(parts.clone());
+        let byte = line.byte.lock().await;
+        tokio::time::sleep(*byte * u32::try_from(body.len()).unwrap()).await;
+        drop(byte);
         match rule(&parts) {
             Some(Answer(status, text)) => {
                 let mut answer = Response::new(Full::new(Bytes::from(text)));

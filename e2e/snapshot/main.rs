@@ -37,6 +37,7 @@ fn main() -> ExitCode {
         trial("rivals::a_store_that_keeps_everything", rivals::locked),
         trial("judges::files_of_other_page_sizes", judges::page_sizes),
         trial("others::a_bucket_with_object_lock", others::object_lock),
+        trial("others::a_bucket_with_versions", others::versions),
         trial("others::an_upload_that_fails_leaves_no_parts", others::aborted),
         trial("others::credentials_are_rotated", others::rotated),
         trial("others::a_private_certificate_authority", others::private_authority),
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
         trials.push(trial("large::four_gibibytes_in_little_memory", large::memory));
         // `object_store` retries for a minute before it gives up.
         trials.push(trial("others::a_store_without_conditional_writes", others::no_conditions));
+        trials.push(trial("others::a_slow_uplink", others::slow_uplink));
     }
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -93,6 +93,50 @@ pub(crate) fn object_lock() {
     assert!(!save(&place, &etcd).env("AWS_CHECKSUM_ALGORITHM", "").output().unwrap().status.success());
 }
 
+/// In a bucket with versions a deleted file stays behind a delete marker.
+pub(crate) fn versions() {
+    let folder = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start("3.6", &folder.path().join("data"));
+    let place = Place::start("gofakes3", &folder.path().join("store"));
+    let (_, at) = place.environment.iter().find(|(name, _)| *name == "AWS_ENDPOINT").unwrap();
+    let bucket = |query: &str, args: &[&str]| {
+        let url = format!("{at}/backups?{query}");
+        let answer = done(Command::new("curl").args(["--silent", "--show-error", "--fail", &url]).args(args));
+        String::from_utf8(answer.stdout).unwrap()
+    };
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    bucket("versioning", &["-X", "PUT", "-H", "Content-Type: application/xml", "--data", enabled]);
+    for _ in 0..2 {
+        etcd.put("QUJD");
+        done(&mut save(&place, &etcd));
+    }
+    let files = || json(&mut place.quorate(&["list", &place.url])).as_array().unwrap().clone();
+    let oldest = files()[0]["file"].as_str().unwrap().to_owned();
+    done(&mut place.quorate(&["prune", &place.url, "--keep", "1"]));
+    assert_eq!(files().len(), 1);
+    whole(&place, &etcd);
+    assert!(!bucket("list-type=2", &[]).contains(&oldest), "{oldest} is still listed");
+    assert!(bucket("versions", &[]).contains(&oldest), "the bucket has no old version of {oldest}");
+    etcd.put("QUJD");
+    done(&mut save(&place, &etcd));
+    whole(&place, &etcd);
+}
+
+/// At 2 Mbit/s the second part arrives after 42 s, and `object_store` by default gives up a request after 30 s.
+pub(crate) fn slow_uplink() {
+    let folder = tempfile::tempdir().unwrap();
+    let (etcd, mut place) = begin(folder.path());
+    let front = Front::before(&mut place, |_| None, None);
+    front.limit(250_000);
+    done(&mut save(&place, &etcd));
+    let mut parts = front.seen(|request| {
+        request.uri.query()?.split('&').find_map(|part| part.strip_prefix("partNumber=")?.parse::<u32>().ok())
+    });
+    parts.sort_unstable();
+    assert_eq!(parts, [1, 2, 3], "each part is sent once");
+    whole(&place, &etcd);
+}
+
 /// Parts of an unfinished upload appear in no list, but cost money.
 pub(crate) fn aborted() {
     fn rule(request: &Parts) -> Option<Answer> {
