@@ -133,7 +133,7 @@ pub(crate) fn slow_uplink() {
         request.uri.query()?.split('&').find_map(|part| part.strip_prefix("partNumber=")?.parse::<u32>().ok())
     });
     parts.sort_unstable();
-    assert_eq!(parts, [1, 2, 3], "each part is sent once");
+    assert_eq!(parts, [1, 2, 3, 4], "each part is sent once");
     whole(&place, &etcd);
 }
 
