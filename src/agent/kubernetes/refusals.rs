@@ -21,7 +21,7 @@ struct Refusal {
     message: String,
 }
 
-/// The newest refusal for each StatefulSet, by namespace and name; cheap to clone. Those of unknown StatefulSets are
+/// The newest refusal for each StatefulSet, by namespace and name; cheap to clone. That of an unknown one is
 /// kept too: an agent that starts lists the events before it has opened its federations.
 #[derive(Clone)]
 pub(super) struct Refusals {
