@@ -63,19 +63,26 @@ impl Refusals {
         self.lock().retain(|_, refusal| refusal.event != event.metadata.uid);
     }
 
-    /// Watches the events of some namespaces, or of the whole Kubernetes cluster, until dropped.
-    pub(super) async fn follow(&self, apis: Vec<(Option<String>, Api<Event>)>) {
-        futures::future::join_all(apis.into_iter().map(|(_, api)| self.one(api))).await;
+    /// Forgets the refusals of a namespace, or all, before its events are listed again: nothing reports those that
+    /// expired while the watch was down.
+    fn relisted(&self, namespace: Option<&str>) {
+        self.lock().retain(|(of, _), _| namespace.is_some_and(|namespace| namespace != of));
     }
 
-    async fn one(&self, api: Api<Event>) {
+    /// Watches the events of some namespaces, or of the whole Kubernetes cluster, until dropped.
+    pub(super) async fn follow(&self, apis: Vec<(Option<String>, Api<Event>)>) {
+        futures::future::join_all(apis.into_iter().map(|(namespace, api)| self.one(namespace, api))).await;
+    }
+
+    async fn one(&self, namespace: Option<String>, api: Api<Event>) {
         let config = watcher::Config::default().page_size(PAGE).fields(FIELDS);
         let (mut events, failing) = (pin!(watcher(api, config).default_backoff()), Failing::default());
         loop {
             match events.try_next().await {
                 Ok(Some(watcher::Event::InitApply(event) | watcher::Event::Apply(event))) => self.take(event),
                 Ok(Some(watcher::Event::Delete(event))) => self.expired(&event),
-                Ok(Some(_)) => {}
+                Ok(Some(watcher::Event::Init)) => self.relisted(namespace.as_deref()),
+                Ok(Some(watcher::Event::InitDone)) => {}
                 Ok(None) => return,
                 Err(error) => {
                     let error = crate::chain(&error);
@@ -113,6 +120,16 @@ mod tests {
         assert_eq!(refusals.of("etcd", "main-east-0").as_deref(), Some("exceeded quota"));
         refusals.expired(&new);
         assert_eq!(refusals.of("etcd", "main-east-0"), None);
+    }
+
+    #[test]
+    fn a_new_list_of_events_replaces_the_refusals_of_its_namespace_only() {
+        let refusals = Refusals::new(Changes::default());
+        for (listed, stands) in [(Some("other"), true), (Some("etcd"), false), (None, false)] {
+            refusals.take(event("main-east-0", "exceeded quota"));
+            refusals.relisted(listed);
+            assert_eq!(refusals.of("etcd", "main-east-0").is_some(), stands, "{listed:?}");
+        }
     }
 
     #[test]
