@@ -1,16 +1,15 @@
 //! Automatic backups (docs/design/backup.md): when one is due, and whether enough sites hold it. Holding backups gives
 //! a site no influence on membership (rule I17).
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
 
-use crate::condition::{BackupStatus, Status};
+pub use crate::federation::copies::{Copies, Wanted, Work};
 use crate::federation::spec::{BackupSpec, Spec};
 use crate::federation::view::View;
-use crate::id::{Epoch, Revision, SiteName, Uid};
+use crate::id::{Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
 
 /// Milliseconds until the first incremental backup after a full snapshot, so that a new federation is protected soon.
@@ -18,84 +17,9 @@ const FIRST_MS: u64 = 15_000;
 /// The site that makes the backups, and two others.
 const SITES: usize = 3;
 
-/// What a site holds of a federation's backups.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copies {
-    /// The epoch of the newest full snapshot.
-    pub epoch: Epoch,
-    /// The id of the newest full snapshot; none if there is nothing yet.
-    pub chain: Option<SmolStr>,
-    /// Its revision.
-    pub full: Revision,
-    /// The last revision in it and its incremental backups.
-    pub last: Revision,
-    /// When that revision was backed up, in seconds since 1970; for display.
-    #[serde(default)]
-    pub at_s: u64,
-    /// The number of other volumes of this site that hold the same.
-    #[serde(default, skip_serializing_if = "is_none")]
-    pub keepers: u8,
-    /// The backup that is requested at this site now.
-    #[serde(default)]
-    pub wanted: Wanted,
-    /// What blocks backups, as the site that makes them reports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Reason>,
-}
-
-/// The revision up to which an immediate backup is requested.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
-    /// The epoch of the revisions: the next one may count from the beginning.
-    pub epoch: Epoch,
-    /// In any backup, full or incremental.
-    pub any: Revision,
-    /// In one full snapshot.
-    pub full: Revision,
-}
-
-impl Wanted {
-    /// A request for everything up to a revision of an epoch.
-    pub const fn until(epoch: Epoch, revision: Revision, how: Work) -> Self {
-        let full = if matches!(how, Work::Full) { revision } else { Revision(0) };
-        Self { epoch, any: revision, full }
-    }
-
-    /// Both requests combined; a request of an older epoch is void.
-    #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        match self.epoch.cmp(&other.epoch) {
-            Ordering::Less => other,
-            Ordering::Greater => self,
-            Ordering::Equal => Self { any: self.any.max(other.any), full: self.full.max(other.full), ..self },
-        }
-    }
-
-    /// The part of it that is left to do in an epoch, given the revisions that are already backed up.
-    pub fn left(self, epoch: Epoch, full: Revision, last: Revision) -> Option<Work> {
-        let same = self.epoch == epoch;
-        let (all, rest) = (same && self.full > full, same && self.any > last);
-        if all { Some(Work::Full) } else { rest.then_some(Work::Changes) }
-    }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for it")]
-const fn is_none(keepers: &u8) -> bool {
-    *keepers == 0
-}
-
 /// Whether the standby replicas of the local site keep copies too: only where two other sites cannot.
 pub const fn needs_keepers(other_sites: usize) -> bool {
     other_sites + 1 < SITES
-}
-
-/// The kind of backup that is due.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
-    /// A full snapshot.
-    Full,
-    /// An incremental backup: the changes after the last revision that is backed up.
-    Changes,
 }
 
 /// How often backups are made.
@@ -170,16 +94,35 @@ pub fn newest(view: &View) -> Option<&Copies> {
     held.max_by_key(|copies| (copies.epoch, copies.last, copies.full))
 }
 
+/// Backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// Whether automatic backups are made.
+    pub enabled: bool,
+    /// Each of the sites has a backup up to this revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// When it was made, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_at: Option<u64>,
+    /// The sites that hold it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<String>,
+}
+
+impl BackupStatus {
+    /// Whether enough of so many sites hold everything up to a revision.
+    pub fn holds(&self, sites: usize, revision: Revision) -> bool {
+        let far = self.revision.and_then(|saved| i64::try_from(saved).ok());
+        far.is_some_and(|far| far >= revision.0) && self.sites.len() >= sites.min(SITES)
+    }
+}
+
 /// The backup status for users: the revision up to which enough sites hold everything, and those sites. With too few
 /// sites, what they have in common.
 pub fn status(view: &View) -> BackupStatus {
     common(&told(view).collect::<Vec<_>>(), view.sites.len().min(SITES))
-}
-
-/// Whether enough sites hold everything up to a revision, according to a status.
-pub fn holds(status: &Status, revision: Revision) -> bool {
-    let far = status.backup.revision.and_then(|saved| i64::try_from(saved).ok());
-    far.is_some_and(|far| far >= revision.0) && status.backup.sites.len() >= status.sites.len().min(SITES)
 }
 
 fn common(told: &[(&SiteName, &Copies)], enough: usize) -> BackupStatus {
@@ -245,6 +188,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::id::Epoch;
     use crate::membership::scenario::Story;
 
     const DAY: u64 = 86_400;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup;
+pub use crate::backup::BackupStatus;
 use crate::federation::member::Process;
 use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::view::{Life, View, Wish};
@@ -176,23 +177,6 @@ pub struct SiteStatus {
     pub spec_digest: Option<String>,
 }
 
-/// Backups.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BackupStatus {
-    /// Whether automatic backups are made.
-    pub enabled: bool,
-    /// Each of the sites has a backup up to this revision.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
-    /// When it was made, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saved_at: Option<u64>,
-    /// The sites that hold it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sites: Vec<String>,
-}
-
 /// The status of a federation: a CR's `.status`, and `/v1/federations/<ns>/<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -250,6 +234,13 @@ pub struct Status {
     pub backup: BackupStatus,
     /// Client endpoints of the voters; those that will be removed come last. See [`endpoints`].
     pub endpoints: Vec<String>,
+}
+
+impl Status {
+    /// Whether enough sites hold a backup of everything up to a revision.
+    pub fn backed_up(&self, revision: crate::id::Revision) -> bool {
+        self.backup.holds(self.sites.len(), revision)
+    }
 }
 
 fn condition(kind: ConditionType, good: bool, reason: &str, message: String) -> Condition {

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::federation::distance::Worst;
 use crate::federation::spec::Spec;
+use crate::id::SiteName;
 
 /// If the round-trip time between two voters is longer, elections take too long: such a site may only have learners.
 pub const MAX_VOTER_RTT_MS: u32 = 400;
@@ -103,6 +103,17 @@ pub fn timers(spec: &Spec, measured: Option<Timing>) -> (u32, u32) {
 /// Whether a measured value has any effect.
 pub fn is_auto(spec: &Spec) -> bool {
     spec.etcd.as_ref().is_none_or(|etcd| etcd.heartbeat_ms.is_none() || etcd.election_ms.is_none())
+}
+
+/// The largest distance between some sites.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Worst {
+    /// The largest known round-trip time between two of the sites, microseconds; zero for one site.
+    pub rtt_us: u32,
+    /// The same without the part that pauses of machines explain.
+    pub likely_us: u32,
+    /// A pair that was not measured.
+    pub unknown: Option<(SiteName, SiteName)>,
 }
 
 /// The timing for a measured distance. The effective timing stays while it suits, since every change restarts all

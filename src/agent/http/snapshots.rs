@@ -62,7 +62,7 @@ fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
 fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
     let full =
         || snapshot.view.as_ref().and_then(backup::newest).is_some_and(|copies| copies.full >= revision);
-    backup::holds(&snapshot.status, revision) && (how == Work::Changes || full())
+    snapshot.status.backed_up(revision) && (how == Work::Changes || full())
 }
 
 /// Answers a path with its query: an HTTP status and JSON.

@@ -12,7 +12,6 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::Kubernetes;
 use quorate_api::crd::{self, ConditionEntry, EtcdSnapshot, EtcdSnapshotStatus};
-use quorate_core::backup;
 use quorate_core::id::{FederationKey, ObjectName, Revision};
 use quorate_link::drain::Drain;
 use serde_json::json;
@@ -99,7 +98,7 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
         }
         let snapshot = registry.snapshot(&key);
         let status = snapshot.as_ref().map(|snapshot| &snapshot.status);
-        let held = status.filter(|status| revision.is_some_and(|wanted| backup::holds(status, wanted)));
+        let held = status.filter(|status| revision.is_some_and(|wanted| status.backed_up(wanted)));
         let next = answered(&key, revision, held.map(|status| status.backup.sites.clone()));
         if told.as_ref() != Some(&next) {
             match write(&api, &object, &next).await {

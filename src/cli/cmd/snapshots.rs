@@ -121,7 +121,7 @@ async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<St
         (Clock::start(), Spinner::start(&format!("{name}: backing up to revision {wanted}")));
     loop {
         let now = client.one(&status.namespace, &status.name).await?.unwrap_or_else(|| status.clone());
-        if backup::holds(&now, wanted) {
+        if now.backed_up(wanted) {
             return Ok(now);
         }
         if clock.elapsed() > timeout {

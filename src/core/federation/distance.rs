@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::federation::observed::SiteObservation;
 use crate::id::{MemberId, SiteName};
+use crate::timing::Worst;
 
 /// Older samples do not count (docs/concepts/distance.md).
 const WINDOW_MS: u64 = 60_000;
@@ -79,17 +80,6 @@ fn percentile(samples: impl Iterator<Item = u32>) -> Option<u32> {
     let n = sorted.len();
     let left_out = if n < 20 { n / 4 } else { (n / 100).max(1) };
     sorted.get(n.checked_sub(1 + left_out)?).copied()
-}
-
-/// The largest distance between some sites.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Worst {
-    /// The largest known round-trip time between two of the sites, microseconds; zero for one site.
-    pub rtt_us: u32,
-    /// The same without the part that pauses of machines explain.
-    pub likely_us: u32,
-    /// A pair that was not measured.
-    pub unknown: Option<(SiteName, SiteName)>,
 }
 
 /// Finds the worst pair among some sites.

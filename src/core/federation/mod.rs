@@ -1,6 +1,8 @@
 //! The desired state, the observation of each agent, and the merge of both.
 
+pub mod ballot;
 mod commits;
+pub mod copies;
 pub mod distance;
 pub mod flags;
 pub mod layout;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::backup::Copies;
+use crate::federation::copies::Copies;
 use crate::federation::member::{EtcdOptions, IncarnationState, Left, Mark, Process};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ballot::Ballot;
+use crate::federation::ballot::Ballot;
 use crate::federation::member::Incarnation;
 use crate::federation::observed::{MemberList, RecordSummary, Seeded};
 use crate::federation::spec::{Override, Spec};
