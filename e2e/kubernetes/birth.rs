@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_agent::births;
 use quorate_link::clock::Clock;
@@ -16,8 +16,8 @@ use crate::{Case, Measured};
 
 /// How long an etcd may take from the manifest to its last voter.
 const BORN: Duration = Duration::from_mins(3);
-/// How long twenty may take.
-const ALL_BORN: Duration = Duration::from_mins(10);
+/// How long twenty may take: their sixty etcds keep two cores busy, and the last pods start slowly.
+const ALL_BORN: Duration = Duration::from_mins(15);
 const MANY: usize = 20;
 /// How much later than a bootstrap begins its status may appear, s.
 const STATUS_DELAY: u64 = 20;
@@ -106,7 +106,9 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         }
         // A federation that once had all members counts as bootstrapped; and a slow bootstrap lets another one begin.
         let (mut most, mut born, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
-        until("twenty federations", ALL_BORN, async || {
+        let all_born = until("twenty federations", ALL_BORN, async || {
+            // Each list takes processor time from sixty etcds.
+            tokio::time::sleep(Duration::from_secs(3)).await;
             let all = clusters[0].kubectl(&["get", "federatedetcds", "-n", NAMESPACE, "-o", "json"]).await?;
             let all: Value = serde_json::from_str(&all)?;
             let objects = all["items"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -127,11 +129,14 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             most = most.max(underway);
             Ok((there == MANY).then_some(()))
         })
-        .await?;
+        .await;
         // The status of the last bootstrap may appear later than that of the next one.
         let few = most <= births::AT_ONCE + 1;
         // All of them would slow down every later case.
-        mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        let deleted =
+            mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        all_born.with_context(|| format!("bootstrapped: {born:?}"))?;
+        deleted?;
         ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())
     }
