@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use quorate_agent::births;
+use quorate_core::controller::births;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_api::config::SiteConfig;
+use quorate_core::controller::births::Births;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
@@ -15,7 +16,6 @@ use tokio::sync::Semaphore;
 
 use crate::backup::Backups;
 use crate::backup::vault::Vault;
-use crate::births::Births;
 use crate::etcd::{Abroad, EtcdPorts, Listens};
 use crate::federation::{Federation, Handle, Names, Settings};
 use crate::metrics::Metrics;
@@ -78,7 +78,6 @@ impl<T: Runtime, R: Records> World for Real<T, R> {
     type Peers = FederationPeers;
     type Records = R;
     type Clock = SiteClock;
-    type Rng = ThreadRng;
 }
 
 impl Site {
@@ -111,7 +110,6 @@ impl Site {
             peers: Arc::new(FederationPeers::new(Arc::clone(mesh), federation.clone())),
             records: Arc::new(records),
             clock: Arc::new(SiteClock(*clock)),
-            rng: Arc::new(ThreadRng),
         };
         let names = Names { site: config.site.clone(), federation: federation.clone() };
         let after = config.placement_after.as_millis();
@@ -119,6 +117,7 @@ impl Site {
             placement_after_ms: u64::try_from(after).unwrap_or(u64::MAX),
             births: births.clone(),
             vault: Some(vault.clone()),
+            ids: Box::new(uuid),
         };
         let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.as_ref().clone());
         let (task, handle) = Federation::open(names.clone(), settings, ports, Arc::clone(metrics)).await;
@@ -143,12 +142,7 @@ impl ports::Clock for SiteClock {
     }
 }
 
-/// Random values from the operating system's seeded generator.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ThreadRng;
-
-impl ports::Rng for ThreadRng {
-    fn uuid(&self) -> u128 {
-        uuid::Builder::from_random_bytes(rand::random()).into_uuid().as_u128()
-    }
+/// A random UUID from the operating system's seeded generator.
+pub(crate) fn uuid() -> u128 {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().as_u128()
 }

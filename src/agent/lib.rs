@@ -3,9 +3,7 @@
 //! [`run`] wires everything together. All decisions are made in `quorate-core`; this crate does the IO.
 
 pub mod backup;
-pub mod births;
 pub mod etcd;
-pub mod events;
 pub mod federation;
 pub mod host;
 pub mod http;
@@ -17,7 +15,6 @@ pub mod ports;
 pub mod process;
 pub mod registry;
 mod run;
-pub mod status;
 pub mod store;
 pub mod supervisors;
 

@@ -9,47 +9,17 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use quorate_core::adopt::{CertificateKind, CertificateRequest};
-use quorate_core::ballot::Ballot;
+pub use quorate_core::controller::{
+    DataHash, Loaded, Others, Parting, Publication, Sender, Serving, Supervised, Target,
+};
+use quorate_core::controller::{Failure, Question, Reply};
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::distance::Distance;
 use quorate_core::federation::member::{Grant, Mark, MemberReport, OutsideMark};
-use quorate_core::federation::observed::{
-    Alarm, MemberEndpoint, MemberList, Placed, RecordSummary, Sample, SiteObservation, Status,
-};
-use quorate_core::federation::spec::Spec;
-use quorate_core::id::{
-    ClusterId, Digest, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot,
-    Term, Uid,
-};
+use quorate_core::federation::observed::{Alarm, MemberEndpoint, MemberList, Placed, Sample, Status};
+use quorate_core::id::{Epoch, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Term, Uid};
 use quorate_core::intent::record::Record;
-use quorate_core::intent::retirement::Retired;
-use quorate_core::intent::{Intent, Resolution};
-use quorate_core::membership::disruption::{DrainGrant, DrainRequest};
 use quorate_core::reason::Reason;
-
-/// A member whose peer port is probed from here.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// The federation; the probe certificate carries its name.
-    pub uid: Uid,
-    /// The site that hosts it; the port's certificate must be signed by a CA of that site.
-    pub site: SiteName,
-    /// The member.
-    pub member: MemberId,
-    /// Its address.
-    pub peer_url: PeerUrl,
-    /// The cluster that must answer.
-    pub cluster: ClusterId,
-}
-
-/// A hash of all data at one revision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DataHash {
-    /// The hash.
-    pub hash: u32,
-    /// The compacted revision at that time; only hashes with the same one are comparable.
-    pub compacted: Revision,
-}
 
 /// The etcds of one federation: local members through their client port, all members through their peer port.
 pub trait Etcd: Send + Sync + 'static {
@@ -103,15 +73,6 @@ pub struct Version {
     pub samples: u64,
 }
 
-/// The parameters of a supervisor.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Supervised {
-    /// The federation.
-    pub uid: Uid,
-    /// The slot.
-    pub slot: Slot,
-}
-
 /// A certificate that the peer CA of an external etcd has to sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
@@ -152,8 +113,6 @@ pub trait Runtime: Send + Sync + 'static {
     /// Allocates an address for each of these slots that has none. It is durable when this returns, and never changes
     /// while a member uses it.
     fn place(&self, slots: &[Slot]) -> impl Future<Output = Result<(), Fault>> + Send;
-    /// The peer URL of a local slot; none until its address is allocated.
-    fn peer_url(&self, slot: &Slot) -> Option<PeerUrl>;
     /// Creates certificates and starts a supervisor, or adopts the running one. Idempotent.
     fn supervise(&self, wanted: &Supervised) -> impl Future<Output = Result<(), Fault>> + Send;
     /// The addresses of a slot's member; none until they are allocated.
@@ -237,71 +196,19 @@ pub type Variables = Vec<(OsString, OsString)>;
 
 /// The agents of the other sites, for one federation.
 pub trait Peers: Send + Sync + 'static {
-    /// Whether the configuration contains the agent of this site.
-    fn has(&self, site: &SiteName) -> bool;
-    /// Requests the summary of a record.
-    fn record(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<RecordSummary>> + Send;
-    /// Requests a whole record, to rebuild a lost one.
-    fn whole_record(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<Record>> + Send;
-    /// Requests the spec with this digest; a site has that of its CR and the effective one.
-    fn spec(
+    /// Asks the agent of a site; the reply is of the kind of the question.
+    fn ask(
         &self,
         site: &SiteName,
         from: Sender,
-        digest: Digest,
-    ) -> impl Future<Output = Option<Spec>> + Send;
-    /// Requests a vote; returns the summary of the record that now contains it.
-    fn vote(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        ballot: &Arc<Ballot>,
-    ) -> impl Future<Output = Result<RecordSummary, Reason>> + Send;
-    /// Requests an acknowledgement; it contains the agent's `sent_by_me`.
-    fn propose(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        intent: &Arc<Intent>,
-    ) -> impl Future<Output = Result<bool, Reason>> + Send;
-    /// Reports the result of an intent; returns whether the peer has recorded it.
-    fn resolve(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        resolution: &Arc<Resolution>,
-    ) -> impl Future<Output = bool> + Send;
-    /// Asks an agent of the mesh whether it has a record of a federation of this name; none if it does not answer.
-    fn name_taken(&self, site: &SiteName, from: Sender) -> impl Future<Output = Option<bool>> + Send;
+        question: &Question,
+    ) -> impl Future<Output = Result<Reply, Reason>> + Send;
     /// All other agents of the mesh, including those that do not participate in this federation.
     fn mesh(&self) -> Vec<SiteName>;
-    /// Asks the executor's agent for the token to restart a local voter.
-    fn drain(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        request: DrainRequest,
-    ) -> impl Future<Output = Result<DrainGrant, Reason>> + Send;
-    /// Asks the site that declares an external etcd for a certificate of its CA; none = not yet.
-    fn certify(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        request: &CertificateRequest,
-    ) -> impl Future<Output = Result<Option<String>, Reason>> + Send;
     /// Publishes the local observation to the agents of some sites. Does not block.
     fn publish(&self, publication: Publication);
     /// The round-trip time to the agent of a site over the last minute; none without enough recent samples.
     fn round_trip(&self, site: &SiteName) -> Option<Distance>;
-}
-
-/// Identifies the federation for which an agent sends.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sender {
-    /// The uid, once bound.
-    pub uid: Option<Uid>,
-    /// The epoch.
-    pub epoch: Epoch,
 }
 
 /// The bytes of a file, as a stream.
@@ -318,75 +225,6 @@ pub enum Interrupted {
     Fault(#[from] Fault),
 }
 
-/// What the runtime has to know about the members of other sites. Unknown values leave the previous ones in force.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Others {
-    /// The addresses that the sites publish for their own members.
-    pub endpoints: Vec<MemberEndpoint>,
-    /// All slots of the federation that have a member or should have one.
-    pub slots: Option<Vec<Slot>>,
-    /// The slots of alive voters.
-    pub alive: Option<Vec<Slot>>,
-    /// The local slots whose members are about to be removed while others serve: clients must leave them first.
-    pub leaves: Vec<Slot>,
-}
-
-/// The addresses of a slot's member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Serving {
-    /// The peer URL that it is listed with.
-    pub peer_url: PeerUrl,
-    /// Further peer URLs.
-    pub also: Vec<PeerUrl>,
-    /// The one of them that the configuration asks for.
-    pub moves_to: Option<PeerUrl>,
-    /// The ports on which its etcd listens for peers; none = only the port of the slot.
-    pub ports: Vec<u16>,
-    /// The sites whose peer roots are available to its etcd, in order.
-    pub trusts: Vec<SiteName>,
-}
-
-/// The local observation, for other agents.
-#[derive(Debug, Clone)]
-pub struct Publication {
-    /// The federation.
-    pub federation: FederationKey,
-    /// The uid and epoch that it belongs to.
-    pub from: Sender,
-    /// The observation.
-    pub observation: Arc<SiteObservation>,
-    /// Local clock at which it was true, ms.
-    pub true_at: u64,
-    /// The sites that receive it.
-    pub sites: Vec<SiteName>,
-    /// Increases with each new observation, so that the receiver can order them.
-    pub version: u64,
-    /// Former participants, which are notified of their removal.
-    pub partings: Vec<Parting>,
-}
-
-/// A site that was removed from the spec, and the notice for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parting {
-    /// The site.
-    pub site: SiteName,
-    /// The notice.
-    pub retired: Retired,
-}
-
-/// The result of loading the record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Loaded {
-    /// A record.
-    Found(Box<Record>, u64),
-    /// There is no record, and no member volume of this federation.
-    Fresh,
-    /// There is no record, although there are member volumes.
-    Missing,
-    /// The record cannot be read; the text contains the cause.
-    Unreadable(String),
-}
-
 /// The durable record of one federation, and the high-water marks outside the member volumes.
 pub trait Records: Send + Sync + 'static {
     /// Reads the record with its version.
@@ -394,8 +232,8 @@ pub trait Records: Send + Sync + 'static {
     /// Replaces the record if it still has the version; returns the new version once the record is durable.
     fn store(&self, record: &Record, version: u64) -> impl Future<Output = Result<u64, Fault>> + Send;
     /// Whether the record that this agent knows was deleted by another client.
-    fn gone(&self) -> impl Future<Output = bool> + Send {
-        std::future::ready(false)
+    fn gone(&self) -> bool {
+        false
     }
     /// Writes a deleted record again: `Found`. `Missing` if another agent may have written a newer one. With `forgets`
     /// nothing is written if there is no volume either: `Fresh`.
@@ -417,12 +255,6 @@ pub trait Clock: Send + Sync + 'static {
     fn unix_s(&self) -> u64 {
         quorate_link::clock::Clock::unix_seconds()
     }
-}
-
-/// Randomness.
-pub trait Rng: Send + Sync + 'static {
-    /// A random UUID.
-    fn uuid(&self) -> u128;
 }
 
 /// Why an adapter failed; the loop retries.
@@ -451,6 +283,12 @@ impl Fault {
     }
 }
 
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self { text: fault.text, trouble: fault.trouble }
+    }
+}
+
 /// One set of adapters.
 pub trait World: Send + Sync + 'static {
     /// See [`Etcd`].
@@ -465,8 +303,6 @@ pub trait World: Send + Sync + 'static {
     type Records: Records;
     /// See [`Clock`].
     type Clock: Clock;
-    /// See [`Rng`].
-    type Rng: Rng;
 }
 
 /// The adapters of one federation.
@@ -484,8 +320,6 @@ pub struct Ports<W: World> {
     pub records: Arc<W::Records>,
     /// Time.
     pub clock: Arc<W::Clock>,
-    /// Randomness.
-    pub rng: Arc<W::Rng>,
 }
 
 impl<W: World> Clone for Ports<W> {
@@ -497,7 +331,6 @@ impl<W: World> Clone for Ports<W> {
             peers: Arc::clone(&self.peers),
             records: Arc::clone(&self.records),
             clock: Arc::clone(&self.clock),
-            rng: Arc::clone(&self.rng),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
+use quorate_core::controller::births::Births;
 use quorate_core::id::BootId;
 use quorate_link::clock::{self, Clock};
 use quorate_link::drain::Drain;
@@ -21,15 +22,14 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use crate::backup::keeper::Keeper;
-use crate::births::Births;
 use crate::etcd::RESTING;
-use crate::host::{Host, Site, ThreadRng};
+use crate::host::{self, Host, Site};
 use crate::http;
 use crate::kubernetes::Active;
 use crate::manifests::Folder;
 use crate::metrics::Metrics;
 use crate::peers::{self, Mesh};
-use crate::ports::{Fault, Rng as _};
+use crate::ports::Fault;
 use crate::process::{Addresses, ProcessHost};
 use crate::registry::Registry;
 use crate::store::{self, Fixed, StateFolder};
@@ -249,7 +249,7 @@ fn mesh(
         mesh: config.mesh.clone(),
         peers: others.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect(),
         from,
-        boot: BootId(ThreadRng.uuid()),
+        boot: BootId(host::uuid()),
         tls: tls.clone(),
         pki: pki.clone(),
         memory: config.state_dir.join("peers.json"),

@@ -1,6 +1,6 @@
 //! The decisions of quorate: pure, without IO, clock, randomness or async.
 //!
-//! [`federation`] holds specs and observations, [`membership`] decides which step is permitted next, [`ballot`],
+//! [`controller`] is the state machine of an agent, and uses all the rest. [`federation`] holds specs and observations, [`membership`] decides which step is permitted next, [`ballot`],
 //! [`intent`] and [`executor`] implement the agreement between agents, [`recovery`] restores a lost etcd cluster,
 //! [`adopt`] adopts an external one, [`identity`] decides whether etcd may start on a data directory, [`joiner`]
 //! whether a new member is restarted once, [`node`] what a site does for its local members, [`backup`] when a backup is
@@ -13,6 +13,7 @@ pub mod ballot;
 pub mod compaction;
 pub mod comparison;
 pub mod condition;
+pub mod controller;
 pub mod deletion;
 pub mod doctor;
 pub mod executor;

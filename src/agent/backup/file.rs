@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::vault::{Chain, Unlisted};
 use super::{Backups, Duty, fault};
-use crate::host::ThreadRng;
-use crate::ports::{Etcd as _, Interrupted, Rng as _, Runtime};
+use crate::host;
+use crate::ports::{Etcd as _, Interrupted, Runtime};
 
 /// etcd is asked for a hash once per this many files.
 const HASH_EACH: usize = 10;
@@ -30,7 +30,7 @@ impl<R: Runtime> Backups<R> {
     ) -> Result<Option<(Entry, Unlisted)>, Interrupted> {
         let mut parts = self.runtime.segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
-        let (id, federation) = (Uuid::from_u128(ThreadRng.uuid()).to_string(), duty.uid.to_string());
+        let (id, federation) = (Uuid::from_u128(host::uuid()).to_string(), duty.uid.to_string());
         let store = self.vault.store()?;
         let mut incoming = Incoming::begin(&store, &federation, &id).await.map_err(|error| fault(&error))?;
         incoming.write(&first).await.map_err(|error| fault(&error))?;

@@ -50,7 +50,7 @@ impl<R: Runtime> Backups<R> {
             if let (Some(chain), Some(since)) = (&chain, safe) {
                 self.vault.cover(&chain.id, since).await;
             }
-            let wanted = snapshot.view.as_ref().map(backup::wanted).unwrap_or_default();
+            let wanted = snapshot.view.as_deref().map(backup::wanted).unwrap_or_default();
             let (full, last) = chain.as_ref().map(|chain| (chain.full, chain.last)).unwrap_or_default();
             let past = Past {
                 full_s: chain.as_ref().filter(|_| !broken).map(|chain| chain.made_s),

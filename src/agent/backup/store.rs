@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::{Backups, Duty, fault};
-use crate::host::ThreadRng;
-use crate::ports::{Fault, Rng as _, Runtime, Variables};
+use crate::host;
+use crate::ports::{Fault, Runtime, Variables};
 
 /// Bytes that are read from a local file at once.
 const PART: u64 = 1 << 20;
@@ -44,7 +44,7 @@ impl Stock {
             opened.map_err(|error| fault(&error.into()))
         };
         let mut store = open(url)?;
-        let probe = format!("{}/probe/{}", folder(federation), Uuid::from_u128(ThreadRng.uuid()));
+        let probe = format!("{}/probe/{}", folder(federation), Uuid::from_u128(host::uuid()));
         let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
         if !excludes {
             // During a leader change two sites may write; an overwritten entry would break the whole backup set.

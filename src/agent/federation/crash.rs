@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use quorate_core::controller::Moment;
 use quorate_core::executor::Effect;
 use rustix::process::{Signal, getpid, kill_process};
 
@@ -21,8 +22,13 @@ pub(crate) fn arm(state_dir: &Path) {
     FILE.get_or_init(|| state_dir.join("crash-point"));
 }
 
-/// The name of an effect in the file.
-pub(super) const fn name(effect: &Effect) -> &'static str {
+/// The name of a moment in the file.
+fn name(moment: &Moment) -> &'static str {
+    let effect = match moment {
+        Moment::Before(effect) => effect.as_ref(),
+        Moment::ProposeOwn => return "ProposeOwn",
+        Moment::TellOwn => return "TellOwn",
+    };
     match effect {
         Effect::ProveRole => "ProveRole",
         Effect::Collect(_) => "Collect",
@@ -37,10 +43,10 @@ pub(super) const fn name(effect: &Effect) -> &'static str {
 }
 
 /// Kills the agent if the file names this moment.
-pub(super) fn reached(step: &str, number: u32, moment: &str) {
+pub(super) fn reached(step: &str, number: u32, moment: &Moment) {
     let Some(file) = FILE.get() else { return };
     let Ok(wanted) = std::fs::read_to_string(file) else { return };
-    let now = format!("{step} {number} {moment}");
+    let now = format!("{step} {number} {}", name(moment));
     if !wanted.lines().any(|line| line.trim() == now) {
         return;
     }

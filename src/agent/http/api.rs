@@ -93,7 +93,7 @@ async fn view(State(registry): State<Arc<Registry>>, Path(path): Path<(String, S
     about(&registry, &path, |key, snapshot| {
         let Snapshot { status, view, wish, effective, own, events: _, missing: _, gone: _ } =
             snapshot.clone();
-        let (own_digest, own) = own.unzip();
+        let (view, (own_digest, own)) = (view.map(Arc::unwrap_or_clone), own.unzip());
         let file = registry.file(key);
         axum::Json(FederationReport { status, view, wish, effective, own_digest, own, file }).into_response()
     })

@@ -61,7 +61,7 @@ fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
 /// Whether enough sites hold a backup of the requested kind up to a revision.
 fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
     let full =
-        || snapshot.view.as_ref().and_then(backup::newest).is_some_and(|copies| copies.full >= revision);
+        || snapshot.view.as_deref().and_then(backup::newest).is_some_and(|copies| copies.full >= revision);
     snapshot.status.backed_up(revision) && (how == Work::Changes || full())
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn answer(federation: Handle, asked: String) -> (u16, Vec<u8>) 
         }
     }
     let snapshot = federation.snapshot();
-    let Some(copies) = snapshot.view.as_ref().and_then(backup::newest) else {
+    let Some(copies) = snapshot.view.as_deref().and_then(backup::newest) else {
         return problem(404, &trouble(&snapshot));
     };
     let is_final = query.split('&').any(|part| part == "final=true");

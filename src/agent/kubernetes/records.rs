@@ -275,8 +275,9 @@ impl Records for SecretRecords {
         }
     }
 
-    async fn gone(&self) -> bool {
-        self.is_gone(&*self.state.lock().await)
+    /// The lock is held only by a write, which notices it itself.
+    fn gone(&self) -> bool {
+        self.state.try_lock().is_ok_and(|state| self.is_gone(&state))
     }
 
     async fn restore(&self, record: &Record, forgets: bool) -> Result<Loaded, Fault> {

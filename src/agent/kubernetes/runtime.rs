@@ -503,12 +503,8 @@ impl Runtime for KubernetesRuntime {
         Ok(())
     }
 
-    fn peer_url(&self, slot: &Slot) -> Option<PeerUrl> {
-        self.shared.address(slot).ok().map(|_| self.shared.peer_url(slot))
-    }
-
     fn serving(&self, slot: &Slot) -> Option<Serving> {
-        let peer_url = self.peer_url(slot)?;
+        let peer_url = self.shared.address(slot).ok().map(|_| self.shared.peer_url(slot))?;
         let trusts = lock(&self.shared.trusts).clone();
         Some(Serving { peer_url, also: Vec::new(), moves_to: None, ports: Vec::new(), trusts })
     }

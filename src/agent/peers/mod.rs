@@ -22,15 +22,9 @@ use quorate_api::config::Cidr;
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, Envelope};
-use quorate_core::adopt::CertificateRequest;
-use quorate_core::ballot::Ballot;
 use quorate_core::federation::distance::{Distance, Window};
-use quorate_core::federation::observed::{RecordSummary, SiteObservation};
-use quorate_core::federation::spec::Spec;
-use quorate_core::id::{BootId, Digest, FederationKey, SiteName};
-use quorate_core::intent::record::Record;
-use quorate_core::intent::{Intent, Resolution};
-use quorate_core::membership::disruption::{DrainGrant, DrainRequest};
+use quorate_core::federation::observed::SiteObservation;
+use quorate_core::id::{BootId, FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_core::report::PeerReport;
 use quorate_link::clock::Clock;
@@ -45,7 +39,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 
-use crate::federation::{Handle, Message};
+use crate::federation::{Handle, Message, Question, Reply};
 use crate::metrics::Metrics;
 use crate::ports::{Parting, Peers, Publication, Sender};
 pub use copies::Offer;
@@ -363,7 +357,7 @@ impl FederationPeers {
         Self { mesh, key }
     }
 
-    async fn ask<Q: Serialize, R: DeserializeOwned>(
+    async fn request<Q: Serialize, R: DeserializeOwned>(
         &self,
         (site, from): (&SiteName, Sender),
         rpc: Rpc,
@@ -407,78 +401,50 @@ impl FederationPeers {
 }
 
 impl Peers for FederationPeers {
-    fn has(&self, site: &SiteName) -> bool {
-        self.mesh.channels.contains_key(site)
-    }
-
-    async fn record(&self, site: &SiteName, from: Sender) -> Option<RecordSummary> {
-        let question = (format::RECORD_SUMMARY, &());
-        let answer = self.ask((site, from), Rpc::Record, question, format::RECORD_SUMMARY).await;
-        answer.map_err(|error| self.lost(site, &error)).ok()
-    }
-
-    async fn whole_record(&self, site: &SiteName, from: Sender) -> Option<Record> {
-        let answer = self.ask((site, from), Rpc::Record, (format::RECORD, &()), format::RECORD).await;
-        answer.map_err(|error| self.lost(site, &error)).ok().flatten()
-    }
-
-    async fn spec(&self, site: &SiteName, from: Sender, digest: Digest) -> Option<Spec> {
-        let answer = self.ask((site, from), Rpc::Record, (format::SPEC, &digest), format::SPEC).await;
-        answer.map_err(|error| self.lost(site, &error)).ok().flatten()
-    }
-
-    async fn vote(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        ballot: &Arc<Ballot>,
-    ) -> Result<RecordSummary, Reason> {
-        let question = (format::BALLOT, ballot.as_ref());
-        let answer = self.ask((site, from), Rpc::Vote, question, format::VOTE_REPLY).await;
-        answer.unwrap_or_else(|error: String| Err(self.lost(site, &error)))
-    }
-
-    async fn propose(&self, site: &SiteName, from: Sender, intent: &Arc<Intent>) -> Result<bool, Reason> {
-        let question = (format::INTENT, intent.as_ref());
-        let answer = self.ask((site, from), Rpc::Propose, question, format::ACK).await;
-        answer.unwrap_or_else(|error: String| Err(self.lost(site, &error)))
-    }
-
-    async fn resolve(&self, site: &SiteName, from: Sender, resolution: &Arc<Resolution>) -> bool {
-        let question = (format::RESOLUTION, resolution.as_ref());
-        let answer = self.ask((site, from), Rpc::Resolve, question, format::ACK).await;
-        let taken: Result<bool, Reason> = answer.unwrap_or_else(|error: String| Err(self.lost(site, &error)));
-        taken.unwrap_or(false)
-    }
-
-    async fn name_taken(&self, site: &SiteName, from: Sender) -> Option<bool> {
-        let answer = self.ask((site, from), Rpc::Record, (format::NAME, &()), format::NAME).await;
-        answer.map_err(|error| self.lost(site, &error)).ok()
+    async fn ask(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, Reason> {
+        let to = (site, from);
+        let reply = match question {
+            Question::Record => {
+                let summary = format::RECORD_SUMMARY;
+                self.request(to, Rpc::Record, (summary, &()), summary).await.map(Reply::Record)
+            }
+            Question::WholeRecord => self
+                .request(to, Rpc::Record, (format::RECORD, &()), format::RECORD)
+                .await
+                .map(Reply::WholeRecord),
+            Question::NameTaken => {
+                self.request(to, Rpc::Record, (format::NAME, &()), format::NAME).await.map(Reply::NameTaken)
+            }
+            Question::Spec(digest) => {
+                self.request(to, Rpc::Record, (format::SPEC, digest), format::SPEC).await.map(Reply::Spec)
+            }
+            Question::Vote(ballot) => self
+                .request(to, Rpc::Vote, (format::BALLOT, ballot), format::VOTE_REPLY)
+                .await
+                .map(Reply::Vote),
+            Question::Propose(intent) => {
+                self.request(to, Rpc::Propose, (format::INTENT, intent), format::ACK).await.map(Reply::Ack)
+            }
+            Question::Resolve(resolution) => {
+                let taken =
+                    self.request(to, Rpc::Resolve, (format::RESOLUTION, resolution), format::ACK).await;
+                taken.map(|taken: Result<bool, Reason>| Reply::Resolved(taken == Ok(true)))
+            }
+            Question::Drain(request) => self
+                .request(to, Rpc::Drain, (format::DRAIN, request), format::DRAIN_REPLY)
+                .await
+                .map(Reply::Drain),
+            Question::Certify(request) => {
+                let question = (format::CERTIFICATE_REQUEST, request);
+                self.request(to, Rpc::Certify, question, format::CERTIFICATE).await.map(Reply::Certified)
+            }
+            Question::Vault => Err("only the local agent is asked for its backup store".to_owned()),
+        };
+        reply.map_err(|error| self.lost(site, &error))
     }
 
     fn mesh(&self) -> Vec<SiteName> {
         self.mesh.peers().cloned().collect()
-    }
-
-    async fn drain(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        request: DrainRequest,
-    ) -> Result<DrainGrant, Reason> {
-        let answer = self.ask((site, from), Rpc::Drain, (format::DRAIN, &request), format::DRAIN_REPLY).await;
-        answer.unwrap_or_else(|error: String| Err(self.lost(site, &error)))
-    }
-
-    async fn certify(
-        &self,
-        site: &SiteName,
-        from: Sender,
-        request: &CertificateRequest,
-    ) -> Result<Option<String>, Reason> {
-        let question = (format::CERTIFICATE_REQUEST, request);
-        let answer = self.ask((site, from), Rpc::Certify, question, format::CERTIFICATE).await;
-        answer.unwrap_or_else(|error: String| Err(self.lost(site, &error)))
     }
 
     fn publish(&self, publication: Publication) {

@@ -25,7 +25,7 @@ use super::envelope::{self, Refusal};
 use super::{Mesh, Offer, TOLD_MAX, Told, copies, lock, parting};
 use crate::backup::keeper::Keeper;
 use crate::backup::vault::Vault;
-use crate::federation::{Message, Question, Reply};
+use crate::federation::{Handle, Message, Question, Reply};
 use crate::ports::Sender;
 
 /// Larger messages are refused before they are read (docs/design/networking.md).
@@ -90,9 +90,22 @@ impl Service {
         &self,
         request: Request<Document>,
         question: impl FnOnce(&str, &[u8]) -> Result<Question, document::DocumentError>,
-    ) -> Result<(FederationKey, Reply), Status> {
+    ) -> Result<Response<Document>, Status> {
         let (site, key, _, question) = self.read(request, question)?;
-        Ok((key.clone(), self.answer(&site, &key, question).await?))
+        match self.answer(&site, &key, question).await? {
+            Reply::Record(summary) => self.document(&key, format::RECORD_SUMMARY, &summary),
+            Reply::WholeRecord(record) => self.document(&key, format::RECORD, &record),
+            Reply::NameTaken(taken) => self.document(&key, format::NAME, &taken),
+            Reply::Spec(spec) => self.document(&key, format::SPEC, &spec),
+            Reply::Vote(vote) => self.document(&key, format::VOTE_REPLY, &vote),
+            Reply::Ack(ack) => self.document(&key, format::ACK, &ack),
+            Reply::Resolved(taken) => self.document(&key, format::ACK, &Ok::<bool, Reason>(taken)),
+            Reply::Drain(answer) => self.document(&key, format::DRAIN_REPLY, &answer),
+            Reply::Certified(chain) => self.document(&key, format::CERTIFICATE, &chain),
+            Reply::NotAMember | Reply::Vault(_) => {
+                Err(Status::internal("the federation answered something else"))
+            }
+        }
     }
 
     async fn answer(
@@ -124,9 +137,10 @@ impl Service {
         if let (Some(keeper), Some(uid)) = (&self.keeper, from.uid) {
             return Ok((keeper.vault(key, uid).await, uid, from.epoch));
         }
-        match self.answer(site, key, Question::Vault).await? {
-            Reply::Vault(vault) => vault.ok_or_else(|| Status::unimplemented("this site keeps no backups")),
-            _ => Err(unexpected()),
+        let reply = self.answer(site, key, Question::Vault).await?;
+        match (self.mesh.handle(key).as_ref().and_then(Handle::vault), reply) {
+            (Some(vault), Reply::Vault(Some((uid, epoch)))) => Ok((vault.clone(), uid, epoch)),
+            _ => Err(Status::unimplemented("this site keeps no backups")),
         }
     }
 
@@ -140,10 +154,6 @@ impl Service {
         let envelope = Some(self.mesh.envelope(Some(key), Sender::default()));
         Ok(Response::new(Document { envelope, format: format.to_owned(), body }))
     }
-}
-
-fn unexpected() -> Status {
-    Status::internal("the federation answered something else")
 }
 
 #[tonic::async_trait]
@@ -203,10 +213,7 @@ impl Peer for Service {
         let read = |given: &str, body: &[u8]| {
             document::decode(format::BALLOT, given, body).map(|ballot| Question::Vote(Arc::new(ballot)))
         };
-        match self.ask(request, read).await? {
-            (key, Reply::Vote(vote)) => self.document(&key, format::VOTE_REPLY, vote.as_ref()),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 
     async fn record(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
@@ -216,23 +223,14 @@ impl Peer for Service {
             format::SPEC => document::decode(format::SPEC, given, body).map(Question::Spec),
             _ => Ok(Question::Record),
         };
-        match self.ask(request, read).await? {
-            (key, Reply::NameTaken(taken)) => self.document(&key, format::NAME, &taken),
-            (key, Reply::Spec(spec)) => self.document(&key, format::SPEC, &spec),
-            (key, Reply::Record(summary)) => self.document(&key, format::RECORD_SUMMARY, summary.as_ref()),
-            (key, Reply::WholeRecord(record)) => self.document(&key, format::RECORD, &record),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 
     async fn propose(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
         let read = |given: &str, body: &[u8]| {
             document::decode(format::INTENT, given, body).map(|intent| Question::Propose(Arc::new(intent)))
         };
-        match self.ask(request, read).await? {
-            (key, Reply::Ack(ack)) => self.document(&key, format::ACK, &ack),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 
     async fn resolve(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
@@ -240,10 +238,7 @@ impl Peer for Service {
             document::decode(format::RESOLUTION, given, body)
                 .map(|ending| Question::Resolve(Arc::new(ending)))
         };
-        match self.ask(request, read).await? {
-            (key, Reply::Resolved(taken)) => self.document(&key, format::ACK, &Ok::<bool, Reason>(taken)),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 
     async fn certify(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
@@ -251,10 +246,7 @@ impl Peer for Service {
             document::decode(format::CERTIFICATE_REQUEST, given, body)
                 .map(|request| Question::Certify(Box::new(request)))
         };
-        match self.ask(request, read).await? {
-            (key, Reply::Certified(chain)) => self.document(&key, format::CERTIFICATE, &chain),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachReply>, Status> {
@@ -290,10 +282,7 @@ impl Peer for Service {
     async fn drain(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
         let read =
             |given: &str, body: &[u8]| document::decode(format::DRAIN, given, body).map(Question::Drain);
-        match self.ask(request, read).await? {
-            (key, Reply::Drain(answer)) => self.document(&key, format::DRAIN_REPLY, &answer),
-            _ => Err(unexpected()),
-        }
+        self.ask(request, read).await
     }
 }
 

@@ -180,10 +180,6 @@ impl Runtime for ProcessRuntime {
         self.shared.on_disk(move |shared| shared.addresses.place(&shared.federation, &slots)).await
     }
 
-    fn peer_url(&self, slot: &Slot) -> Option<PeerUrl> {
-        self.shared.addresses.get(&self.shared.federation, slot).map(|address| address.peer_url)
-    }
-
     fn serving(&self, slot: &Slot) -> Option<Serving> {
         let (addresses, federation) = (&self.shared.addresses, &self.shared.federation);
         let address = addresses.get(federation, slot)?;

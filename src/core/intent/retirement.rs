@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::federation::member::IncarnationState;
+use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::RecordSummary;
 use crate::federation::spec::Spec;
 use crate::id::{Epoch, Generation, MemberId, SiteName, Uid};
@@ -86,14 +86,21 @@ impl Record {
         })
     }
 
-    /// The site was removed, and nothing of it is left but archived data.
+    /// The site was removed, and nothing of it is left but archived data. A lost member counts until it is removed:
+    /// only this site can attest the loss.
     pub fn departed(&self) -> bool {
-        let over = |state| matches!(state, IncarnationState::Removed | IncarnationState::Lost);
-        self.retired.is_some()
-            && self
-                .incarnations
-                .iter()
-                .all(|i| i.state == IncarnationState::Planned || (over(i.state) && i.archived))
+        let listed =
+            |i: &Incarnation| i.epoch == self.epoch && i.member.is_some_and(|id| !self.removed.contains(&id));
+        let over = |i: &Incarnation| match i.state {
+            IncarnationState::Planned => true,
+            IncarnationState::Removed => i.archived,
+            IncarnationState::Lost => i.archived && !listed(i),
+            IncarnationState::Added
+            | IncarnationState::Started
+            | IncarnationState::Voter
+            | IncarnationState::Removing => false,
+        };
+        self.retired.is_some() && self.incarnations.iter().all(over)
     }
 }
 
@@ -169,7 +176,7 @@ mod tests {
 
     use super::*;
     use crate::federation::layout::default_zone;
-    use crate::federation::member::{Incarnation, Mark};
+    use crate::federation::member::Mark;
     use crate::federation::observed::Seeded;
     use crate::id::{ClusterId, FederationKey, IncarnationId, Slot};
 
@@ -294,6 +301,13 @@ mod tests {
         assert!(!there.departed(), "not archived yet");
         there.incarnations[0].archived = true;
         assert!(there.departed());
+        there.incarnations[0].state = IncarnationState::Lost;
+        assert!(!there.departed(), "the others have to learn of the loss");
+        there.removed.extend(there.incarnations[0].member);
+        assert!(there.departed());
+        there.removed.clear();
+        there.epoch = there.epoch.next();
+        assert!(there.departed(), "no later epoch lists it");
     }
 
     #[test]

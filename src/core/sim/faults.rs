@@ -92,6 +92,12 @@ pub enum Fault {
     Gone(usize),
     /// The site gets another address.
     Readdress(usize),
+    /// The host of a member wants to evict it.
+    Drain(usize),
+    /// The user deletes the resource at these sites, as bits, and declares it again after so long.
+    Delete(u32, u64),
+    /// The site gets a forged request; the draw decides which, and from whom.
+    Forge(usize, u64),
     /// The site publishes a false record for so long; the draw decides which.
     Lie(usize, u64, u64),
 }
@@ -112,6 +118,23 @@ pub fn generate(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
         (0..count).map(|_| Timed { at: rng.range(from, to), fault: draw(rng, sites) }).collect();
     faults.sort_by_key(|timed| timed.at);
     faults
+}
+
+/// Draws planned work and forged requests, each for some histories.
+pub fn operations(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
+    let pick = |rng: &mut Rng| usize::try_from(rng.below(sites as u64)).unwrap_or(0);
+    let mut faults = Vec::new();
+    if rng.chance(5) {
+        faults.extend([Fault::Drain(pick(rng)), Fault::Drain(pick(rng))]);
+    }
+    if rng.chance(5) {
+        let at = if rng.chance(50) { u32::MAX } else { !(1 << pick(rng)) };
+        faults.push(Fault::Delete(at, rng.range(2_000, 14_000)));
+    }
+    if rng.chance(20) {
+        faults.push(Fault::Forge(pick(rng), rng.next()));
+    }
+    faults.into_iter().map(|fault| Timed { at: rng.range(from, to), fault }).collect()
 }
 
 fn draw(rng: &mut Rng, sites: usize) -> Fault {

@@ -34,6 +34,8 @@ pub struct Report {
     pub faults: u64,
     /// Steps by kind.
     pub steps: BTreeMap<&'static str, u64>,
+    /// Events of the agents by reason.
+    pub operations: BTreeMap<&'static str, u64>,
     /// The world reached the desired state.
     pub converged: bool,
     /// A membership operation was completed.
@@ -66,8 +68,9 @@ pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
         let site = usize::try_from(liar.below(sites as u64)).unwrap_or(0);
         let lie = Fault::Lie(site, liar.next(), liar.range(5_000, 20_000));
         faults.push(Timed { at: liar.range(from, to), fault: lie });
-        faults.sort_by_key(|timed| timed.at);
     }
+    faults.extend(faults::operations(&mut Rng::new(seed, 9), sites, from, to));
+    faults.sort_by_key(|timed| timed.at);
     faults
 }
 
@@ -116,6 +119,7 @@ pub fn play_with(
         converged: why.is_none(),
         completed: operations.iter().any(|kind| world.truth.steps.contains_key(kind)),
         steps: world.truth.steps,
+        operations: world.truth.operations,
         violations: world.violations,
         refusals: world.refusals,
         trace: world.trace.unwrap_or_default(),
@@ -131,6 +135,7 @@ const fn nothing(seed: u64) -> Report {
         events: 0,
         faults: 0,
         steps: BTreeMap::new(),
+        operations: BTreeMap::new(),
         converged: false,
         completed: false,
         violations: Vec::new(),

@@ -6,6 +6,7 @@ use crate::federation::member::IncarnationState;
 use crate::id::{SiteName, Slot};
 use crate::intent::IntentKind;
 use crate::membership::quorum::quorum;
+use crate::membership::step::Decision;
 
 type Check = fn(&World) -> Option<String>;
 const STATE: [(&str, Check); 6] = [
@@ -187,10 +188,22 @@ pub fn unsettled(w: &World) -> Option<String> {
             return Some(format!("voter {} is not alive", node.id));
         }
         let volume = w.sites.iter().flat_map(|s| &s.volumes).find(|v| v.node.is_some_and(|(_, n)| n == at));
-        slots.extend(volume.map(|v| v.slot.clone()));
+        let Some(volume) = volume else { return Some(format!("external voter {} is listed", node.id)) };
+        let timers = cr.spec.etcd.as_ref().and_then(|etcd| etcd.election_ms).unwrap_or(1_000);
+        let runs =
+            volume.running.as_ref().is_some_and(|o| o.election_ms == timers && o.peer_ports.is_empty());
+        if !runs || volume.leaving || volume.listed != volume.url {
+            return Some(format!("voter {} waits for a restart or its new address", node.id));
+        }
+        slots.push(volume.slot.clone());
     }
-    slots.sort();
-    if slots != cr.layout.slots {
+    // A member keeps its ordinal, whichever the spec would give it.
+    let places = |slots: &[Slot]| {
+        let mut places: Vec<_> = slots.iter().map(|slot| (slot.site.clone(), slot.zone.clone())).collect();
+        places.sort();
+        places
+    };
+    if places(&slots) != places(&cr.layout.slots) {
         return Some(format!("voters at {slots:?} instead of {:?}", cr.layout.slots));
     }
     let behind = w.sites.iter().find(|site| {
@@ -206,16 +219,8 @@ pub fn unsettled(w: &World) -> Option<String> {
         let generation = record.and_then(|r| r.effective.as_ref()).map(|e| e.generation);
         return Some(format!("site {} is at {generation:?} with open intent {open:?}", site.name));
     }
-    let done = w.sites.iter().any(|site| {
-        site.agents
-            .iter()
-            .any(|a| a.decision == Some(crate::membership::step::Decision::Done) && a.run.is_none())
-    });
-    let leads = w.leading_site();
-    let empty = leads
-        .and_then(|s| w.agent(s))
-        .is_some_and(|a| a.decision == Some(crate::membership::step::Decision::Done) && a.run.is_none());
-    if !done || !empty {
+    let leads = w.leading_site().and_then(|s| w.agent(s)).map(|agent| &agent.controller);
+    if !leads.is_some_and(|leads| *leads.decision() == Decision::Done && !leads.executing()) {
         return Some("the plan of the leader's agent is not empty".to_owned());
     }
     let lost =

@@ -15,10 +15,9 @@ impl World {
         let one = volume.and_then(|v| self.sites[s].volumes[v].node).map(|(_, at)| at);
         let goes = |at: usize| one.map_or(cluster.nodes[at].site == s, |one| one == at);
         let intact = conf.voters().filter(|at| !goes(*at) && !self.doomed(&cluster.nodes[*at]));
-        // Also after a promotion that may be in progress.
+        // Also after a promotion, which may be decided on observations from before the loss.
         let learners = conf.members.len() - conf.voter_count();
-        let promoted = |at: usize| self.being_promoted(cluster.nodes[at].id);
-        let here = conf.members.iter().any(|(at, learner)| goes(*at) && (!learner || promoted(*at)));
+        let here = conf.members.iter().any(|(at, _)| goes(*at));
         // Also after a removal that may be in progress.
         let going = |at: &usize| self.being_removed(cluster.nodes[*at].id);
         let rest = intact.clone().filter(|at| !going(at)).count();
@@ -30,7 +29,7 @@ impl World {
         let site = &self.sites[s];
         let record = site.store.record.as_ref();
         record.is_none_or(|r| (r.epoch, r.seq()) < self.truth.highest_at(s))
-            || site.agents.iter().any(|agent| agent.missing.is_some())
+            || site.agents.iter().any(|agent| agent.missing())
     }
 
     /// Its removal is acknowledged somewhere and may be in progress.
@@ -41,19 +40,11 @@ impl World {
         })
     }
 
-    /// Its promotion is acknowledged somewhere and may be in progress.
-    pub(super) fn being_promoted(&self, id: crate::id::MemberId) -> bool {
-        let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
-        held.filter(|held| held.open()).any(
-            |held| matches!(held.intent.kind, crate::intent::IntentKind::Promote { member } if member == id),
-        )
-    }
-
     /// Whether a member counts as lost: also if it will lose writes without fsync when it ends, or if it does not run
     /// and its agent has lost the record that proves its state.
     pub(super) fn doomed(&self, node: &Node) -> bool {
         let site = &self.sites[node.site];
-        let record = site.store.record.is_none() || site.agents.iter().any(|agent| agent.missing.is_some());
+        let record = site.store.record.is_none() || site.agents.iter().any(|agent| agent.missing());
         !node.started
             || node.slow_disk
             || self.truth.lost(node)

@@ -3,14 +3,14 @@
 use super::etcd::{At, Cluster};
 use super::rng::Rng;
 use super::world::{Event, World};
-use crate::federation::member::{
-    DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Process,
-};
+use crate::federation::member::{DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, Process};
 use crate::id::{ClusterId, Index, MemberId, Term};
 use crate::identity::{self, Evidence, Start};
 
 /// A supervisor restarts an etcd that has ended after this time.
 const RESTART_MS: u64 = 1_000;
+/// How long a supervisor waits for its agent's word on a directory (rule I5).
+const VOUCH_MS: u64 = 2_000;
 
 impl World {
     /// The etcd member behind a volume.
@@ -29,15 +29,6 @@ impl World {
         }
         let index = Index(node.durable() as u64);
         DirFacts::Present { cluster: cluster.id, member: node.id, term: Term(node.term()), index }
-    }
-
-    /// The reports of a site's supervisors.
-    pub fn reports(&self, s: usize) -> Vec<MemberReport> {
-        let volumes = self.sites[s].volumes.iter().enumerate();
-        volumes
-            .filter(|(_, volume)| volume.supervised)
-            .map(|(v, volume)| volume.report(self.dir(s, v)))
-            .collect()
     }
 
     /// One turn of the supervisor: it checks its volume and its process, and does what the guard permits.
@@ -60,9 +51,8 @@ impl World {
             return;
         }
         let dir = self.dir(s, v);
-        let site = &self.sites[s];
-        let volume = &site.volumes[v];
-        let seen = self.seen_by_agent(s, v);
+        let Some(seen) = self.seen_by_agent(s, v, &dir) else { return };
+        let volume = &self.sites[s].volumes[v];
         let evidence = Evidence {
             incarnation: volume.incarnation.as_ref(),
             outside: volume.outside.as_ref(),
@@ -88,19 +78,23 @@ impl World {
         }
     }
 
-    /// The highest mark at which agents saw this incarnation, as far as the local agent responds.
-    fn seen_by_agent(&self, s: usize, v: usize) -> Mark {
-        let site = &self.sites[s];
-        let id = site.volumes[v].incarnation.as_ref().map(|i| i.id);
-        let record = site.agents.first().and_then(|agent| agent.record.as_ref());
-        let known = record.and_then(|r| r.incarnations.iter().find(|i| Some(i.id) == id));
-        let answering = site.agents.iter().filter(|agent| agent.paused_until <= self.now);
-        let marks = answering.flat_map(|agent| &agent.marks);
-        let fresh = marks.filter(|(i, ..)| Some(*i) == id).map(|(_, _, mark)| *mark);
-        let own = fresh.fold(known.map(|i| i.mark).unwrap_or_default(), Mark::max);
-        // Marks that the agents of other sites have seen are part of their observations.
-        let told = site.agents.iter().filter_map(|agent| Some(agent.tracker.seen_mark(id?)));
-        told.fold(own, Mark::max)
+    /// The highest mark at which the agents saw this directory; none while the supervisor still waits for that.
+    fn seen_by_agent(&mut self, s: usize, v: usize, dir: &DirFacts) -> Option<Mark> {
+        let volume = &mut self.sites[s].volumes[v];
+        let unanswered = volume.seen.is_none() && matches!(dir, DirFacts::Present { .. });
+        match volume.asks {
+            None if unanswered => {
+                volume.asks = Some(self.now + VOUCH_MS);
+                volume.starts += 1;
+                self.schedule(VOUCH_MS, Event::Supervise(s, v));
+                None
+            }
+            Some(until) if unanswered && self.now < until => None,
+            _ => {
+                volume.asks = None;
+                Some(volume.seen.take().unwrap_or_default())
+            }
+        }
     }
 
     fn beside(grant: &Grant, seed: bool) -> Incarnation {
@@ -145,6 +139,13 @@ impl World {
         else {
             return;
         };
+        // An agent that has ended with the first grant cannot know that it was used. Such a learner has never voted, and
+        // was never offered for a promotion.
+        let lives = self.sites[s].store.record.iter().flat_map(|record| &record.incarnations);
+        let unrecorded = lives.into_iter().any(|i| i.id == grant.incarnation && !i.granted);
+        if unrecorded && self.truth.conf.as_ref().is_some_and(|conf| !conf.is_voter(at)) {
+            self.clusters[cluster].nodes[at].behind = false;
+        }
         let volume = &mut self.sites[s].volumes[v];
         volume.incarnation = Some(Self::beside(&grant, false));
         volume.node = Some((cluster, at));
@@ -173,7 +174,7 @@ impl World {
         }
         cluster.start(at);
         let volume = &mut self.sites[s].volumes[v];
-        volume.process = Process::Running;
+        (volume.process, volume.interrupted) = (Process::Running, false);
         volume.running = volume.grant.as_ref().map(|grant| grant.settings.clone());
         volume.starts += 1;
     }
@@ -207,19 +208,35 @@ impl World {
         let volume = &mut self.sites[s].volumes[v];
         volume.incarnation = None;
         volume.grant = None;
-        volume.outside = None;
-        volume.node = None;
+        (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
         volume.archived += 1;
         volume.process = Process::AwaitingGrant;
     }
 
-    /// A grant arrives at the supervisor.
+    /// A grant arrives at the supervisor; a running etcd is restarted if it has other settings.
     pub fn granted(&mut self, s: usize, v: usize, grant: Grant) {
         let volume = &mut self.sites[s].volumes[v];
-        volume.listed = grant.peer_url.clone();
+        let other = volume.process == Process::Running && volume.running.as_ref() != Some(&grant.settings);
         volume.grant = Some(grant);
-        if !matches!(volume.process, Process::Quarantined(_)) {
+        if other {
+            self.interrupt(s, v, RESTART_MS);
+        } else {
             self.supervise(s, v);
+        }
+    }
+
+    /// A planned interruption of a member, for so long.
+    pub(super) fn interrupt(&mut self, s: usize, v: usize, ms: u64) {
+        self.judge_interruption(s, v);
+        self.stop_etcd(s, v);
+        let volume = &mut self.sites[s].volumes[v];
+        (volume.process, volume.held_until) = (Process::Starting, self.now + ms);
+        self.schedule(ms, Event::Supervise(s, v));
+    }
+
+    pub(super) fn stop_etcd(&mut self, s: usize, v: usize) {
+        if let Some((cluster, at)) = self.sites[s].volumes[v].node {
+            self.clusters[cluster].stop(at);
         }
     }
 
@@ -248,9 +265,6 @@ impl World {
     /// The site whose member leads.
     pub fn leading_site(&self) -> Option<usize> {
         let cluster = self.clusters.last()?;
-        let leader = cluster.true_leader()?;
-        let number = self.clusters.len() - 1;
-        (0..self.sites.len())
-            .find(|s| self.sites[*s].volumes.iter().any(|v| v.node == Some((number, leader))))
+        Some(cluster.nodes[cluster.true_leader()?].site)
     }
 }

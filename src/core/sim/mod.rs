@@ -1,15 +1,16 @@
 //! The seeded simulator: many short histories of agents, members and a network, with faults before and after every
 //! step. After every event the invariants are checked against the true state.
 //!
-//! The agents run this crate's real tracker, record, ballot, local actions, planner, check and executor. The etcd is a
-//! model, which a contract test compares with real processes. The same seed gives the same history on every machine.
+//! The agents run the [`Controller`](crate::controller::Controller) of the product. The etcd is a model, which a contract
+//! test compares with real processes. The same seed gives the same history on every machine.
 
-mod act;
 pub mod agent;
+mod call;
 pub mod etcd;
-pub mod execute;
 pub mod faults;
+mod forge;
 pub mod history;
+mod host;
 mod illegal;
 pub mod invariants;
 mod liar;
@@ -17,7 +18,7 @@ mod limits;
 pub mod member;
 pub mod network;
 mod observe;
-mod recover;
+mod perform;
 pub mod rng;
 pub mod run;
 pub mod scenario;
@@ -28,5 +29,4 @@ mod strike;
 #[cfg(test)]
 mod tests;
 pub mod truth;
-mod wish;
 pub mod world;

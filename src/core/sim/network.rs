@@ -6,74 +6,41 @@ use super::agent::Agent;
 use super::faults::{Io, When};
 use super::rng::Rng;
 use super::world::{Event, World};
-use crate::ballot::Ballot;
+use crate::controller::{Input, Publication, Question, Reply, RequestId, RoundId};
 use crate::federation::observed::{RecordSummary, SiteObservation};
-use crate::id::{Epoch, Seq, SiteName};
-use crate::intent::record::{Record, Witness};
+use crate::id::SiteName;
 use crate::intent::retirement::Retired;
-use crate::intent::{Intent, Resolution};
-use crate::reason::Reason;
-
-/// A request of one agent to another.
-#[derive(Debug, Clone)]
-pub enum Body {
-    /// For the summary of its record.
-    Record,
-    /// For its full record, from an agent that has lost its own.
-    WholeRecord,
-    /// To acknowledge an intent.
-    Propose(Arc<Intent>),
-    /// To record how an intent was resolved.
-    Tell(Arc<Resolution>),
-    /// To vote.
-    Vote(Arc<Ballot>),
-}
-
-/// The response to a request.
-#[derive(Debug, Clone)]
-pub enum Answered {
-    /// To `Record`.
-    Record(Arc<RecordSummary>),
-    /// To `WholeRecord`.
-    Whole(Arc<Record>),
-    /// To `Propose`.
-    Ack(Result<bool, Reason>),
-}
+use crate::reason::{Code, Reason};
 
 /// One message.
 #[derive(Debug, Clone)]
 pub enum Message {
-    /// An observation, with the highest number that the sender has seen in the receiver's record.
-    Gossip {
-        /// The observation.
-        observation: Arc<SiteObservation>,
-        /// World time at which it was made.
-        at: u64,
-        /// The receiver's highest number that the sender has seen.
-        seen: Option<(Epoch, Seq)>,
-    },
+    /// An observation, its number, and the world time at which it was true.
+    Gossip(Arc<SiteObservation>, u64, u64),
     /// The receiver's site was removed from the spec.
     Retired(Box<Retired>),
-    /// A request.
-    Request {
-        /// The start of the agent that sent it.
-        boot: u32,
-        /// The executor run of that agent.
-        run: u32,
-        /// The request itself.
-        body: Body,
-        /// The receiver's highest number that the sender has seen.
-        seen: Option<(Epoch, Seq)>,
-    },
-    /// A response.
-    Reply {
-        /// The start of the agent that sent the request.
-        boot: u32,
-        /// The executor run of that agent.
-        run: u32,
-        /// The response itself.
-        answered: Answered,
-    },
+    /// A request, with the start of the agent that sent it.
+    Request(u32, RoundId, Question),
+    /// The response to it.
+    Reply(u32, RoundId, Reply),
+}
+
+/// What an agent has sent and received.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    unsent: Option<Box<Publication>>,
+    /// The last observation that was sent, with its number.
+    sent: Option<(Arc<SiteObservation>, u64)>,
+    /// The number of the last observation of each site.
+    received: [u64; 8],
+    /// Who waits for a reply: the site, the start of its agent, and the round.
+    askers: Vec<(RequestId, usize, u32, RoundId)>,
+}
+
+impl Mailbox {
+    pub(super) fn publish(&mut self, publication: Box<Publication>) {
+        self.unsent = Some(publication);
+    }
 }
 
 /// The links between sites, for agents and members alike.
@@ -109,6 +76,11 @@ impl Links {
         from != to && self.cut[from] & (1 << to) != 0
     }
 
+    /// Whether both directions are good.
+    pub const fn both(&self, a: usize, b: usize) -> bool {
+        !self.is_cut(a, b) && !self.is_cut(b, a)
+    }
+
     fn delay(&mut self) -> u64 {
         if self.rng.chance(self.late) { self.rng.range(500, 6_000) } else { self.rng.range(1, 40) }
     }
@@ -128,153 +100,113 @@ impl World {
         self.schedule(delay, Event::Deliver { from, to, message: Box::new(message) });
     }
 
-    /// Sends a request to another agent; the response, if any, is a message too.
-    pub fn request(&mut self, s: usize, agent: &mut Agent, to: &SiteName, run: u32, body: Body) {
-        let Some(to) = self.names.iter().position(|name| name == to) else { return };
-        if self.io(s, agent, Io::Peer, When::Before) {
-            return;
-        }
-        let seen = agent.tracker.highest(&self.names[to]);
-        self.send(s, to, Message::Request { boot: agent.boot, run, body, seen });
-        self.io(s, agent, Io::Peer, When::After);
-    }
-
-    /// Delivers a message to a site: an observation to all its agents, any other message to one of them.
-    pub fn deliver(&mut self, from: usize, to: usize, message: Message) {
-        match message {
-            Message::Gossip { observation, at, seen } => {
-                for i in 0..self.sites[to].agents.len() {
-                    self.hear(to, i, &observation, at, seen);
-                }
-            }
-            Message::Request { boot, run, body, seen } => {
-                // While two agents run, the Service may route to either.
-                let count = self.sites[to].agents.len() as u64;
-                let which = usize::try_from(self.sites[to].rng.below(count)).unwrap_or(0);
-                let Some(server) = self.sites[to].agents.get(which).map(|agent| agent.boot) else { return };
-                let answered = self.with_agent(to, server, |world, agent| {
-                    world.check_rolled_back(to, agent, seen);
-                    let answered = world.serve(to, agent, body);
-                    if agent.dies || world.io(to, agent, Io::Peer, When::Before) { None } else { answered }
-                });
-                if let Some(answered) = answered.flatten() {
-                    self.send(to, from, Message::Reply { boot, run, answered });
-                }
-            }
-            Message::Retired(told) => {
-                let Some(boot) = self.sites[to].agents.first().map(|agent| agent.boot) else { return };
-                self.with_agent(to, boot, |world, agent| {
-                    let record = agent.record.as_ref().filter(|_| agent.missing.is_none());
-                    if let Some(next) = record.and_then(|record| record.retire(&told)) {
-                        world.note(|| "is notified of its removal".to_owned(), Some(to));
-                        world.persist(to, agent, next);
-                    }
-                });
-            }
-            Message::Reply { boot, run, answered } => {
-                let name = self.names[from].clone();
-                self.with_agent(to, boot, |world, agent| world.replied(to, agent, run, &name, answered));
-            }
+    /// Sends a message of an agent; that may fail before or after it is on its way.
+    fn post(&mut self, s: usize, agent: &mut Agent, to: usize, message: Message) {
+        if !self.io(s, agent, Io::Peer, When::Before) {
+            self.send(s, to, message);
+            self.io(s, agent, Io::Peer, When::After);
         }
     }
 
-    fn hear(
-        &mut self,
-        s: usize,
-        i: usize,
-        observation: &Arc<SiteObservation>,
-        at: u64,
-        seen: Option<(Epoch, Seq)>,
-    ) {
-        let Some(agent) = self.sites[s].agents.get_mut(i) else { return };
-        if agent.paused_until > self.now {
-            return; // the connection of a paused process breaks
-        }
-        let (now, age) = (agent.clock(self.now), self.now - at);
-        // An older observation may arrive after a newer one; then it is ignored.
-        let newer = agent.tracker.observation(&observation.site).is_none() || age < 1_000;
-        if newer {
-            agent.tracker.hear(Arc::clone(observation), age, now);
-        }
-        let boot = agent.boot;
-        self.with_agent(s, boot, |world, agent| world.check_rolled_back(s, agent, seen));
-    }
-
-    /// If a peer has seen a higher number in the local record, that was rolled back (docs/design/agreement.md).
-    fn check_rolled_back(&mut self, s: usize, agent: &mut Agent, seen: Option<(Epoch, Seq)>) {
-        let behind =
-            |agent: &Agent| seen.is_some_and(|seen| seen > (agent.summary.epoch, agent.summary.seq()));
-        if agent.missing.is_some() || !behind(agent) {
-            return;
-        }
-        // The second process of this agent may have written it: the record is read again first.
-        self.read_record(s, agent);
-        if behind(agent) {
-            agent.missing = Some(agent.clock(self.now));
-            let mut summary = agent.summary.as_ref().clone();
-            summary.missing = true;
-            agent.summary = Arc::new(summary);
-        }
-    }
-
-    fn serve(&mut self, s: usize, agent: &mut Agent, body: Body) -> Option<Answered> {
-        if agent.paused_until > self.now {
-            return None;
-        }
-        match body {
-            Body::Record => Some(Answered::Record(self.told(s, &agent.summary))),
-            Body::WholeRecord => {
-                let record = agent.record.clone().filter(|_| agent.missing.is_none())?;
-                Some(Answered::Whole(record))
-            }
-            Body::Propose(intent) => Some(Answered::Ack(self.acknowledge(s, agent, &intent)?)),
-            Body::Tell(resolution) => {
-                self.take_note(s, agent, &resolution);
-                None
-            }
-            Body::Vote(ballot) => {
-                self.vote_for(s, agent, &ballot);
-                None
-            }
-        }
-    }
-
-    /// Answers a proposal; none if there must be no response, because the record could not be written.
-    pub fn acknowledge(
+    pub(super) fn request(
         &mut self,
         s: usize,
         agent: &mut Agent,
-        intent: &Arc<Intent>,
-    ) -> Option<Result<bool, Reason>> {
-        let empty = Record::new(self.key.clone());
-        let record = agent.record.clone();
-        let record = record.as_deref().unwrap_or(&empty);
-        let cr = self.sites[s].cr.clone();
-        let lost: Vec<_> = cr.as_ref().map(|cr| cr.spec.lost_members().collect()).unwrap_or_default();
-        let witness = Witness {
-            site: &self.names[s],
-            record_missing: agent.missing.is_some(),
-            exception: cr.as_ref().and_then(|cr| cr.spec.exception.as_ref()),
-            lost_members: &lost,
-        };
-        match record.propose(intent, witness) {
-            Ok(next) => {
-                let sent = next.intent.as_ref().is_some_and(|held| held.sent_by_me);
-                self.persist(s, agent, next).then_some(Ok(sent))
+        to: &SiteName,
+        round: RoundId,
+        question: Question,
+    ) {
+        let Some(other) = self.site(to) else { return };
+        // A site cannot tell a federation that moves to it from a new one if it never hears of the old sites. The
+        // operator has to see to that (docs/how-to/take-a-site-out.md), so this question gets through.
+        if matches!(question, Question::NameTaken) && agent.mailbox.received[other] == 0 {
+            let reply = Ok(Reply::NameTaken(self.sites[other].store.written));
+            return agent.results.push(Input::Replied { round, site: to.clone(), reply });
+        }
+        self.post(s, agent, other, Message::Request(agent.boot, round, question));
+    }
+
+    pub(super) fn reply(&mut self, s: usize, agent: &mut Agent, id: RequestId, reply: Reply) {
+        let Some(at) = agent.mailbox.askers.iter().position(|(asked, ..)| *asked == id) else { return };
+        let (_, to, boot, round) = agent.mailbox.askers.remove(at);
+        let reply = match reply {
+            Reply::Record(record) => {
+                Reply::Record(Box::new(RecordSummary::clone(&self.told(s, &record.into()))))
             }
-            Err(reason) => {
-                self.count(reason.rule());
-                Some(Err(reason))
+            other => other,
+        };
+        self.post(s, agent, to, Message::Reply(boot, round, reply));
+    }
+
+    /// Sends the newest publication of an agent, and the notices for sites that were removed from the spec.
+    pub(super) fn gossip(&mut self, s: usize, agent: &mut Agent) {
+        let Some(publication) = agent.mailbox.unsent.take() else { return };
+        let Publication { mut observation, true_at, sites, partings, .. } = *publication;
+        let told = self.told(s, &observation.record);
+        if !Arc::ptr_eq(&told, &observation.record) {
+            Arc::make_mut(&mut observation).record = told;
+        }
+        let known = agent.mailbox.sent.as_ref().filter(|(sent, _)| Arc::ptr_eq(sent, &observation));
+        let number = known.map_or(self.events, |(_, number)| *number);
+        for site in &sites {
+            let Some(to) = self.site(site) else { continue };
+            self.send(
+                s,
+                to,
+                Message::Gossip(Arc::clone(&observation), number, true_at.saturating_sub(agent.offset)),
+            );
+        }
+        agent.mailbox.sent = Some((observation, number));
+        for parting in partings {
+            // A real agent sends it once on each connection, which repeats what is lost.
+            let news = |to: &usize| {
+                self.sites[*to].store.record.as_ref().is_some_and(|r| r.retire(&parting.retired).is_some())
+            };
+            if let Some(to) = self.site(&parting.site).filter(news) {
+                self.send(s, to, Message::Retired(Box::new(parting.retired)));
             }
         }
     }
 
-    /// Persists how an intent was resolved.
-    pub fn take_note(&mut self, s: usize, agent: &mut Agent, resolution: &Resolution) -> bool {
-        let Some(record) = agent.record.clone() else { return false };
-        if agent.missing.is_some() {
-            return false;
+    /// Delivers a message to a site: an observation to all its agents, any other message to one of them. The
+    /// connections of a paused process break.
+    pub fn deliver(&mut self, from: usize, to: usize, message: Message) {
+        let (site, now) = (self.names[from].clone(), self.now);
+        if let Message::Gossip(observation, arrival, at) = message {
+            for agent in self.sites[to].agents.iter_mut().filter(|agent| agent.paused_until <= now) {
+                let (site, observation, age_ms) = (site.clone(), Arc::clone(&observation), now - at);
+                let known = std::mem::replace(&mut agent.mailbox.received[from], arrival) == arrival;
+                let input = if known {
+                    Input::Fresh { site, arrival, age_ms }
+                } else {
+                    Input::View { site, observation, age_ms, arrival }
+                };
+                agent.controller.take(agent.clock(now), input);
+            }
+            return;
         }
-        self.persist(s, agent, record.resolve(resolution))
+        // While two agents run, the Service may route to either.
+        let here = &mut self.sites[to];
+        let any = here.rng.pick(&here.agents).map(|agent| agent.boot);
+        let Some(boot) = (if let Message::Reply(boot, ..) = message { Some(boot) } else { any }) else {
+            return;
+        };
+        self.with_agent(to, boot, |world, agent| {
+            let input = match message {
+                _ if agent.paused_until > now => return,
+                Message::Gossip(..) => return,
+                Message::Retired(told) => Input::Retired { site, told },
+                Message::Request(boot, round, question) => {
+                    let id = RequestId(world.events);
+                    agent.mailbox.askers.push((id, from, boot, round));
+                    Input::Request { id, site, question }
+                }
+                Message::Reply(_, round, Reply::NotAMember) => {
+                    Input::Replied { round, reply: Err(Reason::new(Code::PeerUnreachable).site(&site)), site }
+                }
+                Message::Reply(_, round, reply) => Input::Replied { round, site, reply: Ok(reply) },
+            };
+            world.drive(to, agent, input);
+        });
     }
 }

@@ -1,165 +1,85 @@
-//! What an agent observes: its local members, and the links to others.
+//! What an agent reads from etcd: the state of its local members, and the peer ports of all.
 
-use std::sync::Arc;
-
-use super::agent::{Agent, Probe};
-use super::etcd::At;
+use super::etcd::{At, Node};
+use super::host::RTT_US;
 use super::world::World;
-use crate::federation::member::{IncarnationState, Process};
-use crate::federation::observed::{
-    DataCheck, LeaderClaim, Link, LocalMember, SiteObservation, Status, Version,
-};
-use crate::id::{Index, Revision, Term};
-use crate::node;
+use crate::controller::{Comparison, DataHash, Hashes, Sampled, Target};
+use crate::federation::observed::{ListedMember, Status, Version};
+use crate::id::{Index, Revision, Slot, Term};
 
 impl World {
-    /// Probes the peer port of every listed member. A response needs both directions of the link.
-    pub fn probe(&mut self, s: usize, agent: &mut Agent) {
-        let now = agent.clock(self.now);
-        let Some(cluster) = self.cluster_of(s) else { return };
-        let Some(list) = self.known_list(s, agent) else { return };
-        agent.probes.retain(|probe| list.get(probe.member).is_some());
-        for member in list.iter() {
-            let cluster = &self.clusters[cluster];
-            let target = cluster.find(member.id).map(|at| &cluster.nodes[at]);
-            let up = target
-                .is_some_and(|n| n.running && !self.links.is_cut(s, n.site) && !self.links.is_cut(n.site, s));
-            let at = agent.probes.iter().position(|p| p.member == member.id).unwrap_or_else(|| {
-                agent.probes.push(Probe { member: member.id, misses: 0, good_since: None, at: now });
-                agent.probes.len() - 1
-            });
-            let probe = &mut agent.probes[at];
-            if up {
-                probe.misses = 0;
-                probe.good_since.get_or_insert(now);
-            } else {
-                // Agents probe once a second; the turns of the simulated agent are further apart.
-                let missed = (now.saturating_sub(probe.at) / 1_000).max(1);
-                probe.misses = probe.misses.saturating_add(u32::try_from(missed).unwrap_or(u32::MAX));
-                probe.good_since = None;
-            }
-            probe.at = now;
-        }
+    /// The running etcd of a local slot, or the external member that the slot stands for: its cluster and its index.
+    pub(super) fn running(&self, s: usize, slot: &Slot) -> Option<(usize, At)> {
+        let own =
+            self.sites[s].volumes.iter().find(|volume| volume.slot == *slot).and_then(|volume| volume.node);
+        let external = || self.external(s).find(|(other, _)| other == slot).map(|(_, at)| (0, at));
+        own.or_else(external).filter(|(c, at)| self.clusters[*c].nodes[*at].running)
     }
 
-    fn known_list(&self, s: usize, agent: &Agent) -> Option<crate::federation::observed::MemberList> {
-        let own = self.sites[s].volumes.iter().filter_map(|v| v.node).find_map(|(c, at)| {
-            let node = self.clusters[c].nodes.get(at)?;
-            (node.running && node.conf().has(at)).then(|| node.conf().list.clone())
-        });
-        own.or_else(|| {
-            let told = self.names.iter().filter_map(|name| agent.tracker.observation(name));
-            told.filter_map(|o| o.leader.as_ref())
-                .max_by_key(|claim| claim.term)
-                .map(|claim| claim.list.clone())
+    /// The members that quorate has not created, with their slots at the site that declares them.
+    fn external(&self, s: usize) -> impl Iterator<Item = (Slot, At)> {
+        let nodes =
+            self.clusters.iter().take(1).flat_map(|cluster| &cluster.nodes).take(self.scenario.external);
+        nodes.enumerate().map(move |(at, node)| (Slot::external(&self.names[s], node.id), at))
+    }
+
+    pub(super) fn sample(&self, s: usize, mut slots: Vec<Slot>, external: bool, true_at: u64) -> Sampled {
+        if external {
+            slots.extend(self.external(s).map(|(slot, _)| slot));
+        }
+        let mut sampled = Sampled { true_at, statuses: Vec::with_capacity(slots.len()), leading: None };
+        for slot in slots {
+            let Some((c, at)) = self.running(s, &slot) else { continue };
+            let cluster = &self.clusters[c];
+            if cluster.nodes[at].leader() == Some(at)
+                && let Some((term, list)) = cluster.linearizable_list(at)
+            {
+                sampled.leading = Some((slot.clone(), list.clone(), Term(term)));
+            }
+            sampled.statuses.extend(self.status(c, at).map(|status| (slot, status)));
+        }
+        sampled
+    }
+
+    /// The leader that a local member follows, as it is listed.
+    pub(super) fn leader_of(&self, s: usize, slot: &Slot) -> Option<ListedMember> {
+        let (c, at) = self.running(s, slot)?;
+        let cluster = &self.clusters[c];
+        let leader = &cluster.nodes[cluster.nodes[at].leader()?];
+        cluster.linearizable_list(at)?.1.get(leader.id).cloned()
+    }
+
+    /// The member behind a peer port. A response needs both directions of the link.
+    fn answering(&self, s: usize, target: &Target) -> Option<&Node> {
+        let cluster = self.clusters.iter().find(|cluster| cluster.id == target.cluster)?;
+        let node = &cluster.nodes[cluster.find(target.member)?];
+        (node.running && self.links.both(s, node.site)).then_some(node)
+    }
+
+    pub(super) fn probe(&self, s: usize, target: &Target) -> Option<u32> {
+        self.answering(s, target).map(|_| RTT_US)
+    }
+
+    /// Whether a member was started with the port of the URL to which it moves.
+    pub(super) fn listens(&self, target: &Target) -> bool {
+        let volumes = self.sites.iter().flat_map(|site| &site.volumes);
+        let mut options =
+            volumes.filter(|v| v.also.as_ref() == Some(&target.peer_url)).filter_map(|v| v.running.as_ref());
+        options.any(|options| target.peer_url.port().is_some_and(|port| options.peer_ports.contains(&port)))
+    }
+
+    pub(super) fn hashes(&self, s: usize, comparison: &Comparison) -> Option<Hashes> {
+        let (c, at) = self.running(s, &comparison.slot)?;
+        let theirs = self.answering(s, &comparison.target).filter(|node| node.applied() > 0)?;
+        let hash = |node: &Node| DataHash { hash: u32::from(node.corrupt), compacted: Revision(0) };
+        Some(Hashes {
+            revision: comparison.revision,
+            ours: hash(&self.clusters[c].nodes[at]),
+            theirs: hash(theirs),
         })
     }
 
-    /// The cluster that a site's members belong to; else the newest one.
-    fn cluster_of(&self, s: usize) -> Option<usize> {
-        let own = self.sites[s].volumes.iter().find_map(|v| v.node).map(|(cluster, _)| cluster);
-        own.or_else(|| self.clusters.len().checked_sub(1))
-    }
-
-    /// Updates the listed addresses: a running member knows its own.
-    fn follow_addresses(&mut self, s: usize) {
-        for v in 0..self.sites[s].volumes.len() {
-            let listed = self.node(s, v).filter(|n| n.running).and_then(|n| n.conf().list.get(n.id));
-            let Some(url) = listed.map(|m| &m.peer_url) else { continue };
-            if *url != self.sites[s].volumes[v].listed {
-                let url = url.clone();
-                self.sites[s].volumes[v].listed = url;
-            }
-        }
-    }
-
-    /// The observation that this agent publishes.
-    pub fn observe(&mut self, s: usize, agent: &Agent) -> Arc<SiteObservation> {
-        self.follow_addresses(s);
-        let now = agent.clock(self.now);
-        let site = &self.sites[s];
-        let mut observation = SiteObservation::empty(site.name.clone());
-        observation.spec = site.cr.as_ref().map(|cr| cr.digest);
-        observation.record = Arc::clone(&agent.summary);
-        observation.attention = true;
-        observation.maintenance = site.maintenance;
-        observation.backup_age_s = if self.options.backups { self.backup_age(s) } else { None };
-        if let Some(record) = &agent.record {
-            observation.has_data = !record.incarnations.is_empty();
-            observation.members.reserve_exact(record.incarnations.len());
-            for incarnation in &record.incarnations {
-                // A lost one is published until it is removed: that is the attestation.
-                let shown = incarnation.state >= IncarnationState::Added
-                    && incarnation.state != IncarnationState::Removed;
-                if shown {
-                    observation.members.push(self.local_member(s, incarnation));
-                }
-            }
-            if let Some(effective) = &agent.effective {
-                let reports = self.reports(s);
-                let urls = site.urls();
-                observation.offers = node::offers(record, &effective.layout, &site.name, &reports, &urls);
-            }
-        }
-        observation.links = agent
-            .probes
-            .iter()
-            .map(|probe| {
-                let good_ms = probe.good_since.map_or(0, |since| now.saturating_sub(since).max(1));
-                Link {
-                    member: probe.member,
-                    misses: probe.misses,
-                    good_ms,
-                    rtt_us: u32::from(good_ms > 0) * 500,
-                    least_us: u32::from(good_ms > 0) * 500,
-                    stale: false,
-                }
-            })
-            .collect();
-        observation.leader = self.claim(s);
-        observation.seen = agent.tracker.seen();
-        observation.moved = agent.tracker.moved();
-        Arc::new(observation)
-    }
-
-    fn wall(&self, s: usize) -> i64 {
-        i64::try_from(self.now).unwrap_or(i64::MAX) + self.sites[s].skew
-    }
-
-    /// The age by the wall clock, which may have jumped since.
-    fn backup_age(&self, s: usize) -> Option<u64> {
-        let age = self.wall(s) - self.sites[s].backup_at?;
-        Some(u64::try_from(age).unwrap_or(0) / 1_000)
-    }
-
-    /// Records a verified backup.
-    pub fn take_backup(&mut self, s: usize) {
-        self.truth.backup_at = Some(self.now);
-        self.sites[s].backup_at = Some(self.wall(s));
-    }
-
-    fn local_member(&self, s: usize, i: &crate::federation::member::Incarnation) -> LocalMember {
-        let site = &self.sites[s];
-        let volume = site.volumes.iter().find(|v| v.slot == i.slot);
-        let here = volume.filter(|v| v.incarnation.as_ref().is_some_and(|there| there.id == i.id));
-        let status = here.and_then(|v| v.node).and_then(|(c, at)| self.status(c, at));
-        LocalMember {
-            slot: i.slot.clone(),
-            incarnation: i.id,
-            state: i.state,
-            member: i.member,
-            peer_url: volume.map_or_else(|| crate::id::PeerUrl("".into()), |v| v.listed.clone()),
-            process: here.map_or(Process::Unknown, |v| v.process.clone()),
-            options: here.and_then(|v| v.running.clone()).filter(|_| status.is_some()),
-            moves_to: None,
-            restart: false,
-            admitted: false,
-            status,
-            certificates_good: !site.certificates_end,
-        }
-    }
-
-    fn status(&self, cluster: usize, at: At) -> Option<Status> {
+    pub(super) fn status(&self, cluster: usize, at: At) -> Option<Status> {
         let cluster = &self.clusters[cluster];
         let node = cluster.nodes.get(at).filter(|n| n.running)?;
         let minor = if self.sites[node.site].older_etcd { 5 } else { 6 };
@@ -189,34 +109,6 @@ impl World {
         nodes.into_iter().find(|(c, at)| {
             let node = &self.clusters[*c].nodes[*at];
             node.running && node.leader() == Some(*at)
-        })
-    }
-
-    fn claim(&self, s: usize) -> Option<LeaderClaim> {
-        let (c, at) = self.leading(s)?;
-        let cluster = &self.clusters[c];
-        let (term, list) = cluster.linearizable_list(at)?;
-        let leader = &cluster.nodes[at];
-        let check = |(other, learner): &(At, bool)| {
-            let node = &cluster.nodes[*other];
-            let asked =
-                *other != at && node.running && node.applied() > 0 && !self.links.is_cut(s, node.site);
-            let comparable = asked && !self.links.is_cut(node.site, s);
-            comparable.then(|| DataCheck {
-                member: node.id,
-                revision: Revision(node.revision().min(leader.revision())),
-                equal: node.corrupt == leader.corrupt,
-                as_voter: !learner,
-                was_equal: false,
-                other: None,
-            })
-        };
-        Some(LeaderClaim {
-            member: leader.id,
-            term: Term(term),
-            commit: Index(leader.commit() as u64),
-            list: list.clone(),
-            checks: leader.conf().members.iter().filter_map(check).collect(),
         })
     }
 }

@@ -28,6 +28,8 @@ pub struct Summary {
     pub faults: u64,
     /// Steps by kind.
     pub steps: BTreeMap<&'static str, u64>,
+    /// Events of the agents by reason, and refused forgeries.
+    pub operations: BTreeMap<&'static str, u64>,
     /// Histories that reached the desired state.
     pub converged: u64,
     /// Histories that completed a membership operation.
@@ -57,6 +59,9 @@ impl Summary {
         for (kind, count) in &report.steps {
             *self.steps.entry(kind).or_default() += count;
         }
+        for (kind, count) in &report.operations {
+            *self.operations.entry(kind).or_default() += count;
+        }
         self.converged += u64::from(report.converged);
         self.completed += u64::from(report.completed);
         self.troubled += u64::from(report.faults >= 3);
@@ -78,6 +83,7 @@ impl Summary {
             events,
             faults,
             steps,
+            operations,
             converged,
             completed,
             troubled,
@@ -99,6 +105,9 @@ impl Summary {
         self.violations += violations;
         for (kind, count) in steps {
             *self.steps.entry(kind).or_default() += count;
+        }
+        for (kind, count) in operations {
+            *self.operations.entry(kind).or_default() += count;
         }
         for (name, count) in scenarios {
             *self.scenarios.entry(name).or_default() += count;

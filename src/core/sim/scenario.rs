@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::etcd::Cluster;
 use super::rng::Rng;
-use super::site::{Cr, Site, Store, Volume};
+use super::site::{Cr, Site, Store};
 use super::world::{Event, Options, World};
 use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };
 use crate::federation::observed::Seeded;
-use crate::federation::spec::{ClusterSpec, Spec};
+use crate::federation::spec::{AdoptSpec, ClusterSpec, Spec};
 use crate::id::{
     Epoch, FederationKey, Generation, IncarnationId, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot,
     Term, Uid, ZoneName,
@@ -44,6 +46,8 @@ pub struct Scenario {
     pub unborn: bool,
     /// Something is lost at the beginning, so that it must be replaced.
     pub loses: bool,
+    /// The voters of the external etcd that the first site declares; none = there is none.
+    pub external: usize,
 }
 
 fn names(count: usize) -> Vec<SiteName> {
@@ -103,6 +107,15 @@ impl Scenario {
             }
             _ => ("spare-site", 4, abc, abc),
         };
+        if rng.chance(5) {
+            let external = if rng.chance(50) { 1 } else { 3 };
+            return Some(Self {
+                unborn: true,
+                loses: false,
+                external,
+                ..Self::of("adopt", key, 3, abc, abc)?
+            });
+        }
         Self::of(name, key, sites, first, wanted)
     }
 
@@ -134,6 +147,7 @@ impl Scenario {
             wanted: changes.then_some(wanted_cr),
             unborn: name == "birth",
             loses: !changes && name != "birth",
+            external: 0,
             key,
         })
     }
@@ -149,25 +163,19 @@ impl World {
     pub fn begin(seed: u64, scenario: Scenario, options: Options, trace: bool) -> Self {
         let mut world = Self::new(seed, scenario, options, trace);
         let now = world.now;
+        if world.scenario.external > 0 {
+            world.abroad();
+        }
         for (s, name) in world.names.clone().into_iter().enumerate() {
             let cr = world.scenario.current.clone();
-            let layouts = [world.scenario.first.as_ref(), world.scenario.wanted.as_ref()];
-            let mut slots: Vec<Slot> =
-                layouts.into_iter().flatten().flat_map(|cr| cr.layout.slots.clone()).collect();
-            slots.retain(|slot| slot.site == name);
-            if slots.is_empty() {
-                let zone = crate::federation::layout::default_zone();
-                slots.push(Slot { site: name.clone(), ordinal: 0, zone });
-            }
-            slots.sort();
-            slots.dedup_by_key(|slot| slot.ordinal);
-            let volumes =
-                slots.into_iter().map(|slot| Volume::new(slot.clone(), url(&world.key, &slot))).collect();
             world.sites.push(Site {
                 name,
                 cr,
                 store: Store::default(),
-                volumes,
+                volumes: Vec::new(),
+                deleted: false,
+                was_deleted: false,
+                admitted: None,
                 agents: Vec::new(),
                 armed: Vec::new(),
                 skew: 0,
@@ -205,6 +213,31 @@ impl World {
         world
     }
 
+    /// Creates an external etcd at the first site, and the spec that adopts it.
+    fn abroad(&mut self) {
+        let address = |n: usize, port: u16| format!("https://10.0.0.{n}:{port}");
+        let members =
+            (0..self.scenario.external).map(|n| (PeerUrl(address(n, 2380).into()), "default".into(), 0));
+        let cluster = self.start_cluster("external", members.collect());
+        let endpoints = (0..self.scenario.external).map(|n| address(n, 2379)).collect();
+        let peer_ca = "-----BEGIN CERTIFICATE-----".to_owned();
+        let adopt = AdoptSpec { cluster: self.names[0].clone(), cluster_id: cluster.id, endpoints, peer_ca };
+        self.clusters.push(cluster);
+        let spec =
+            self.scenario.current.as_ref().map(|cr| Spec { adopt: Some(adopt), ..Spec::clone(&cr.spec) });
+        self.scenario.current = spec.and_then(|spec| Cr::new(spec, &self.key));
+    }
+
+    /// An etcd cluster that has run since the time began.
+    fn start_cluster(&self, token: &str, members: Vec<(PeerUrl, SmolStr, usize)>) -> Cluster {
+        let mut cluster = Cluster::born(token, members, 0, Rng::new(self.seed, 6));
+        (0..cluster.nodes.len()).for_each(|at| cluster.start(at));
+        for ms in [1_000, 1_500, 2_000, 3_000, self.now] {
+            cluster.advance(ms);
+        }
+        cluster
+    }
+
     /// Creates a running etcd cluster, with the records and volumes that its bootstrap has left.
     fn born(&mut self) {
         let Some(cr) = self.scenario.first.clone() else { return };
@@ -217,11 +250,7 @@ impl World {
             .iter()
             .map(|(slot, id)| (url(&self.key, slot), etcd_name(&self.key, slot, *id), site_of(slot)))
             .collect();
-        let mut cluster = Cluster::born(&format!("{uid}/{epoch}"), members, 0, Rng::new(self.seed, 6));
-        (0..lives.len()).for_each(|at| cluster.start(at));
-        for ms in [1_000, 1_500, 2_000, 3_000, self.now] {
-            cluster.advance(ms);
-        }
+        let cluster = self.start_cluster(&format!("{uid}/{epoch}"), members);
         let seeded = Seeded { epoch, cluster: cluster.id, member: cluster.nodes[0].id };
         let activated = Arc::new(Activated {
             generation: Generation(1),
@@ -266,7 +295,7 @@ impl World {
         seeded: Seeded,
     ) -> Incarnation {
         let node = &self.clusters[0].nodes[at];
-        let (member, mark) = (node.id, Mark { term: Term(node.term()), index: Index(1) });
+        let (member, mark) = (node.id, Mark { term: Term(node.term()), index: Index(node.durable() as u64) });
         let life = Incarnation {
             slot: slot.clone(),
             id,
@@ -274,14 +303,15 @@ impl World {
             epoch: seeded.epoch,
             cluster: Some(seeded.cluster),
             member: Some(member),
-            mark: Mark::default(),
+            mark,
             seed: false,
             granted: true,
             archived: false,
         };
         let grant = self.old_grant(slot, id, uid, seeded, member);
-        self.truth.note_slot(member, slot);
-        let Some(volume) = self.sites[s].volumes.iter_mut().find(|v| v.slot == *slot) else { return life };
+        let v = self.volume(s, slot);
+        let volume = &mut self.sites[s].volumes[v];
+        volume.placed = true;
         volume.supervised = true;
         volume.incarnation = Some(Incarnation { state: IncarnationState::Started, ..life.clone() });
         volume.running = Some(grant.settings.clone());
@@ -373,7 +403,13 @@ impl World {
 
     /// If another voter has failed since, only the operator can decide about a pending removal of a healthy voter
     /// (docs/design/agreement.md): here the operator overrides I3 for this operation.
+    /// An agent is restarted if another replica has written the record since it was read.
     pub(super) fn person(&mut self) {
+        for s in 0..self.sites.len() {
+            if self.agent(s).is_some_and(|agent| agent.version != self.sites[s].store.version) {
+                self.apply_fault(super::faults::Fault::CrashAgent(s));
+            }
+        }
         let (Some(stuck), Some(cr)) = (self.open_removal(), self.scenario.current.clone()) else { return };
         let mut spec = cr.spec.as_ref().clone();
         spec.exception = Some(crate::federation::spec::Override {

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use super::agent::SETTLE_MS;
 use super::etcd::{At, Cluster, Conf};
 use super::truth::{GRACE_MS, Op};
 use super::world::World;
 use crate::executor::Call;
+use crate::federation::spec::BackupSpec;
 use crate::intent::{Intent, IntentKind, OperationKind};
 use crate::membership::quorum::quorum;
+
+/// etcd's 5 s between changes, without round-trip times.
+const SETTLE_MS: u64 = 5_000;
 
 /// A membership call that is being sent.
 struct Sent<'a> {
@@ -93,6 +96,43 @@ impl World {
             if let (Call::AddLearner(_), IntentKind::AddLearner { .. }) = (call, &intent.kind) {
                 self.truth.freed.retain(|(_, at)| at + 60_000 > self.now);
             }
+        }
+    }
+
+    /// Checks a planned restart or eviction: one at a time, and only while all other voters are alive.
+    pub(super) fn judge_interruption(&mut self, s: usize, v: usize) {
+        let Some((conf, (_, at))) = self.truth.conf.clone().zip(self.sites[s].volumes[v].node) else {
+            return;
+        };
+        // A member that has only just come back still counts as down, and may be restarted at any time.
+        let steady = self.truth.steady_since.get(at).is_some_and(|since| since + GRACE_MS < self.now);
+        if !conf.is_voter(at) || !steady {
+            return;
+        }
+        let mut volumes = self.sites.iter().flat_map(|site| &site.volumes);
+        if volumes.any(|other| other.interrupted && other.node.is_some_and(|(_, at)| conf.is_voter(at))) {
+            self.violate("interruption", format!("site {} stops a second voter", self.names[s]));
+        } else if conf.voters().any(|other| !self.truth.alive(other, self.now)) {
+            self.violate(
+                "interruption",
+                format!("site {} stops a voter while another is missed", self.names[s]),
+            );
+        }
+        self.sites[s].volumes[v].interrupted = true;
+    }
+
+    /// Checks the end of a supervisor: a listed voter is stopped only if the user has deleted the resource everywhere.
+    pub(super) fn judge_retirement(&mut self, s: usize, v: usize) {
+        let Some((conf, (_, at))) = self.truth.conf.as_ref().zip(self.sites[s].volumes[v].node) else {
+            return;
+        };
+        let Some(cluster) =
+            self.clusters.last().filter(|cluster| conf.is_voter(at) && cluster.nodes[at].running)
+        else {
+            return;
+        };
+        if !conf.voters().all(|voter| self.sites[cluster.nodes[voter].site].was_deleted) {
+            self.violate("deletion", format!("site {} stops a listed voter for good", self.names[s]));
         }
     }
 }
@@ -219,9 +259,10 @@ fn i16_updates_are_for_voters(_: &World, sent: &Sent<'_>) -> Option<String> {
 }
 
 fn i17_there_was_a_backup(w: &World, sent: &Sent<'_>) -> Option<String> {
-    sent.removes_voter().filter(|_| w.options.backups && !sent.excused())?;
+    // No agent backs up an etcd that is being adopted.
+    sent.removes_voter().filter(|_| w.options.backups && w.scenario.external == 0 && !sent.excused())?;
     // Includes the largest jump of a wall clock.
-    let limit = super::agent::MAX_BACKUP_AGE_S * 1_000 + 2_100_000;
+    let limit = u64::from(BackupSpec::MAX_AGE_S) * 1_000 + 2_100_000;
     let old =
         w.truth.backups_lost_at + GRACE_MS < w.now && w.truth.backup_at.is_none_or(|at| w.now - at > limit);
     old.then(|| "no backup is young enough".to_owned())

@@ -6,9 +6,10 @@ use super::agent::Agent;
 use super::etcd::At;
 use super::faults::Armed;
 use super::rng::Rng;
+use crate::controller::Serving;
 use crate::federation::layout::Layout;
 use crate::federation::member::{
-    DirFacts, EtcdOptions, Grant, Incarnation, MemberReport, OutsideMark, Process,
+    DirFacts, EtcdOptions, Grant, Incarnation, Mark, MemberReport, OutsideMark, Process,
 };
 use crate::federation::spec::Spec;
 use crate::id::{Digest, FederationKey, PeerUrl, SiteName, Slot};
@@ -48,13 +49,26 @@ pub struct Store {
 
 /// The volume of one slot, with its supervisor.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is one independent state")]
 pub struct Volume {
     /// The slot.
     pub slot: Slot,
     /// Its peer URL, from the site's configuration.
     pub url: PeerUrl,
-    /// The URL under which its member is listed.
+    /// The URL under which its member is served and listed.
     pub listed: PeerUrl,
+    /// The URL to which it moves, which is served too.
+    pub also: Option<PeerUrl>,
+    /// Its address is allocated.
+    pub placed: bool,
+    /// Its host wants to evict the member.
+    pub leaving: bool,
+    /// Its etcd was stopped on purpose, and is not back yet.
+    pub interrupted: bool,
+    /// The supervisor asks its agent about the directory, until this time.
+    pub asks: Option<u64>,
+    /// The answer.
+    pub seen: Option<Mark>,
     /// A supervisor runs.
     pub supervised: bool,
     /// `incarnation.json`.
@@ -84,6 +98,12 @@ impl Volume {
             slot,
             listed: url.clone(),
             url,
+            also: None,
+            placed: false,
+            leaving: false,
+            interrupted: false,
+            asks: None,
+            seen: None,
             supervised: false,
             incarnation: None,
             grant: None,
@@ -95,6 +115,31 @@ impl Volume {
             running: None,
             held_until: 0,
         }
+    }
+
+    /// Where its member is served.
+    pub fn serving(&self) -> Serving {
+        let both = self.also.iter().flat_map(|also| [&self.listed, also]);
+        Serving {
+            peer_url: self.listed.clone(),
+            also: self.also.iter().cloned().collect(),
+            moves_to: self.also.clone(),
+            ports: both.filter_map(PeerUrl::port).collect(),
+            trusts: Vec::new(),
+        }
+    }
+
+    /// Whether [`Volume::follow`] would change something.
+    pub fn strays(&self, listed: &PeerUrl) -> bool {
+        self.also.as_ref().map_or(self.url != self.listed, |also| also == listed)
+    }
+
+    /// Serves the configured URL beside the old one, and only that once it is listed.
+    pub fn follow(&mut self, listed: &PeerUrl) {
+        if let Some(new) = self.also.take_if(|also| also == listed) {
+            self.listed = new;
+        }
+        self.also = (self.url != self.listed).then(|| self.url.clone());
     }
 
     /// What the supervisor reports.
@@ -111,7 +156,7 @@ impl Volume {
             archived: Vec::new(),
             left: None,
             hindered: None,
-            asks: false,
+            asks: self.asks.is_some(),
         }
     }
 }
@@ -124,6 +169,12 @@ pub struct Site {
     pub name: SiteName,
     /// The user's resource.
     pub cr: Option<Arc<Cr>>,
+    /// The user has deleted it.
+    pub deleted: bool,
+    /// That was so at some time.
+    pub was_deleted: bool,
+    /// The slot whose member the host may evict.
+    pub admitted: Option<Slot>,
     /// The record store.
     pub store: Store,
     /// Volumes by ordinal.
@@ -151,8 +202,19 @@ pub struct Site {
 }
 
 impl Site {
-    /// The peer URLs of all slots.
-    pub fn urls(&self) -> Vec<(Slot, PeerUrl)> {
-        self.volumes.iter().map(|v| (v.slot.clone(), v.url.clone())).collect()
+    /// A number that changes with what the supervisors and the host report.
+    pub fn news(&self) -> u64 {
+        self.volumes.iter().fold(0, |news: u64, volume| {
+            let flags = [
+                volume.process == Process::Running,
+                volume.asks.is_some(),
+                volume.leaving,
+                volume.url == volume.listed,
+            ];
+            let flags = flags.into_iter().fold(0, |all, flag| all << 1 | u64::from(flag));
+            let refused =
+                u64::from(matches!(volume.process, Process::Quarantined(_) | Process::AwaitingGrant));
+            news.wrapping_mul(1_021).wrapping_add(volume.starts << 5 | refused << 4 | flags)
+        })
     }
 }

@@ -140,6 +140,20 @@ impl World {
                 self.schedule(ms, Event::Ease(s));
                 true
             }
+            Fault::Drain(s) => {
+                let Some(v) = self.filled(s) else { return false };
+                self.sites[s].volumes[v].leaving = true;
+                true
+            }
+            Fault::Delete(at, ms) => {
+                for s in (0..self.sites.len()).filter(|s| at >> s & 1 == 1) {
+                    let after = self.clients.below(1_000);
+                    self.schedule(after, Event::Delete(s));
+                    self.schedule(after + ms, Event::SameSpec(s));
+                }
+                true
+            }
+            Fault::Forge(s, draw) => self.forge(s, draw),
             Fault::Gone(s) => self.lose_site(s),
             Fault::Readdress(s) => {
                 let Some(volume) = self.sites[s].volumes.iter_mut().find(|v| v.node.is_some()) else {
@@ -235,10 +249,13 @@ impl World {
             let site = &self.sites[o];
             let record = site.store.record.as_ref().filter(|r| r.seeded.is_some());
             let newest = record.is_some_and(|r| (r.epoch, r.seq()) >= self.truth.highest_at(o));
-            newest && site.agents.iter().all(|a| a.missing.is_none())
+            newest && site.agents.iter().all(|a| !a.missing())
         };
         let fine = |o: usize| self.sites[o].gone || !self.sites[o].store.written || whole(o);
-        if !(0..self.sites.len()).all(fine) || !whole(s) {
+        // Without a record a site trusts only those that its CR names, so the operator would have to name some.
+        let mut specs = self.scenario.current.iter().chain(&self.scenario.wanted);
+        let alone = specs.any(|cr| cr.spec.sites().all(|site| *site == self.names[s]));
+        if !(0..self.sites.len()).all(fine) || !whole(s) || alone {
             return false;
         }
         let Some(cluster) = self.clusters.last() else { return false };
@@ -279,6 +296,9 @@ impl World {
     pub(super) fn lose_site(&mut self, s: usize) -> bool {
         let filled: Vec<usize> =
             (0..self.sites[s].volumes.len()).filter(|v| self.sites[s].volumes[*v].node.is_some()).collect();
+        if self.scenario.external > 0 {
+            return false; // the simulated operator would drop the adoption from the spec
+        }
         let spare = (0..self.sites.len()).any(|o| o != s && self.filled(o).is_none() && !self.sites[o].gone);
         let enough = self.sites.iter().filter(|o| !o.gone).count() > 3;
         let one = enough && matches!(filled.as_slice(), [_] if self.may_destroy(s, None));

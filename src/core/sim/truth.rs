@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::etcd::{At, Cluster, Conf, Node};
 use crate::federation::member::Grant;
-use crate::id::{Epoch, MemberId, OpId, PeerUrl, Seq, SiteName, Slot, Uid};
+use crate::id::{Epoch, OpId, PeerUrl, Seq, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, IntentKind, IntentState, Resolution};
 
@@ -29,8 +29,8 @@ pub(super) struct Op {
 pub struct Truth {
     /// Steps that were carried out, by kind.
     pub steps: BTreeMap<&'static str, u64>,
-    /// Writes of records that failed because of another version.
-    pub conflicts: u64,
+    /// The agents' events by reason, and refused forgeries.
+    pub operations: BTreeMap<&'static str, u64>,
     /// When the newest backup was taken.
     pub backup_at: Option<u64>,
     /// When the backups became too old.
@@ -41,7 +41,6 @@ pub struct Truth {
     pub(super) seeds: Vec<(Uid, Epoch, usize)>,
     pub(super) forgiven: u32,
     pub(super) highest: Vec<(Epoch, Seq)>,
-    pub(super) slots: Vec<(MemberId, Slot)>,
     pub(super) alive_at: Vec<u64>,
     pub(super) steady_since: Vec<u64>,
     pub(super) led_at: Vec<u64>,
@@ -57,7 +56,7 @@ impl Truth {
     pub fn new(sites: usize) -> Self {
         Self {
             steps: BTreeMap::new(),
-            conflicts: 0,
+            operations: BTreeMap::new(),
             backup_at: Some(super::scenario::BEGIN_MS),
             backups_lost_at: 0,
             alarm_since: 0,
@@ -65,7 +64,6 @@ impl Truth {
             seeds: Vec::new(),
             forgiven: 0,
             highest: vec![(Epoch(0), Seq(0)); sites],
-            slots: Vec::new(),
             alive_at: Vec::new(),
             steady_since: Vec::new(),
             led_at: Vec::new(),
@@ -92,16 +90,6 @@ impl Truth {
         self.seeds.push((uid, epoch, site));
     }
 
-    /// Records which slot a member fills.
-    pub fn note_slot(&mut self, member: MemberId, slot: &Slot) {
-        self.slots.push((member, slot.clone()));
-    }
-
-    /// The slot of a member.
-    pub fn slot_of(&self, member: MemberId) -> Option<Slot> {
-        self.slots.iter().find(|(id, _)| *id == member).map(|(_, slot)| slot.clone())
-    }
-
     /// A fault has removed or rolled back this site's record: its numbers may fall.
     pub const fn forgive(&mut self, s: usize) {
         self.forgiven |= 1 << s;
@@ -123,7 +111,7 @@ impl Truth {
     }
 
     /// Records a proposal of an executor.
-    pub fn note_proposal(&mut self, intent: &Intent, _by: &SiteName) {
+    pub fn note_proposal(&mut self, intent: &Intent) {
         if let Some(op) = self.ops.iter_mut().find(|op| op.id == intent.op) {
             op.seq = intent.seq;
         } else {

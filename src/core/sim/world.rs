@@ -18,7 +18,7 @@ use crate::reason::Rule;
 /// An event.
 #[derive(Debug)]
 pub enum Event {
-    /// One turn of an agent's loop.
+    /// The timer of an agent.
     Tick(usize, u32),
     /// A message arrives.
     Deliver {
@@ -29,8 +29,12 @@ pub enum Event {
         /// The message.
         message: Box<Message>,
     },
-    /// A wait of an executor is over.
-    Resume(usize, u32, u32),
+    /// The call of an executor is sent, or may have its answer.
+    Call(usize, u32),
+    /// A host evicts a member.
+    Evict(usize, usize),
+    /// The user deletes the resource at a site.
+    Delete(usize),
     /// One turn of a supervisor.
     Supervise(usize, usize),
     /// An agent starts, if none runs.
@@ -140,10 +144,6 @@ pub struct World {
     pub events: u64,
     /// Agent starts so far.
     pub boots: u32,
-    /// Executor runs so far.
-    pub runs: u32,
-    /// Executor waits so far.
-    pub waits: u32,
     /// The readable log, if wanted.
     pub trace: Option<Vec<String>>,
     /// Views for the benchmark.
@@ -173,8 +173,6 @@ impl World {
             faults: 0,
             events: 0,
             boots: 0,
-            runs: 0,
-            waits: 0,
             trace: trace.then(Vec::new),
             views: Vec::new(),
             healed: false,
@@ -235,10 +233,13 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Tick(s, boot) => self.tick(s, boot),
+            Event::Tick(s, boot) => self.with_agent(s, boot, |world, agent| world.tick(s, agent)),
             Event::Deliver { from, to, message } => self.deliver(from, to, *message),
-            Event::Resume(s, boot, token) => {
-                self.with_agent(s, boot, |world, agent| world.resume(s, agent, token));
+            Event::Call(s, boot) => self.with_agent(s, boot, |world, agent| world.continue_call(s, agent)),
+            Event::Evict(s, v) => self.evict(s, v),
+            Event::Delete(s) => {
+                let site = &mut self.sites[s];
+                (site.cr, site.deleted, site.was_deleted) = (None, true, true);
             }
             Event::Supervise(s, v) => {
                 self.advance_etcd();
@@ -266,7 +267,9 @@ impl World {
             }
             Event::GoodNetwork => self.good_network(),
             Event::Apply(usize::MAX) => self.apply_wanted(),
-            Event::SameSpec(s) | Event::Apply(s) => self.sites[s].cr.clone_from(&self.scenario.current),
+            Event::SameSpec(s) | Event::Apply(s) => {
+                (self.sites[s].cr, self.sites[s].deleted) = (self.scenario.current.clone(), false);
+            }
             Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = false),
             Event::Ease(s) => self.ease(s),
             Event::KillNow(s, v) => self.kill_now(s, v),
@@ -306,6 +309,11 @@ impl World {
             self.clusters[c].call(at, &Request::Put, 5_000, 0);
         }
         self.schedule(1_700, Event::Write);
+    }
+
+    /// The number of a site.
+    pub fn site(&self, name: &SiteName) -> Option<usize> {
+        self.names.iter().position(|other| other == name)
     }
 
     /// The agent that represents a site: the first one.

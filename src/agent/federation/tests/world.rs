@@ -12,24 +12,18 @@ use std::time::Duration;
 
 use quorate_api::config::MemberPorts;
 use quorate_api::manifest::Manifest;
-use quorate_core::adopt::CertificateRequest;
-use quorate_core::ballot::Ballot;
+use quorate_core::controller::births::Births;
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::distance::Distance;
 use quorate_core::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, OutsideMark, Process,
 };
 use quorate_core::federation::observed::{
-    self, Alarm, AlarmKind, ListedMember, MemberEndpoint, MemberList, RecordSummary, Sample, Status,
+    self, Alarm, AlarmKind, ListedMember, MemberEndpoint, MemberList, Sample, Status,
 };
-use quorate_core::federation::spec::Spec;
-use quorate_core::id::{
-    ClusterId, Digest, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term,
-};
+use quorate_core::id::{ClusterId, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::intent::record::Record;
 use quorate_core::intent::retirement::Retired;
-use quorate_core::intent::{Intent, Resolution};
-use quorate_core::membership::disruption::{DrainGrant, DrainRequest};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
@@ -38,7 +32,6 @@ use tokio::sync::watch;
 use super::abroad::FakeAdoption;
 pub(super) use super::specs::{key, manifest_without, site};
 use super::specs::{manifest, of_one, waiting};
-use crate::births::Births;
 use crate::federation::{Federation, Handle, Message, Names, Question, Reply, Settings};
 use crate::metrics::Metrics;
 use crate::ports::{
@@ -156,6 +149,8 @@ impl Cluster {
 pub(super) struct Net {
     pub(super) cluster: Mutex<Cluster>,
     handles: Mutex<BTreeMap<SiteName, Handle>>,
+    /// All sites that ever had an agent.
+    mesh: Mutex<BTreeSet<SiteName>>,
     arrivals: AtomicU64,
     /// Round-trip time between any two agents, microseconds.
     pub(super) distance_us: AtomicU32,
@@ -377,12 +372,8 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
-    fn peer_url(&self, slot: &Slot) -> Option<PeerUrl> {
-        (!self.retired.lock().unwrap().contains(slot)).then(|| self.address(slot).peer_url)
-    }
-
     fn serving(&self, slot: &Slot) -> Option<Serving> {
-        let address = self.address(slot);
+        let address = (!self.retired.lock().unwrap().contains(slot)).then(|| self.address(slot))?;
         let moves_to = Some(self.wanted(slot)).filter(|wanted| address.also.contains(wanted));
         let ports = address.peer_ports();
         Some(Serving {
@@ -577,15 +568,6 @@ impl ports::Clock for FakeClock {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Counter(AtomicU64, u128);
-
-impl ports::Rng for Counter {
-    fn uuid(&self) -> u128 {
-        (self.1 << 64) | u128::from(self.0.fetch_add(1, Ordering::Relaxed) + 1)
-    }
-}
-
 pub(super) struct Fakes;
 
 impl World for Fakes {
@@ -595,7 +577,6 @@ impl World for Fakes {
     type Peers = FakePeers;
     type Records = FakeRecords;
     type Clock = FakeClock;
-    type Rng = Counter;
 }
 
 /// One site with its running task.
@@ -743,12 +724,17 @@ impl Sites {
             peers: Arc::new(peers),
             records: Arc::clone(&records),
             clock: Arc::new(FakeClock(self.clock)),
-            rng: Arc::new(Counter(AtomicU64::new(u64::from(name.as_bytes()[0]) * 1000), 9)),
         };
         let names = Names { site: me.clone(), federation: key() };
         let metrics = Metrics::shared();
-        let settings =
-            Settings { placement_after_ms: PLACEMENT_AFTER_MS, births: Births::default(), vault: None };
+        let mut last = (9 << 64) | (u128::from(name.as_bytes()[0]) * 1000);
+        let ids = Box::new(move || {
+            last += 1;
+            last
+        });
+        let births = Births::default();
+        let settings = Settings { placement_after_ms: PLACEMENT_AFTER_MS, births, vault: None, ids };
+        net.mesh.lock().unwrap().insert(me.clone());
         let (task, handle) = Federation::open(names, settings, ports, Arc::clone(&metrics)).await;
         drain.spawn(Box::new(task).run(drain.clone()));
         net.handles.lock().unwrap().insert(me.clone(), handle.clone());

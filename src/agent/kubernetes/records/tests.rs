@@ -143,12 +143,12 @@ async fn the_newest_record_is_written_again_after_its_deletion() {
     server.annotate();
     let version = records.store(&record(2), version).await.unwrap();
     server.annotate();
-    assert!(!records.gone().await);
+    assert!(!records.gone());
     server.delete();
-    assert!(records.gone().await, "noticed without a write");
+    assert!(records.gone(), "noticed without a write");
     records.store(&record(3), version).await.unwrap_err();
     assert_eq!(records.restore(&record(2), false).await, Ok(found(&record(2), version)));
-    assert!(!records.gone().await);
+    assert!(!records.gone());
     records.store(&record(3), version).await.unwrap();
     assert!(!drain.started());
     // An agent that starts now reads it.
@@ -183,7 +183,7 @@ async fn what_the_watch_has_not_told_is_not_assumed() {
     server.lock().watches.clear();
     server.lock().secret = None;
     records.store(&record(2), version).await.unwrap_err();
-    assert!(records.gone().await, "a write has noticed it");
+    assert!(records.gone(), "a write has noticed it");
     assert_eq!(records.restore(&record(1), false).await, Ok(Loaded::Missing));
     // The record that is rebuilt from the other sites replaces the placeholder Secret.
     records.store(&record(1), 0).await.unwrap();
@@ -216,6 +216,6 @@ async fn what_may_be_forgotten_is_written_only_beside_its_volumes() {
     server.delete();
     server.lock().bare = true;
     assert_eq!(records.restore(&record(1), true).await, Ok(Loaded::Fresh));
-    assert!(server.lock().secret.is_none() && !records.gone().await);
+    assert!(server.lock().secret.is_none() && !records.gone());
     records.store(&record(2), 0).await.unwrap();
 }

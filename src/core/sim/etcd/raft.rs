@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Answer, At, Cluster, Entry, Logged, Node, Ticket};
+use super::{Answer, At, Cluster, Entry, Logged, Node, REMOVED_STOPS_MS, Ticket};
 use crate::membership::quorum::quorum;
 
 impl Node {
@@ -28,6 +28,15 @@ impl Cluster {
     }
 
     fn stop_removed(&mut self) {
+        // A removed member that has missed its removal is told so by the first peer that it connects to.
+        for at in 0..self.nodes.len() {
+            let node = &self.nodes[at];
+            let tells =
+                |(other, peer): (At, &Node)| peer.conf.gone.contains(&node.id) && self.reaches(other, at);
+            if node.running && node.stops_at.is_none() && self.nodes.iter().enumerate().any(tells) {
+                self.nodes[at].stops_at = Some(self.now + REMOVED_STOPS_MS);
+            }
+        }
         let due: Vec<At> = self
             .nodes
             .iter()

@@ -14,58 +14,15 @@ pub(in crate::federation::tests) struct FakePeers {
     pub(super) parted: Mutex<BTreeMap<SiteName, Retired>>,
 }
 
-impl FakePeers {
-    async fn ask(&self, site: &SiteName, question: Question) -> Option<Reply> {
-        let Some(handle) = self.net.handle(&self.me, site) else {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            return None;
-        };
-        handle.ask(&self.me, question).await
-    }
-}
-
 impl Peers for FakePeers {
-    fn has(&self, _: &SiteName) -> bool {
-        true
-    }
-
-    async fn record(&self, site: &SiteName, _: Sender) -> Option<RecordSummary> {
-        match self.ask(site, Question::Record).await? {
-            Reply::Record(summary) => Some(*summary),
-            _ => None,
-        }
-    }
-
-    async fn whole_record(&self, site: &SiteName, _: Sender) -> Option<Record> {
-        match self.ask(site, Question::WholeRecord).await? {
-            Reply::WholeRecord(record) => record.map(|record| *record),
-            _ => None,
-        }
-    }
-
-    async fn spec(&self, site: &SiteName, _: Sender, digest: Digest) -> Option<Spec> {
-        match self.ask(site, Question::Spec(digest)).await? {
-            Reply::Spec(spec) => spec.map(|spec| spec.as_ref().clone()),
-            _ => None,
-        }
-    }
-
-    async fn vote(&self, site: &SiteName, _: Sender, ballot: &Arc<Ballot>) -> Result<RecordSummary, Reason> {
-        match self.ask(site, Question::Vote(Arc::clone(ballot))).await {
-            Some(Reply::Vote(vote)) => *vote,
-            _ => Err(Code::PeerUnreachable.into()),
-        }
-    }
-
-    async fn propose(&self, site: &SiteName, _: Sender, intent: &Arc<Intent>) -> Result<bool, Reason> {
-        match self.ask(site, Question::Propose(Arc::clone(intent))).await {
-            Some(Reply::Ack(ack)) => ack,
-            _ => Err(Code::PeerUnreachable.into()),
-        }
-    }
-
-    async fn resolve(&self, site: &SiteName, _: Sender, resolution: &Arc<Resolution>) -> bool {
-        matches!(self.ask(site, Question::Resolve(Arc::clone(resolution))).await, Some(Reply::Resolved(true)))
+    async fn ask(&self, site: &SiteName, _: Sender, question: &Question) -> Result<Reply, Reason> {
+        let reply = if let Some(handle) = self.net.handle(&self.me, site) {
+            handle.ask(&self.me, question.clone()).await
+        } else {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            None
+        };
+        reply.filter(|reply| !matches!(reply, Reply::NotAMember)).ok_or_else(|| Code::PeerUnreachable.into())
     }
 
     fn round_trip(&self, site: &SiteName) -> Option<Distance> {
@@ -73,35 +30,9 @@ impl Peers for FakePeers {
         self.net.handle(&self.me, site).map(|_| Distance { rtt_us, least_us: rtt_us })
     }
 
-    async fn drain(&self, site: &SiteName, _: Sender, request: DrainRequest) -> Result<DrainGrant, Reason> {
-        match self.ask(site, Question::Drain(request)).await {
-            Some(Reply::Drain(answer)) => answer,
-            _ => Err(Code::PeerUnreachable.into()),
-        }
-    }
-
-    async fn name_taken(&self, site: &SiteName, _: Sender) -> Option<bool> {
-        match self.ask(site, Question::NameTaken).await? {
-            Reply::NameTaken(taken) => Some(taken),
-            _ => None,
-        }
-    }
-
     fn mesh(&self) -> Vec<SiteName> {
-        let handles = self.net.handles.lock().unwrap();
-        handles.keys().filter(|site| **site != self.me).cloned().collect()
-    }
-
-    async fn certify(
-        &self,
-        site: &SiteName,
-        _: Sender,
-        request: &CertificateRequest,
-    ) -> Result<Option<String>, Reason> {
-        match self.ask(site, Question::Certify(Box::new(request.clone()))).await {
-            Some(Reply::Certified(chain)) => chain,
-            _ => Err(Code::PeerUnreachable.into()),
-        }
+        let mesh = self.net.mesh.lock().unwrap();
+        mesh.iter().filter(|site| **site != self.me).cloned().collect()
     }
 
     fn publish(&self, publication: Publication) {

@@ -38,7 +38,7 @@ impl Records for FakeRecords {
     }
 
     async fn store(&self, record: &Record, version: u64) -> Result<u64, Fault> {
-        if self.gone().await {
+        if self.gone() {
             return Err(Fault::new("deleted"));
         }
         let mut stored = self.stored.lock().unwrap();
@@ -49,7 +49,7 @@ impl Records for FakeRecords {
         Ok(version + 1)
     }
 
-    async fn gone(&self) -> bool {
+    fn gone(&self) -> bool {
         self.deleted.lock().unwrap().is_some()
     }
 

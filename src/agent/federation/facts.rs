@@ -1,0 +1,77 @@
+//! Collects what the adapters know without waiting, for the controller.
+
+use std::sync::Arc;
+
+use quorate_core::backup::Copies;
+use quorate_core::controller::{Address, Env, Facts, Input, Needs, Sampled};
+use quorate_core::id::{PeerUrl, Slot};
+
+use super::Federation;
+use crate::backup::vault::Vault;
+use crate::ports::{Clock as _, Etcd as _, Peers as _, Ports, Records as _, Runtime as _, World};
+
+pub(super) struct Adapters<'a, W: World> {
+    pub(super) ports: &'a Ports<W>,
+    pub(super) vault: Option<&'a Vault>,
+}
+
+impl<W: World> Env for Adapters<'_, W> {
+    fn now_ms(&self) -> u64 {
+        self.ports.clock.now_ms()
+    }
+
+    fn backups(&self) -> Option<Copies> {
+        self.vault.map(Vault::held)
+    }
+
+    fn facts(&self, needs: &Needs) -> Facts {
+        let Ports { runtime, peers, records, clock, .. } = self.ports;
+        let address = |(slot, listed): &(Slot, Option<PeerUrl>)| {
+            Some(Address {
+                serving: runtime.serving(slot)?,
+                slot: slot.clone(),
+                strays: listed.as_ref().is_some_and(|listed| runtime.strays(slot, listed)),
+                certificates_good: runtime.certificates_good(slot),
+            })
+        };
+        let mut addresses = Vec::with_capacity(needs.len());
+        addresses.extend(needs.iter().filter_map(address));
+        Facts {
+            unix_s: clock.unix_s(),
+            reports: runtime.reports(),
+            addresses,
+            leaving: runtime.leaving(),
+            autoscaled: runtime.autoscaled(),
+            // No runtime restores or defragments a member of a running cluster.
+            maintenance: false,
+            endpoints: runtime.endpoints(),
+            nodes: runtime.nodes(),
+            mesh: peers.mesh().into_iter().map(|site| (site.clone(), peers.round_trip(&site))).collect(),
+            record_gone: records.gone(),
+            backups: self.backups(),
+            backup_age_s: self.vault.and_then(Vault::age_s),
+        }
+    }
+}
+
+impl<W: World> Federation<W> {
+    /// What the supervisors have reported or sent since the last call.
+    pub(super) fn news(&mut self) -> Option<Input> {
+        let runtime = Arc::clone(&self.ports.runtime);
+        let before = std::mem::replace(&mut self.seen, runtime.version());
+        if before.reports != self.seen.reports {
+            return Some(Input::Reported);
+        }
+        let told = |slot: Slot| runtime.sample(&slot).map(|(sample, age)| (slot, sample, age));
+        let samples: Vec<_> = self.controller.listens_to()?.into_iter().map(told).collect::<Option<_>>()?;
+        let true_at = self.ports.clock.now_ms().saturating_sub(samples.iter().map(|(.., age)| *age).max()?);
+        for (slot, sample, _) in &samples {
+            self.ports.etcd.told(slot, sample);
+        }
+        let leading = samples
+            .iter()
+            .find_map(|(slot, sample, _)| Some((slot.clone(), sample.leading.clone()?, sample.status.term)));
+        let statuses = samples.into_iter().map(|(slot, sample, _)| (slot, sample.status.clone())).collect();
+        Some(Input::Told(Box::new(Sampled { true_at, statuses, leading })))
+    }
+}

@@ -1,0 +1,185 @@
+//! Performs the commands of the controller with the adapters.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
+use quorate_core::executor::{Call, CallResult};
+use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
+
+use super::{Federation, reads};
+use crate::ports::{Adoption as _, Clock as _, Etcd as _, Fault, Peers as _, Ports, Runtime, Wanted, World};
+
+/// How long an action for a member may take; stopping an etcd takes up to ten seconds.
+const ACTION: Duration = Duration::from_secs(20);
+
+/// The result of some work, unless it takes longer than so many ms.
+async fn within<T>(ms: u64, work: impl Future<Output = Option<T>>) -> Option<T> {
+    tokio::time::timeout(Duration::from_millis(ms), work).await.ok().flatten()
+}
+
+impl<W: World> Federation<W> {
+    /// Starts work beside the task; its result is the next input.
+    fn spawn<F>(&self, work: impl FnOnce(Ports<W>) -> F)
+    where
+        F: Future<Output = Input> + Send + 'static,
+    {
+        self.work.push(Box::pin(futures::FutureExt::map(work(self.ports.clone()), Some)));
+    }
+
+    /// Performs a command, or starts it. Never waits.
+    #[expect(clippy::too_many_lines, reason = "one arm per command")]
+    pub(super) fn perform(&mut self, command: Command) {
+        match command {
+            Command::Sample(slots, adopt) => {
+                let now = self.ports.clock.now_ms();
+                self.spawn(|io| async move {
+                    Input::Sampled(Box::new(reads::sample(&*io.etcd, slots, adopt.as_deref(), now).await))
+                });
+            }
+            Command::Probe(target, ms) => self.spawn(|io| async move {
+                Input::Probed { member: target.member, rtt_us: within(ms, io.etcd.probe(&target)).await }
+            }),
+            Command::Reach(target, ms) => self.spawn(|io| async move {
+                let rtt_us = within(ms, io.etcd.probe(&target)).await;
+                Input::Reached { member: target.member, peer_url: target.peer_url, rtt_us }
+            }),
+            Command::Compare(comparison) => {
+                self.spawn(|io| async move { Input::Compared(reads::hashes(&*io.etcd, &comparison).await) });
+            }
+            Command::Compact(slot, revision) => {
+                self.spawn(|io| async move { Input::Compacted(revision, io.etcd.compact(&slot, revision).await) });
+            }
+            Command::Disarm(slot, alarm) => {
+                self.spawn(|io| async move { Input::Disarmed(alarm, io.etcd.disarm(&slot, alarm).await) });
+            }
+            Command::ProveRole(slot) => {
+                self.spawn(|io| async move { Input::Role(reads::role(&*io.etcd, &slot).await) });
+            }
+            Command::FindLeader(slots, ms) => {
+                self.spawn(|io| async move { Input::Leader(within(ms, reads::leader(&*io.etcd, &slots)).await) });
+            }
+            Command::Call { slot, call, deadline_ms, not_after_ms } => self.spawn(|io| async move {
+                // Read at the last moment: the task may have waited for a write since the fence.
+                if io.clock.now_ms() > not_after_ms {
+                    return Input::Called(CallResult::NotSent);
+                }
+                Input::Called(io.etcd.call(&slot, &call, deadline_ms).await)
+            }),
+            Command::StepAside(slot, to, ms) => self.spawn(|io| async move {
+                Input::SteppedAside(io.etcd.call(&slot, &Call::MoveLeader(to), ms).await)
+            }),
+            Command::Member(action) => self.spawn(|io| async move {
+                let late = |_| Err(Fault::new(format!("no answer within {ACTION:?}")));
+                let result = tokio::time::timeout(ACTION, act(&*io.runtime, action)).await.unwrap_or_else(late);
+                Input::Acted(result.map_err(Into::into))
+            }),
+            Command::Vouch(slot, id, mark) => self.spawn(|io| async move {
+                if let Err(error) = io.runtime.vouch(&slot, id, mark).await {
+                    tracing::debug!(%slot, %error, "the supervisor did not accept the mark for its directory");
+                }
+                Input::Vouched
+            }),
+            Command::Admit(slot) => self.spawn(|io| async move {
+                Input::Admitted(io.runtime.admit(slot.as_ref()).await.map_err(Into::into))
+            }),
+            Command::Renew => self.ports.runtime.renew(),
+            Command::Trust(roots) => {
+                let changed = self.ports.adoption.trust(roots.as_deref()).map_err(Into::into);
+                self.controller.take(self.ports.clock.now_ms(), Input::Trusted(changed));
+            }
+            Command::Certify(uid, signer, slots) => {
+                let other = Some(signer).filter(|signer| *signer != self.names.site);
+                let (me, from) = (self.names.site.clone(), self.controller.sender());
+                self.spawn(|io| async move {
+                    let signer = other.as_ref().map(|site| (site, from));
+                    Input::Certified(certify(&io, uid, &me, signer, &slots).await.map_err(Into::into))
+                });
+            }
+            Command::Sign(id, site, uid, request) => self.spawn(|io| async move {
+                let chain = io.adoption.certify(&site, uid, &request).await.map_err(Into::into);
+                Input::Signed { id, site, chain }
+            }),
+            Command::Ask { round, site, question, limit_ms } => {
+                let (peers, from) = (Arc::clone(&self.ports.peers), self.controller.sender());
+                self.work.push(Box::pin(within(limit_ms, async move {
+                    let reply = peers.ask(&site, from, &question).await;
+                    Some(Input::Replied { round, site, reply })
+                })));
+            }
+            Command::Reply(id, reply) => {
+                if let Some(peer) = self.replies.remove(&id) {
+                    // The peer may have given up; what was promised is durable anyway.
+                    let _ = peer.send(reply);
+                }
+                if self.replies.is_empty() {
+                    // An emptied map keeps its first node.
+                    self.replies.clear();
+                }
+            }
+            Command::Publish(publication) => self.ports.peers.publish(*publication),
+            Command::Back(revision) => self.vault.iter().for_each(|vault| vault.refresh(revision)),
+            Command::Show => {
+                let snapshot = self.controller.snapshot(self.notes.events.clone(), &self.ports.etcd.endpoints());
+                self.notes.metrics.federation(&snapshot.status);
+                self.snapshot.send_replace(Arc::new(snapshot));
+            }
+            Command::Route => {
+                self.ports.runtime.share(self.controller.sharing());
+                self.ports.runtime.reach(self.controller.other_members());
+                self.ports.runtime.listen(!self.controller.busy());
+                if let Some((vault, bytes)) = self.vault.as_ref().zip(self.controller.backup_room()) {
+                    vault.limit(bytes);
+                }
+            }
+            Command::Note(note) => self.notes.take(&self.names, note),
+        }
+    }
+}
+
+async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
+    match action {
+        Action::Place(slots) => runtime.place(&slots).await,
+        Action::Follow(slot, listed) => runtime.follow(&slot, &listed).await,
+        Action::Supervise(wanted) => runtime.supervise(&wanted).await,
+        Action::Resume => {
+            runtime.resume().await;
+            Ok(())
+        }
+        Action::Grant(grant) => runtime.grant(&grant).await,
+        Action::Archive(slot, id, reason) => runtime.stop(&slot, id, Some(reason)).await,
+        Action::Retire(slot) => runtime.retire(&slot).await,
+    }
+}
+
+/// Has the external CA sign what the local slots need, here or at another site. Returns how many necessary certificates
+/// are still missing, and the last error.
+async fn certify<W: World>(
+    io: &Ports<W>,
+    uid: Uid,
+    me: &SiteName,
+    signer: Option<(&SiteName, Sender)>,
+    slots: &[(Slot, PeerUrl)],
+) -> Result<(usize, Option<Failure>), Fault> {
+    let (mut missing, mut failed) = (0, None);
+    for Wanted { request, missing: needed } in io.adoption.requests(uid, slots).await? {
+        let chain = match signer {
+            None => io.adoption.certify(me, uid, &request).await,
+            Some((site, from)) => {
+                match io.peers.ask(site, from, &Question::Certify(request.clone().into())).await {
+                    Ok(Reply::Certified(Ok(chain))) => Ok(chain),
+                    Ok(Reply::Certified(Err(reason))) | Err(reason) => Err(Fault::new(reason.to_string())),
+                    Ok(_) => Ok(None),
+                }
+            }
+        };
+        let taken = match chain {
+            Ok(Some(chain)) => io.adoption.install(uid, &request.kind, &chain).await.map(|()| true),
+            other => other.map(|_| false),
+        };
+        missing += usize::from(needed && taken != Ok(true));
+        failed = taken.err().or(failed);
+    }
+    Ok((missing, failed.map(Into::into)))
+}

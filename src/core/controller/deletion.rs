@@ -1,0 +1,49 @@
+//! Stops a federation whose `FederatedEtcd` was deleted at every site, and resumes it when it is declared again.
+
+use crate::ballot;
+use crate::deletion;
+use crate::federation::view::HEARD_MS;
+use crate::reason::{Code, Reason};
+
+use super::Controller;
+use super::durable::{Change, Stored};
+
+impl Controller {
+    pub(super) fn heed_deletion(&mut self) {
+        if !self.deleted && !self.record.deleted {
+            return;
+        }
+        let (me, heard, parts) = (&self.names.site, self.tracker.heard(self.now), self.sites());
+        let deletion = deletion::judge(me, self.deleted, &self.record, &parts, &heard);
+        let Some(next) = self.record.deleted_by(self.own.is_some(), &deletion) else { return };
+        let stopped = "deleted in every cluster: members are stopped, data and record stay".to_owned();
+        if !next.deleted {
+            let text = "declared again: members start on their data".to_owned();
+            self.write(Change::record(next).event("Resumed", text));
+        } else if self.namespace_ends().is_some() {
+            // Nothing can be written there any more, and the record is deleted with the namespace. No site needs it:
+            // the others know of the deletion from their own FederatedEtcd.
+            self.record = Stored::new(next.into(), self.record.version());
+            self.event("Deleted", stopped);
+            self.start_over();
+        } else {
+            self.write(Change::record(next).event("Deleted", stopped));
+        }
+    }
+
+    /// Whether no member should run here.
+    pub(super) fn at_rest(&self) -> bool {
+        self.record.departed() || self.record.deleted
+    }
+
+    /// The reason to report while there is no readable record.
+    pub(super) fn why_missing(&self) -> Reason {
+        let heard = self.tracker.heard(self.now);
+        let me = &self.names.site;
+        let speaks = |site| heard.iter().any(|(name, said)| name == site && said.age_ms < HEARD_MS);
+        let asked =
+            self.own.as_ref().is_some_and(|own| own.spec.sites().all(|site| site == me || speaks(site)));
+        let code = if asked { ballot::missing(&heard, false) } else { Code::NoRecord };
+        Reason::new(code).site(me)
+    }
+}

@@ -1,0 +1,262 @@
+//! The desired state, the merged view of all sites, and the planner's decision from both.
+
+use std::sync::Arc;
+
+use super::{Controller, Declared};
+use crate::backup::Schedule;
+use crate::federation::layout::Layout;
+use crate::federation::member::EtcdOptions;
+use crate::federation::spec::{BackupSpec, Spec};
+use crate::federation::track::Frame;
+use crate::federation::view::{Pending, View, Wish};
+use crate::federation::{distance, seating};
+use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
+use crate::membership::placement::{self, Patience};
+use crate::membership::step::Decision;
+use crate::membership::{address, plan};
+use crate::node;
+use crate::reason::Code;
+use crate::timing::{self, Steady, Timing};
+
+/// The spec of the local CR.
+#[derive(Debug, Clone)]
+pub(super) struct OwnSpec {
+    pub(super) spec: Arc<Spec>,
+    pub(super) digest: Digest,
+    pub(super) paused: bool,
+    pub(super) layout: Arc<Layout>,
+    pub(super) lost_members: Vec<MemberId>,
+}
+
+/// None if the spec has no valid layout.
+pub(super) fn own(declared: Declared) -> Option<OwnSpec> {
+    let Declared { spec, digest, paused } = declared;
+    let (layout, lost_members) = (Arc::new(spec.layout().ok()?), spec.lost_members().collect());
+    Some(OwnSpec { spec, digest, paused, layout, lost_members })
+}
+
+/// The result of the last reconcile.
+pub(super) struct Last {
+    pub(super) view: Option<Arc<View>>,
+    pub(super) decision: Decision,
+    /// How long other timers have fitted the round-trip times better, and those that have for long enough.
+    steady: Steady,
+    retimed: Option<Timing>,
+    /// How long another voter would have been the better leader, and the one that would for long enough.
+    patience: Patience,
+    leader: Option<MemberId>,
+    pub(super) attention: bool,
+    /// Local clock at its start.
+    pub(super) looked_at: u64,
+    /// How many sites were reachable then.
+    pub(super) heard: usize,
+    /// An operation has failed since and is retried.
+    pub(super) refused: bool,
+}
+
+impl Last {
+    pub(super) fn new(now: u64) -> Self {
+        Self {
+            view: None,
+            decision: Decision::Wait(Code::WaitingForClusters.into()),
+            steady: Steady::default(),
+            retimed: None,
+            patience: Patience::default(),
+            leader: None,
+            attention: true,
+            looked_at: now,
+            heard: 0,
+            refused: false,
+        }
+    }
+}
+
+impl Controller {
+    /// Merges all observations and, if the local member is leader, starts the next step.
+    pub(super) fn decide(&mut self) {
+        self.note_distance();
+        let rests = self.at_rest();
+        if let Some(wish) = self.wish().filter(|_| !rests) {
+            let view = Arc::new(self.merge(&wish));
+            self.drains.tokens.note(&view, self.now);
+            let decision = self.explained(plan::next(&view, &wish), &view);
+            self.last.decision = self.drains.tokens.held(decision, &view, self.now);
+            self.last.attention = self.wants(&view, &wish);
+            self.last.view = Some(Arc::clone(&view));
+            self.execute(&view, &wish);
+        } else {
+            self.last.view = None;
+            self.last.attention = !rests;
+        }
+        if !self.last.attention {
+            self.settings.births.leave(&self.names.federation);
+        }
+    }
+
+    /// The view of the last reconcile; none before the bootstrap and after the end.
+    pub fn view(&self) -> Option<&View> {
+        self.last.view.as_deref()
+    }
+
+    /// The decision of the last reconcile.
+    pub const fn decision(&self) -> &Decision {
+        &self.last.decision
+    }
+
+    pub(super) fn merge(&mut self, wish: &Wish) -> View {
+        let expected = self.sites();
+        let frame = Frame {
+            now: self.now,
+            cluster: self.record.seeded.map(|s| s.cluster),
+            removed: &self.record.removed,
+            wish: Some(wish),
+            expected: &expected,
+            settle_ms: self.look.links.settle_ms(),
+        };
+        self.tracker.view(frame)
+    }
+
+    /// The desired state for the planner; none before the bootstrap.
+    pub fn wish(&self) -> Option<Wish> {
+        let (effective, layout) = (self.record.effective.as_ref()?, self.record.layout()?);
+        let own = self.own.as_ref();
+        let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
+        Some(Wish {
+            generation: effective.generation,
+            slots: self.seated(&layout.slots),
+            allow_single_voter: layout.allow_single_voter,
+            exception: own.and_then(|own| own.spec.exception.clone()),
+            pending: self.pending(&lost_members),
+            lost_members,
+            adopts: effective.spec.adopts().cloned(),
+            max_backup_age_s: self.max_backup_age_s(&effective.spec),
+            backup_every_s: self.settings.backups.as_ref().map(|_| Schedule::of(&effective.spec).changes_s()),
+            retimed: self.retimed(),
+            url_changes: self.view().map(address::url_changes).unwrap_or_default(),
+            leader: self.last.leader,
+            deadline_ms: self.deadline_ms(),
+            options: self.options()?,
+            restarting: self.drains.tokens.running(self.now),
+        })
+    }
+
+    /// Tracks whether other timers would fit the round-trip times better for long enough, and whether another voter
+    /// would be the better leader. Only the leader's agent can act on it.
+    fn note_distance(&mut self) {
+        let leads = self.view().is_some_and(|view| view.own_leads);
+        let effective = self.record.effective.as_ref().filter(|e| leads && timing::is_auto(&e.spec));
+        let measured = effective.and_then(|e| self.measured(&e.spec.sites().cloned().collect::<Vec<_>>()));
+        let current = self.record.timing().unwrap_or_default();
+        let (now, after) = (self.now, self.settings.placement_after_ms);
+        self.last.retimed = self.last.steady.note(now, after, current, measured);
+        let better = self.view().and_then(placement::better);
+        self.last.leader = self.last.patience.note(now, after, better);
+    }
+
+    /// The effective spec with the timers that are due, if the local CR is that very spec.
+    fn retimed(&self) -> Option<Pending> {
+        let (timing, effective) = (self.last.retimed?, self.record.effective.as_ref()?);
+        let layout = self.record.layout()?;
+        self.own.as_ref().filter(|own| own.digest == effective.digest)?;
+        Some(Pending {
+            digest: effective.digest,
+            sites: effective.spec.sites().cloned().collect(),
+            slots: self.seated(&layout.slots),
+            allow_single_voter: layout.allow_single_voter,
+            lost_sites: Vec::new(),
+            timing: Some(timing),
+            adopts: effective.spec.adopts().cloned(),
+            other_cluster: false,
+        })
+    }
+
+    /// Rule I17. Not applied where no backups are made: while an external member may lead, no agent backs it up.
+    fn max_backup_age_s(&self, spec: &Spec) -> Option<u64> {
+        let told = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
+        let saves = self.settings.backups.is_some() && spec.adopt.is_none();
+        saves.then(|| u64::from(told.unwrap_or(BackupSpec::MAX_AGE_S)))
+    }
+
+    /// The newest revision that any site has reported. Only writes that are not reported yet can have a newer one.
+    pub fn newest_revision(&self) -> Revision {
+        let sites = self.last.view.iter().flat_map(|view| &view.sites);
+        let members = sites.filter_map(|site| site.observation.as_ref()).flat_map(|seen| &seen.members);
+        members.filter_map(|member| Some(member.status.as_ref()?.revision)).max().unwrap_or_default()
+    }
+
+    /// The settings of every etcd; none before the bootstrap.
+    pub(super) fn options(&self) -> Option<EtcdOptions> {
+        let effective = self.record.effective.as_ref()?;
+        Some(node::options(&effective.spec, effective.timing))
+    }
+
+    /// The room for local backups, bytes. They are compressed, and the newest ones stay until the next are complete
+    /// (docs/design/backup.md).
+    pub fn backup_room(&self) -> Option<u64> {
+        Some(self.options()?.quota_bytes.saturating_mul(2))
+    }
+
+    /// Rule I14: 5 s + 2 x election + 4 x RTT.
+    pub(super) fn deadline_ms(&self) -> u64 {
+        let election =
+            self.record.agreed().map_or(1_000, |spec| timing::timers(spec, self.record.timing()).1);
+        timing::deadline_ms(election, self.look.links.rtt_ms())
+    }
+
+    /// The timers for the round-trip times between these sites and those with a listed member; none while a pair is not
+    /// measured.
+    pub(super) fn measured(&self, sites: &[SiteName]) -> Option<Timing> {
+        let hosts = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.site());
+        let mut all: Vec<SiteName> = sites.iter().chain(hosts).cloned().collect();
+        all.sort();
+        all.dedup();
+        let observation = |site: &SiteName| self.tracker.observation(site).map(Arc::as_ref);
+        let worst = distance::worst(&all, observation);
+        worst.unknown.is_none().then(|| timing::measured(self.record.timing(), &worst))
+    }
+
+    /// The layout that the local members follow.
+    pub(super) fn layout(&self) -> Option<Layout> {
+        let layout = self.record.layout()?;
+        Some(Layout { slots: self.seated(&layout.slots), ..layout.clone() })
+    }
+
+    /// The desired slots, with the ordinals that they get beside the existing members.
+    pub(super) fn seated(&self, wanted: &[Slot]) -> Vec<Slot> {
+        let listed = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.slot.clone());
+        let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone());
+        seating::seated(wanted, &listed.chain(lives).collect::<Vec<_>>())
+    }
+
+    /// The local slots: the desired ones, and those with an incarnation that is not archived.
+    pub fn own_slots(&self) -> Vec<Slot> {
+        let mut slots = self.record.layout().map(|layout| self.seated(&layout.slots)).unwrap_or_default();
+        slots.extend(self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone()));
+        slots.retain(|slot| slot.site == self.names.site);
+        slots.sort();
+        slots.dedup();
+        slots
+    }
+
+    /// The peer URLs of the local slots that have one.
+    pub(super) fn urls(&self) -> Vec<(Slot, PeerUrl)> {
+        let url = |slot: Slot| self.facts.serving(&slot).map(|serving| (slot, serving.peer_url.clone()));
+        self.own_slots().into_iter().filter_map(url).collect()
+    }
+
+    /// Whether the federation is active: every agent polls each second then.
+    fn wants(&self, view: &View, wish: &Wish) -> bool {
+        let as_wished = view.voters().count() == wish.slots.len()
+            && view
+                .voters()
+                .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot)))
+            && view.learners().next().is_none();
+        let decided = !view.own_leads || matches!(self.last.decision, Decision::Done);
+        !as_wished
+            || wish.pending.is_some()
+            || view.open.is_some()
+            || self.run.active()
+            || self.look.links.cut_off()
+            || !decided
+    }
+}

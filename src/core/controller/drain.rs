@@ -1,0 +1,407 @@
+//! Planned restarts and evictions of local members. This agent requests the one token from the executor, and grants it
+//! as executor (docs/design/rules.md). The decisions are made in [`crate::membership::disruption`].
+
+use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
+use crate::id::{MemberId, SiteName, Slot};
+use crate::membership::disruption::{self, DrainGrant, DrainRequest, Tokens};
+use crate::membership::spare::{self, Turn};
+use crate::membership::step::Decision;
+use crate::reason::{Code, Reason};
+
+use super::rounds::{Purpose as Round, Replies};
+use super::{Command, Controller, Failure, Note, Question, Reply, Serving};
+
+/// After a refusal: what blocks a restart takes seconds to pass.
+const AGAIN_MS: u64 = 2_000;
+/// After the refusal of a turn, for which no host waits.
+const SPARE_AGAIN_MS: u64 = 60_000;
+/// After a permission that the host did not use, as on a node that stays cordoned: long enough for the token to expire,
+/// so that membership steps and other members get their turn.
+const UNUSED_AGAIN_MS: u64 = 2 * disruption::TOKEN_MS;
+/// After a permission could not be revoked.
+const REVOKE_AGAIN_MS: u64 = 1_000;
+/// How long the executor may take to answer.
+const PATIENCE_MS: u64 = 6_000;
+/// The change of what the host may evict, as logs name it.
+const ADMIT: &str = "admit";
+
+/// The state of planned restarts and evictions.
+#[derive(Debug, Default)]
+pub(super) struct Drains {
+    /// The tokens that this agent grants as executor.
+    pub(super) tokens: Tokens,
+    asked: Option<Box<Asked>>,
+    again_at: u64,
+    /// No turn of a local member is requested before this.
+    spare_at: u64,
+    /// The number of the last turn in which a local member was evicted: one eviction per turn.
+    used: Option<u64>,
+    /// Why the local member is not restarted yet.
+    refused: Option<Reason>,
+    host: Host,
+    /// The change of what the host may evict that is in progress.
+    changing: Option<Changing>,
+    revoke_at: u64,
+}
+
+/// What the host may evict, as far as known.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Host {
+    /// A permission of an earlier agent may still be in force.
+    #[default]
+    Unsure,
+    /// Nothing.
+    Bound,
+    /// The member of this slot until then, local clock.
+    Admitted(Slot, u64),
+    /// The member of this slot in this turn, while the federation can spare it. Its host has not asked for it yet.
+    Spared(Slot, Turn),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Changing {
+    Permits,
+    Revokes,
+    /// The same, but the permission may have been changed outside quorate since.
+    RevokesInVain,
+}
+
+impl Drains {
+    /// Whether nothing is requested, and nothing permitted that would have to be revoked within seconds.
+    pub(super) fn rest(&self) -> bool {
+        self.asked.is_none()
+            && self.changing.is_none()
+            && self.refused.is_none()
+            && matches!(self.host, Host::Bound | Host::Spared(..))
+    }
+
+    /// The permission may have been changed outside quorate: it is revoked once more.
+    pub(super) fn distrust(&mut self) {
+        if matches!(self.host, Host::Bound | Host::Spared(..)) {
+            self.host = Host::Unsure;
+        }
+        if self.changing == Some(Changing::Revokes) {
+            self.changing = Some(Changing::RevokesInVain);
+        }
+    }
+
+    /// Takes the executor's answer.
+    pub(super) fn answered(&mut self, mut replies: Replies) {
+        let Some(asked) = &mut self.asked else { return };
+        asked.answer = Some(match replies.pop() {
+            Some((_, Ok(Reply::Drain(answer)))) => answer,
+            Some((_, Err(reason))) => Err(reason),
+            _ => Err(Code::ExecutorUnavailable.into()),
+        });
+    }
+
+    /// Whether the host may evict the member of a slot because it has asked for it.
+    fn lets_go(&self, slot: &Slot) -> bool {
+        matches!(&self.host, Host::Admitted(admitted, _) if admitted == slot)
+    }
+}
+
+/// A running local member that is to be interrupted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Due {
+    incarnation: Incarnation,
+    member: MemberId,
+    purpose: Purpose,
+}
+
+/// The purpose of the interruption.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Purpose {
+    /// It runs with other options than it should.
+    Options {
+        /// The options that it has.
+        from: Box<EtcdOptions>,
+        /// The options that it gets.
+        to: Box<EtcdOptions>,
+    },
+    /// Its host wants to evict it for a while.
+    Leave,
+    /// It is its turn to be evicted, should its host want to.
+    Spare(Turn),
+}
+
+/// A request for the token.
+#[derive(Debug)]
+struct Asked {
+    due: Due,
+    at: u64,
+    answer: Option<Result<DrainGrant, Reason>>,
+}
+
+impl Controller {
+    /// Whether the host may evict the member of a slot.
+    pub(super) fn admits(&self, slot: &Slot) -> bool {
+        match &self.drains.host {
+            Host::Bound => false,
+            // With turns it is likely that an earlier agent has left a permission.
+            Host::Unsure => self.facts.autoscaled,
+            Host::Admitted(admitted, _) | Host::Spared(admitted, _) => admitted == slot,
+        }
+    }
+
+    /// Whether it is the turn of a local member to be evicted. An agent that stops has to revoke that: nothing would end
+    /// the turn if another member failed.
+    pub const fn spares_member(&self) -> bool {
+        matches!(self.drains.host, Host::Spared(..))
+    }
+
+    /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
+    pub(super) fn restart(&mut self) {
+        if self.drains.changing.is_none() {
+            self.bind_host();
+        }
+        if self.drains.changing.is_some() {
+            return;
+        }
+        if self.drains.asked.is_none() && !self.local.active() && self.now >= self.drains.again_at {
+            self.ask_for_token();
+        }
+        if let Some(asked) = self.drains.asked.take_if(|asked| asked.answer.is_some())
+            && let Asked { due, at, answer: Some(answer) } = *asked
+        {
+            self.drained(due, at, answer);
+        }
+    }
+
+    fn ask_for_token(&mut self) {
+        let Some((due, view)) = self.due().zip(self.last.view.clone()) else {
+            self.drains.refused = None;
+            return;
+        };
+        let request = DrainRequest { member: due.member, spare: matches!(due.purpose, Purpose::Spare(_)) };
+        let answer = match view.leader.and_then(|id| view.site_of(id)) {
+            _ if view.own_leads => Some(self.grant_token(request)),
+            Some(executor) => {
+                self.ask(Round::Token, vec![executor.clone()], &Question::Drain(request), PATIENCE_MS);
+                None
+            }
+            None => return self.refuse_restart(Code::ExecutorUnavailable.into()),
+        };
+        self.drains.asked = Some(Box::new(Asked { due, at: self.now, answer }));
+    }
+
+    /// The local member that is to be interrupted next; the leader only if it is the only voter.
+    fn due(&self) -> Option<Due> {
+        let view = self.last.view.as_ref()?;
+        let effective = self.options()?;
+        let (reports, leaving) = (&self.facts.reports, &self.facts.leaving);
+        let due = |i: &Incarnation| {
+            let member = i
+                .member
+                .filter(|_| matches!(i.state, IncarnationState::Started | IncarnationState::Voter))?;
+            // A member that does not run yet starts with the options of its last grant, and is handled here later.
+            let here = |r: &&MemberReport| {
+                let same = r.incarnation.as_ref().is_some_and(|there| there.id == i.id);
+                r.slot == i.slot && r.process == Process::Running && same
+            };
+            let report = reports.iter().find(here)?;
+            if leaving.contains(&i.slot) && !self.drains.lets_go(&i.slot) {
+                view.member(member)?;
+                return Some(Due { incarnation: i.clone(), member, purpose: Purpose::Leave });
+            }
+            let from = report.options.clone()?;
+            let serving = self.facts.serving(&i.slot)?;
+            let trusts = self.trusts(&from, serving);
+            let effective = EtcdOptions { peer_ports: serving.ports.clone(), trusts, ..effective.clone() };
+            let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
+            view.member(member).filter(|m| !m.learner)?;
+            let to = disruption::next_options(&from, &effective, others);
+            let purpose = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to.clone()) };
+            (to != from).then(|| Due { incarnation: i.clone(), member, purpose })
+        };
+        let mut all = self.record.incarnations.iter().filter_map(due);
+        // The leader waits until it is no longer leader, unless it is the only voter.
+        let leads = |due: &Due| view.leader == Some(due.member) && view.voters().count() > 1;
+        all.find(|due| !leads(due)).or_else(|| self.spare())
+    }
+
+    /// Whose turn it is to be evicted without a request, if an autoscaler needs that and the federation is idle.
+    fn turn_of(&self) -> Option<Turn> {
+        let view = self.last.view.as_ref().filter(|_| self.facts.autoscaled && !self.busy())?;
+        spare::turn(view, &self.options()?, self.facts.unix_s)
+    }
+
+    /// The local member whose turn it is, unless it is leader.
+    fn spare(&self) -> Option<Due> {
+        let idle = self.drains.host == Host::Bound && self.now >= self.drains.spare_at;
+        let turn = self.turn_of().filter(|turn| idle && self.drains.used != Some(turn.number))?;
+        let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
+        let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads)?;
+        Some(Due { incarnation: own.clone(), member: turn.member, purpose: Purpose::Spare(turn) })
+    }
+
+    /// The sites that an etcd with these options should trust. They change only if it has to connect to a new one:
+    /// sites may be introduced at any time, but only a new member is worth a restart.
+    pub(super) fn trusts(&self, own: &EtcdOptions, serving: &Serving) -> Vec<SiteName> {
+        let effective = self.record.effective.as_ref();
+        let mut needed = effective.into_iter().flat_map(|effective| effective.spec.sites());
+        let unread = |site: &SiteName| !own.trusts.contains(site) && serving.trusts.contains(site);
+        if needed.any(unread) { serving.trusts.clone() } else { own.trusts.clone() }
+    }
+
+    /// Handles the executor's answer to a request for the token.
+    fn drained(&mut self, due: Due, asked_at: u64, answer: Result<DrainGrant, Reason>) {
+        match answer {
+            Ok(DrainGrant { begin_ms, .. }) => {
+                let late = self.now.saturating_sub(asked_at) >= begin_ms;
+                // The situation may have changed since the request.
+                if late || self.local.active() || self.due().as_ref() != Some(&due) {
+                    return;
+                }
+                match due.purpose {
+                    Purpose::Options { from, to } => self.restart_now(&due.incarnation, &from, &to),
+                    Purpose::Leave => {
+                        let slot = due.incarnation.slot;
+                        self.let_go(Host::Admitted(slot.clone(), asked_at + begin_ms), slot);
+                    }
+                    Purpose::Spare(turn) => {
+                        let slot = due.incarnation.slot;
+                        self.let_go(Host::Spared(slot.clone(), turn), slot);
+                    }
+                }
+            }
+            Err(_) if matches!(due.purpose, Purpose::Spare(_)) => {
+                self.drains.spare_at = self.now + SPARE_AGAIN_MS;
+            }
+            Err(reason) => self.refuse_restart(reason),
+        }
+    }
+
+    fn refuse_restart(&mut self, reason: Reason) {
+        self.drains.again_at = self.now + AGAIN_MS;
+        self.note(Note::Refusal(reason.code.name()));
+        let known = self.drains.refused.as_ref().is_some_and(|old| old.code == reason.code);
+        if !known {
+            self.event("RestartWaits", reason.to_string());
+        }
+        self.drains.refused = Some(reason);
+    }
+
+    /// Permits the host to evict the member: in its turn, or as long as the token allows a restart to begin.
+    fn let_go(&mut self, host: Host, slot: Slot) {
+        // Set before the command, so that other requests are refused meanwhile.
+        self.drains.host = host;
+        self.drains.changing = Some(Changing::Permits);
+        self.commands.push(Command::Admit(Some(slot)));
+    }
+
+    pub(super) fn admitted(&mut self, result: Result<(), Failure>) {
+        let Some(changing) = self.drains.changing.take() else { return };
+        if let Err(failure) = result {
+            if changing == Changing::Permits {
+                self.drains.host = Host::Unsure;
+                self.drains.spare_at = self.now + SPARE_AGAIN_MS;
+            }
+            self.drains.revoke_at = self.now + REVOKE_AGAIN_MS;
+            return self.refused(ADMIT, failure);
+        }
+        self.succeeded(ADMIT);
+        match changing {
+            Changing::Permits => {
+                self.drains.refused = None;
+                if let Host::Admitted(slot, _) = &self.drains.host {
+                    self.event("MayLeave", format!("{slot}: its host may evict the member for a while"));
+                }
+            }
+            Changing::Revokes => self.drains.host = Host::Bound,
+            Changing::RevokesInVain => self.drains.host = Host::Unsure,
+        }
+    }
+
+    /// Revokes the permission once the member was evicted or its time is over; retried until it succeeds.
+    fn bind_host(&mut self) {
+        let (now, reports) = (self.now, &self.facts.reports);
+        let runs = |slot: &Slot| reports.iter().any(|r| r.slot == *slot && r.process == Process::Running);
+        let stays = match &self.drains.host {
+            Host::Bound => true,
+            Host::Unsure => false,
+            Host::Admitted(slot, until) if now >= *until && runs(slot) => {
+                self.drains.again_at = now + UNUSED_AGAIN_MS;
+                false
+            }
+            Host::Admitted(slot, _) => runs(slot),
+            Host::Spared(slot, turn) if !runs(slot) => {
+                self.drains.used = Some(turn.number);
+                false
+            }
+            Host::Spared(_, turn) => {
+                let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
+                !leads && self.turn_of() == Some(*turn)
+            }
+        };
+        if !stays && now >= self.drains.revoke_at {
+            self.drains.changing = Some(Changing::Revokes);
+            self.commands.push(Command::Admit(None));
+        }
+    }
+
+    fn restart_now(&mut self, incarnation: &Incarnation, from: &EtcdOptions, to: &EtcdOptions) {
+        let Some(grant) = self.resume_grant(incarnation, to.clone()) else { return };
+        self.drains.refused = None;
+        let gap = if self.last.view.as_ref().is_some_and(|view| view.voters().count() == 1) {
+            "; writes pause until it is back"
+        } else {
+            ""
+        };
+        self.event("Restarting", format!("{}: {}{gap}", incarnation.slot, change(from, to)));
+        self.grant(grant);
+    }
+
+    /// Answers a site that wants to restart its member.
+    pub(super) fn token_for(&mut self, site: &SiteName, request: DrainRequest) -> Result<DrainGrant, Reason> {
+        let view = self.last.view.as_ref();
+        if view.and_then(|view| view.site_of(request.member)) != Some(site) {
+            return Err(Reason::new(Code::IdRemoved).member(request.member).site(site));
+        }
+        self.grant_token(request)
+    }
+
+    fn grant_token(&mut self, request: DrainRequest) -> Result<DrainGrant, Reason> {
+        let now = self.now;
+        let busy = self.run.active() || matches!(self.last.decision, Decision::Step(_));
+        let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
+        let granted = self.drains.tokens.grant(view, request, busy, now);
+        let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
+        match &granted {
+            _ if request.spare => {}
+            Ok(_) => self.event("RestartPermitted", format!("member {} at {site}", request.member)),
+            Err(reason) => self.note(Note::Refusal(reason.code.name())),
+        }
+        granted
+    }
+}
+
+/// The changed options, for the event.
+fn change(from: &EtcdOptions, to: &EtcdOptions) -> String {
+    let EtcdOptions { version: _, heartbeat_ms, election_ms, quota_bytes, peer_ports, trusts, flags } = to;
+    let parts = [
+        ("heartbeat", u64::from(from.heartbeat_ms), u64::from(*heartbeat_ms), "ms"),
+        ("election timeout", u64::from(from.election_ms), u64::from(*election_ms), "ms"),
+        ("quota", from.quota_bytes, *quota_bytes, "bytes"),
+    ];
+    let changed = parts.iter().filter(|(_, old, new, _)| old != new);
+    let mut words: Vec<String> =
+        changed.map(|(name, old, new, unit)| format!("{name} from {old} to {new} {unit}")).collect();
+    if from.peer_ports != *peer_ports {
+        let numbers: Vec<String> = peer_ports.iter().map(ToString::to_string).collect();
+        words.push(match numbers.as_slice() {
+            [] => "peers only on the port of its peer URL".to_owned(),
+            numbers => format!("peers on the ports {}", numbers.join(" and ")),
+        });
+    }
+    let new: Vec<&str> =
+        trusts.iter().filter(|site| !from.trusts.contains(site)).map(SiteName::as_str).collect();
+    if !new.is_empty() {
+        words.push(format!("it reads the peer roots of {}", new.join(" and ")));
+    }
+    let added = flags.iter().filter(|flag| !from.flags.contains(flag)).map(|flag| format!("--{flag}"));
+    words.extend(added);
+    let gone = from.flags.iter().filter(|flag| !flags.contains(flag)).map(|flag| format!("no --{flag}"));
+    words.extend(gone);
+    words.join(", ")
+}

@@ -1,0 +1,351 @@
+//! Runs [`crate::executor`] (docs/design/agreement.md), one run at a time.
+
+use super::{Command, Controller, Moment, Note};
+use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Look, Outcome};
+use crate::federation::view::{Life, View, Wish};
+use crate::id::{MemberId, OpId, Slot};
+use crate::intent::{Intent, IntentKind, Operation, OperationKind};
+use crate::membership::quorum::{arithmetic, quorum};
+use crate::membership::safety;
+use crate::membership::step::{Decision, StepKind};
+use crate::reason::{Code, Reason};
+
+/// After a step that was not taken; etcd itself requires some seconds between changes.
+const AGAIN_MS: u64 = 500;
+/// A leader whose agent cannot execute hands leadership over at most once in this time.
+const STEP_ASIDE_MS: u64 = 10 * 60 * 1000;
+/// How long the slot of a dropped learner rests.
+const BACK_OFF_MS: u64 = 30_000;
+
+/// The run in progress, and the results of earlier ones.
+#[derive(Debug, Default)]
+pub(super) struct Runs {
+    current: Option<Box<Run>>,
+    again_at: u64,
+    /// Local clock since which too few agents answer.
+    lonely_since: Option<u64>,
+    stepped_aside: Option<u64>,
+    successor: Option<MemberId>,
+    last_refusal: Option<Reason>,
+    /// Why the last run had no result.
+    stuck: Option<Reason>,
+}
+
+#[derive(Debug)]
+struct Run {
+    machine: Executor,
+    slot: Slot,
+    /// Quorum and fault tolerance at its start, for the event.
+    before: String,
+    waits: Waits,
+    target: Option<Slot>,
+    /// Effects so far.
+    effects: u32,
+    /// It has sent a move of leadership.
+    moving: bool,
+}
+
+/// What a run needs before its next effect.
+#[derive(Debug)]
+enum Waits {
+    /// The result of a write, a command or a round.
+    Result,
+    /// A sample from this time or later.
+    Sample(u64),
+    /// This time.
+    Until(u64),
+    /// Nothing: that sample has arrived.
+    Sampled,
+    /// Nothing: this is the answer.
+    Answered(Answer),
+}
+
+impl Runs {
+    pub(super) const fn active(&self) -> bool {
+        self.current.is_some()
+    }
+
+    fn wait(&mut self, waits: Waits) {
+        if let Some(run) = &mut self.current {
+            run.waits = waits;
+        }
+    }
+
+    pub(super) fn answer(&mut self, answer: Answer) {
+        self.wait(Waits::Answered(answer));
+    }
+
+    pub(super) fn look(&mut self, now: u64) {
+        self.wait(Waits::Sample(now));
+    }
+
+    pub(super) fn rest(&mut self, until: u64) {
+        self.wait(Waits::Until(until));
+    }
+
+    /// Takes the time of a new sample; false if the run needs a newer one.
+    pub(super) fn looked(&mut self, true_at: u64) -> bool {
+        let Some(Waits::Sample(after)) = self.current.as_ref().map(|run| &run.waits) else { return true };
+        let recent = true_at >= *after;
+        if recent {
+            self.wait(Waits::Sampled);
+        }
+        recent
+    }
+
+    /// Time until the run continues; none if it waits for an input.
+    pub(super) fn wait_ms(&self, now: u64) -> Option<u64> {
+        match self.current.as_ref()?.waits {
+            Waits::Result | Waits::Sample(_) => None,
+            Waits::Until(at) => Some(at.saturating_sub(now)),
+            Waits::Sampled | Waits::Answered(_) => Some(0),
+        }
+    }
+
+    pub(super) fn ready(&self, now: u64) -> bool {
+        self.wait_ms(now) == Some(0)
+    }
+}
+
+impl Controller {
+    /// Whether the executor is in a run.
+    pub const fn executing(&self) -> bool {
+        self.run.active()
+    }
+
+    /// The intent of that run, once it has one.
+    pub fn intent(&self) -> Option<&std::sync::Arc<Intent>> {
+        self.run.current.as_ref()?.machine.intent()
+    }
+
+    /// Starts a run if this agent has something to execute.
+    pub(super) fn execute(&mut self, view: &View, wish: &Wish) {
+        let now = self.now;
+        self.note_loneliness(view, wish);
+        self.step_aside(now);
+        let wanted = matches!(self.last.decision, Decision::Step(_)) || view.open.is_some();
+        if self.run.active() || now < self.run.again_at || !view.own_leads || !wanted {
+            return;
+        }
+        let (Some(uid), Some(slot)) = (self.record.uid, self.look.leading().cloned()) else { return };
+        let id = Identity {
+            me: self.names.site.clone(),
+            uid,
+            epoch: self.record.epoch,
+            deadline_ms: self.deadline_ms(),
+        };
+        let before = arithmetic(view).to_string();
+        let (machine, waits) = (Executor::new(id), Waits::Answered(Answer::Start));
+        let run = Run { machine, slot, before, waits, target: None, effects: 0, moving: false };
+        self.run.current = Some(Box::new(run));
+        self.continue_run();
+    }
+
+    /// Explains why a pending intent cannot be resolved, instead of only that it is pending.
+    pub(super) fn explained(&self, decision: Decision, view: &View) -> Decision {
+        let open = decision.reason().is_some_and(|reason| reason.code == Code::IntentUnresolved);
+        match &self.run.stuck {
+            Some(reason) if open && view.own_leads => Decision::Wait(reason.clone()),
+            _ => decision,
+        }
+    }
+
+    /// Starts effects until one has to be awaited.
+    pub(super) fn continue_run(&mut self) {
+        while self.writing.is_none()
+            && self.run.ready(self.now)
+            && let Some(run) = &mut self.run.current
+        {
+            let answer = match std::mem::replace(&mut run.waits, Waits::Result) {
+                Waits::Answered(answer) => Some(answer),
+                Waits::Until(_) => Some(Answer::Waited),
+                Waits::Sampled => self.fresh_look(),
+                Waits::Result | Waits::Sample(_) => None,
+            };
+            let Some((run, answer)) = self.run.current.as_mut().zip(answer) else {
+                self.run.current = None;
+                return;
+            };
+            let (effect, slot) = (run.machine.step(answer), run.slot.clone());
+            self.start(slot, effect);
+        }
+    }
+
+    /// Notes a moment with the name of the step that it belongs to.
+    pub(super) fn reach_moment(&mut self, moment: Moment) {
+        let held = self.record.intent.as_ref().filter(|held| held.open()).map(|held| held.intent.kind.name());
+        let planned =
+            self.last.decision.step().map(|step| step.kind.intent().map_or("MoveLeader", |i| i.name()));
+        let Some(run) = &mut self.run.current else { return };
+        let intent = run.machine.intent().map(|intent| intent.kind.name());
+        if let Moment::Before(effect) = &moment {
+            run.effects += 1;
+            // Once it is sent, its effect may already change the decision before its answer arrives.
+            run.moving |= matches!(**effect, Effect::Send { .. }) && intent.is_none();
+        }
+        let planned = if run.moving { Some("MoveLeader") } else { planned };
+        let (step, number) = (intent.or(held).or(planned).unwrap_or("none"), run.effects);
+        self.note(Note::Moment(step, number, moment));
+    }
+
+    /// Everything that the executor judges a step by; none if there is no desired state any more.
+    fn fresh_look(&mut self) -> Option<Answer> {
+        self.note_own();
+        let wish = self.wish()?;
+        let view = self.merge(&wish);
+        // The slot of a learner that may be dropped: afterwards no list contains it.
+        let learner = view.learners().next().and_then(|m| m.slot.clone());
+        if let Some(run) = &mut self.run.current {
+            run.target = learner;
+        }
+        let look = Look {
+            raw: self.tracker.heard(self.now),
+            spec: wish
+                .pending
+                .as_ref()
+                .or(wish.retimed.as_ref())
+                .and_then(|pending| self.spec_of(pending.digest)),
+            fresh: OpId((self.fresh)()),
+            view,
+            wish,
+        };
+        Some(Answer::Looked(Box::new(look)))
+    }
+
+    pub(super) fn finished(&mut self, outcome: Outcome) {
+        let now = self.now;
+        let Some(run) = self.run.current.take() else { return };
+        self.look.soon();
+        self.run.again_at = now + AGAIN_MS;
+        self.run.stuck = None;
+        match outcome {
+            Outcome::Applied(kind, operation) => {
+                self.run.lonely_since = None;
+                self.run.last_refusal = None;
+                self.note(Note::Intent(kind.name(), "applied"));
+                if operation.kind == OperationKind::DropLearner
+                    && let (IntentKind::Remove { .. }, Some(slot)) = (&kind, run.target)
+                {
+                    self.tracker.back_off(slot, now + BACK_OFF_MS);
+                }
+                self.applied(&kind, operation, &run.before);
+            }
+            Outcome::Moved(to) => {
+                self.note(Note::Intent("MoveLeader", "applied"));
+                self.event("LeaderMoved", format!("leadership moved to member {to} ({})", run.before));
+            }
+            Outcome::Decided(decision) => {
+                if let Some(reason) = decision.reason() {
+                    self.note(Note::Refusal(reason.code.name()));
+                }
+                if decision.step().is_some_and(|step| step.kind == StepKind::Snapshot) {
+                    self.commands.push(Command::Back(self.newest_revision()));
+                }
+                self.last.decision = decision;
+            }
+            Outcome::Voided(kind, reason) => {
+                self.note(Note::Intent(kind.name(), "void"));
+                self.refusal(&reason, || format!("{kind} was given up: {reason}"));
+            }
+            Outcome::Interrupted(reason) => {
+                let kind = run.machine.intent().map_or("none", |intent| intent.kind.name());
+                self.note(Note::Intent(kind, "open"));
+                if reason.code == Code::NotAcknowledged {
+                    self.run.lonely_since.get_or_insert(now);
+                }
+                self.refusal(&reason, || format!("the step is interrupted: {reason}"));
+                self.run.stuck = Some(reason);
+            }
+            Outcome::Rejected(kind, violation) => {
+                self.run.again_at = now + 10 * AGAIN_MS;
+                let reason = Reason::new(Code::PlanRejected).site(&self.names.site);
+                self.last.decision = Decision::Refuse(match StepKind::target(&kind) {
+                    Some(member) => reason.member(member),
+                    None => reason,
+                });
+                self.note(Note::Rejected(kind, violation));
+            }
+        }
+    }
+
+    fn applied(&mut self, kind: &IntentKind, operation: Operation, before: &str) {
+        let word = match kind {
+            IntentKind::AddLearner { .. } => "LearnerAdded",
+            IntentKind::Promote { .. } => "LearnerPromoted",
+            IntentKind::Remove { learner: true, .. } => "LearnerRemoved",
+            IntentKind::Remove { learner: false, .. } => "VoterRemoved",
+            IntentKind::UpdateUrl { .. } => "UrlUpdated",
+            IntentKind::Void { .. } => "IntentVoided",
+            IntentKind::ActivateSpec { .. } => "SpecActivated",
+        };
+        let wish = self.wish().map(|w| w.slots.len()).unwrap_or_default();
+        self.event(word, format!("{kind} ({operation}); before: {before}; {wish} voters are desired"));
+    }
+
+    /// Reports a refusal once, not with each attempt.
+    fn refusal(&mut self, reason: &Reason, text: impl Fn() -> String) {
+        self.note(Note::Refusal(reason.code.name()));
+        let known = self
+            .run
+            .last_refusal
+            .as_ref()
+            .is_some_and(|old| old.code == reason.code && old.site == reason.site);
+        if !known {
+            self.event("StepWaits", text());
+            self.run.last_refusal = Some(reason.clone());
+        }
+    }
+
+    /// Tracks whether this agent leads and wants a step but reaches too few agents, and who could lead instead.
+    fn note_loneliness(&mut self, view: &View, wish: &Wish) {
+        if !view.own_leads {
+            self.run.lonely_since = None;
+            return;
+        }
+        if let Some(successor) = safety::transferee(view, wish, None) {
+            self.run.successor = Some(successor.id);
+        }
+        let heard = view.voters().filter(|m| m.site().is_some_and(|site| view.heard(site).is_some())).count();
+        let dead = |life: Life| matches!(life, Life::DeadAttested | Life::DeadDeclared);
+        let wished = wish.pending.is_some()
+            || view.open.is_some()
+            || view.learners().next().is_some()
+            || view.voters().count() != wish.slots.len()
+            || view.voters().any(|m| dead(m.life) || m.slot.as_ref().is_none_or(|s| !wish.slots.contains(s)));
+        if wished && heard < quorum(view.voters().count()) {
+            self.run.lonely_since.get_or_insert(self.now);
+        } else if self.run.last_refusal.as_ref().is_none_or(|reason| reason.code != Code::NotAcknowledged) {
+            self.run.lonely_since = None;
+        }
+    }
+
+    /// Hands leadership over if this agent leads but has reached too few others for three deadlines.
+    fn step_aside(&mut self, now: u64) {
+        let waited = self.run.lonely_since.map_or(0, |since| now.saturating_sub(since));
+        let rested = self.run.stepped_aside.is_none_or(|at| now.saturating_sub(at) >= STEP_ASIDE_MS);
+        if waited < 3 * self.deadline_ms() || !rested || self.run.active() {
+            return;
+        }
+        let (Some(to), Some(slot)) = (self.run.successor, self.look.leading().cloned()) else { return };
+        self.run.stepped_aside = Some(now);
+        self.note_move(to);
+        self.event(
+            "ExecutorUnavailable",
+            format!("too few agents answer here; leadership is offered to member {to}"),
+        );
+        self.commands.push(Command::StepAside(slot, to, self.deadline_ms()));
+    }
+
+    /// Announces a planned leader change to the other sites before the call.
+    pub(super) fn note_move(&mut self, to: MemberId) {
+        self.tracker.expect_leader_change(to, self.now);
+        self.say();
+    }
+
+    pub(super) fn stepped_aside(&mut self, result: &CallResult) {
+        self.run.lonely_since = None;
+        if *result == CallResult::Done {
+            self.event("LeaderMoved", "another agent executes from now on".to_owned());
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! What the agent knows without waiting. The controller reads it at the start of a reconcile and after each write.
+
+use super::Controller;
+use crate::backup::Copies;
+use crate::federation::distance::Distance;
+use crate::federation::member::{IncarnationState, MemberReport};
+use crate::federation::observed::{MemberEndpoint, Placed};
+use crate::id::{PeerUrl, SiteName, Slot};
+
+/// The source of the facts. No method waits or changes anything.
+pub trait Env {
+    /// The local monotonic clock, ms.
+    fn now_ms(&self) -> u64;
+    /// The current value of [`Facts::backups`]: the one fact whose change no input announces.
+    fn backups(&self) -> Option<Copies>;
+    /// All facts.
+    fn facts(&self, needs: &Needs) -> Facts;
+}
+
+/// The local slots whose addresses the controller needs, each with the URL that its voter is listed with.
+pub type Needs = [(Slot, Option<PeerUrl>)];
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub struct Facts {
+    /// The wall clock, for what all sites do at the same time.
+    pub unix_s: u64,
+    /// The last reports of the supervisors. If a supervisor does not answer, the process of its slot is unknown.
+    pub reports: Vec<MemberReport>,
+    /// The needed slots that have an address.
+    pub addresses: Vec<Address>,
+    /// The local slots whose host wants to evict their member for a while.
+    pub leaving: Vec<Slot>,
+    /// The host only starts an eviction that is permitted already.
+    pub autoscaled: bool,
+    /// A local member is being restored or defragmented (rule I13).
+    pub maintenance: bool,
+    /// The addresses at which other sites reach the local members, where the peer URLs are not enough.
+    pub endpoints: Vec<MemberEndpoint>,
+    /// The nodes of the local members, if the site has several.
+    pub nodes: Vec<Placed>,
+    /// All other agents of the mesh, with the round-trip time if it is known.
+    pub mesh: Vec<(SiteName, Option<Distance>)>,
+    /// Another client has deleted the record.
+    pub record_gone: bool,
+    /// The local backups; none if this site keeps none.
+    pub backups: Option<Copies>,
+    /// For how long there have been changes that no verified backup contains; none if another site makes the backups.
+    pub backup_age_s: Option<u64>,
+}
+
+/// The address of a local slot.
+#[derive(Debug, Clone)]
+pub struct Address {
+    /// The slot.
+    pub slot: Slot,
+    /// Where its member is served.
+    pub serving: Serving,
+    /// The served URLs have to change, given the listed one.
+    pub strays: bool,
+    /// Its certificates stay valid for more than a day, or a quarter of their lifetime (rule I9).
+    pub certificates_good: bool,
+}
+
+/// The addresses of a slot's member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Serving {
+    /// The peer URL that it is listed with.
+    pub peer_url: PeerUrl,
+    /// Further peer URLs.
+    pub also: Vec<PeerUrl>,
+    /// The one of them that the configuration asks for.
+    pub moves_to: Option<PeerUrl>,
+    /// The ports on which its etcd listens for peers; none = only the port of the slot.
+    pub ports: Vec<u16>,
+    /// The sites whose peer roots are available to its etcd, in order.
+    pub trusts: Vec<SiteName>,
+}
+
+impl Facts {
+    pub(super) fn address(&self, slot: &Slot) -> Option<&Address> {
+        self.addresses.iter().find(|address| address.slot == *slot)
+    }
+
+    pub(super) fn serving(&self, slot: &Slot) -> Option<&Serving> {
+        self.address(slot).map(|address| &address.serving)
+    }
+
+    pub(super) fn round_trip(&self, site: &SiteName) -> Option<Distance> {
+        self.mesh.iter().find(|(name, _)| name == site)?.1
+    }
+}
+
+impl Controller {
+    /// The local slots, and those of all other incarnations that are still published.
+    pub(super) fn needs(&self) -> Vec<(Slot, Option<PeerUrl>)> {
+        let mut slots = self.own_slots();
+        for i in self.record.incarnations.iter().filter(|i| i.state != IncarnationState::Removed) {
+            if !slots.contains(&i.slot) {
+                slots.push(i.slot.clone());
+            }
+        }
+        let listed = |slot: Slot| {
+            let url = self.listed_url(&slot).cloned();
+            (slot, url)
+        };
+        slots.into_iter().map(listed).collect()
+    }
+}

@@ -1,0 +1,402 @@
+//! All decisions of one agent for one federation, as a state machine without IO. The agent and the simulator drive this
+//! same code (docs/contributing/architecture.md):
+//!
+//! 1. [`Controller::take`] remembers an [`Input`].
+//! 2. [`Controller::turn`] runs [`STEPS`] until one needs a durable write, and returns what is to be done.
+//! 3. The driver makes that write, reports it with [`Controller::written`], and only then performs the commands.
+//!
+//! The record in memory is always the durable one, so nothing that is derived from it can be published too early.
+
+mod adopt;
+mod answer;
+pub mod births;
+mod bootstrap;
+mod command;
+mod compare;
+mod deletion;
+mod desired;
+mod drain;
+mod durable;
+mod effects;
+pub mod events;
+mod execute;
+mod facts;
+mod hearsay;
+mod input;
+mod links;
+mod local;
+mod observe;
+mod parts;
+mod publish;
+mod question;
+mod recover;
+mod relocate;
+mod restore;
+mod rounds;
+mod routes;
+mod specs;
+mod status;
+mod upkeep;
+mod vouch;
+mod watermark;
+
+use std::collections::BTreeMap;
+
+use crate::federation::track::Tracker;
+use crate::id::{FederationKey, SiteName};
+use crate::reason::Reason;
+use births::Births;
+pub use command::{
+    Action, Command, Comparison, Moment, Note, Parting, Publication, Supervised, Target, Turn, Write,
+};
+pub use facts::{Address, Env, Facts, Needs, Serving};
+pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
+pub use publish::Snapshot;
+pub use question::{Question, Reply, RequestId, RoundId, Sender};
+pub use routes::Others;
+
+/// Between two reconciles while a change is desired or something is wrong.
+const BUSY_MS: u64 = 250;
+/// The same while the federation is idle; inputs are handled immediately anyway.
+const CALM_MS: u64 = 2_000;
+/// An idle federation without news is fully reconciled only this often: nothing but the age of its data changes.
+const DOZE_MS: u64 = 30_000;
+/// How often one reconcile starts over. The limit only stops an endless loop after a bug.
+const RESTARTS: u8 = 16;
+
+/// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
+/// write it continues.
+const STEPS: [Step; 26] = [
+    Step::Always(Controller::begin),
+    Step::Always(Controller::end_rounds),
+    Step::Always(Controller::high_water),
+    Step::Always(Controller::local_done),
+    Step::Always(Controller::continue_run),
+    Step::Always(Controller::sort_out_strangers),
+    Step::Always(Controller::place),
+    Step::Always(Controller::relocate),
+    Step::Always(Controller::vouch),
+    Step::Always(Controller::heed_loss),
+    Step::Always(Controller::mark_again),
+    Step::Always(Controller::observe),
+    Step::Always(Controller::note_own),
+    Step::Always(Controller::recover),
+    Step::Recorded(Controller::prepare_adoption),
+    Step::Recorded(Controller::bootstrap),
+    Step::Recorded(Controller::catch_up),
+    Step::Recorded(Controller::stand),
+    Step::Recorded(Controller::heed_deletion),
+    Step::Recorded(Controller::renew_marks),
+    Step::Recorded(Controller::tend),
+    Step::Always(Controller::fetch_specs),
+    Step::Always(Controller::decide),
+    Step::Always(Controller::restart),
+    Step::Always(Controller::answer),
+    Step::Always(Controller::end),
+];
+
+#[derive(Clone, Copy)]
+enum Step {
+    Always(fn(&mut Controller)),
+    /// Skipped while there is no readable record.
+    Recorded(fn(&mut Controller)),
+}
+
+/// The position in a reconcile.
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    next: usize,
+    restarts: u8,
+}
+
+/// What the inputs since the last reconcile call for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    #[default]
+    Nothing,
+    /// Time has passed: an idle federation only polls, any other one is reconciled.
+    Polls,
+    Reconcile,
+}
+
+/// The identity of a controller.
+#[derive(Debug, Clone)]
+pub struct Names {
+    /// The local site.
+    pub site: SiteName,
+    /// The federation.
+    pub federation: FederationKey,
+}
+
+/// What the site provides to each federation.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// How long other timers must have fitted the round-trip times better before they are activated, and another voter
+    /// must have been nearer to a majority before it leads, ms.
+    pub placement_after_ms: u64,
+    /// The etcd clusters that are bootstrapping at this site.
+    pub births: Births,
+    /// The folder of the local backups; none if this site keeps none.
+    pub backups: Option<String>,
+}
+
+/// The source of fresh uids, incarnation ids and operation ids.
+pub type Ids = Box<dyn FnMut() -> u128 + Send + Sync>;
+
+/// See the module.
+pub struct Controller {
+    names: Names,
+    settings: Settings,
+    fresh: Ids,
+    /// The local clock at the last call, ms.
+    now: u64,
+    facts: Facts,
+    due: Due,
+    progress: Option<Progress>,
+    /// Commands that depend on no write.
+    commands: Vec<Command>,
+    writing: Option<Box<durable::Writing>>,
+    record: durable::Stored,
+    /// Why there is no readable record although there should be one.
+    missing: Option<String>,
+    /// The operations that currently fail, each with the host problem behind it, if there is one.
+    failing: BTreeMap<&'static str, Option<Reason>>,
+    tracker: Tracker,
+    arrivals: parts::Arrivals,
+    own: Option<desired::OwnSpec>,
+    /// The local CR was deleted. Otherwise it is unknown why there is none.
+    deleted: bool,
+    rounds: rounds::Rounds,
+    requests: answer::Requests,
+    restoring: restore::Restoring,
+    recovery: recover::Recovery,
+    specs: specs::Specs,
+    look: observe::Look,
+    said: publish::Said,
+    ballot: bootstrap::Asking,
+    adopting: adopt::Adopting,
+    local: local::Doing,
+    vouching: vouch::Vouching,
+    drains: drain::Drains,
+    run: execute::Runs,
+    last: desired::Last,
+}
+
+impl std::fmt::Debug for Controller {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Controller").field("names", &self.names).finish_non_exhaustive()
+    }
+}
+
+impl Controller {
+    /// The controller of an agent that has just loaded its record. If that is [missing](Controller::missing), the driver
+    /// resumes all supervisors before the first turn, so that no data are reported as gone.
+    pub fn new(names: Names, settings: Settings, fresh: Ids, loaded: Loaded, now: u64) -> Self {
+        let (record, missing) = durable::Stored::of(&names.federation, loaded);
+        Self {
+            tracker: Tracker::new(names.site.clone(), names.federation.clone(), now),
+            names,
+            settings,
+            fresh,
+            now,
+            facts: Facts::default(),
+            due: Due::Reconcile,
+            progress: None,
+            commands: Vec::new(),
+            writing: None,
+            record,
+            missing,
+            failing: BTreeMap::new(),
+            arrivals: parts::Arrivals::default(),
+            own: None,
+            deleted: false,
+            rounds: rounds::Rounds::default(),
+            requests: answer::Requests::default(),
+            restoring: restore::Restoring::default(),
+            recovery: recover::Recovery::default(),
+            specs: specs::Specs::default(),
+            look: observe::Look::default(),
+            said: publish::Said::default(),
+            ballot: bootstrap::Asking::default(),
+            adopting: adopt::Adopting::default(),
+            local: local::Doing::default(),
+            vouching: vouch::Vouching::default(),
+            drains: drain::Drains::default(),
+            run: execute::Runs::default(),
+            last: desired::Last::new(now),
+        }
+    }
+
+    /// Remembers an input. Nothing is written for it before the next [`Controller::turn`].
+    pub fn take(&mut self, now: u64, input: Input) {
+        self.now = now;
+        let due = self.remember(input);
+        self.due = self.due.max(due);
+    }
+
+    fn remember(&mut self, input: Input) -> Due {
+        match input {
+            Input::Tick => return Due::Polls,
+            Input::Fresh { site, arrival, age_ms } => {
+                self.fresh_view(&site, arrival, age_ms);
+                // A thousand idle federations get this every two seconds.
+                return if self.last.attention { Due::Reconcile } else { Due::Nothing };
+            }
+            Input::Sampled(sampled) => return self.sampled(*sampled),
+            Input::Told(sampled) => return self.told(*sampled),
+            Input::Probed { member, rtt_us } => return self.probed(member, rtt_us),
+            Input::Replied { round, site, reply } => {
+                return self.rounds.replied(round, site, reply, self.now);
+            }
+            Input::Spec(declared) => (self.own, self.deleted) = (declared.and_then(desired::own), false),
+            Input::Deleted => (self.own, self.deleted) = (None, true),
+            Input::Reconcile => self.reconcile(),
+            Input::View { site, observation, age_ms, arrival } => {
+                self.hear(&site, observation, age_ms, arrival);
+            }
+            Input::Retired { site, told } => self.requests.notice(site, told),
+            Input::Request { id, site, question } => self.requests.question(id, site, question),
+            Input::Reported | Input::Vouched => self.look.soon(),
+            Input::Reached { member, peer_url, rtt_us } => self.reached(member, peer_url, rtt_us),
+            Input::Compared(hashes) => self.compared(hashes),
+            Input::Compacted(revision, done) => self.compacted(revision, done),
+            Input::Disarmed(alarm, done) => self.disarmed(alarm, done),
+            Input::Role(read) => self.proved(read),
+            Input::Called(result) => self.run.answer(crate::executor::Answer::Sent(result)),
+            Input::SteppedAside(result) => self.stepped_aside(&result),
+            Input::Leader(leader) => self.requests.led_by(leader),
+            Input::Acted(result) => self.local.acted(result),
+            Input::Admitted(result) => self.admitted(result),
+            Input::Trusted(result) => self.trusted(result),
+            Input::Certified(result) => self.certified(result),
+            Input::Signed { id, site, chain } => self.signed(id, site, chain),
+        }
+        Due::Reconcile
+    }
+
+    /// What is to be done next; none when there is nothing until the next input. A write must be reported with
+    /// [`Controller::written`] before any other call.
+    pub fn turn(&mut self, env: &impl Env) -> Option<Turn> {
+        self.now = env.now_ms();
+        if self.writing.is_none() {
+            self.advance(env);
+        }
+        if !self.commands.is_empty() {
+            return Some(Turn { write: None, then: std::mem::take(&mut self.commands) });
+        }
+        self.writing.as_mut()?.turn()
+    }
+
+    /// Runs steps until one writes, or the reconcile is over.
+    fn advance(&mut self, env: &impl Env) {
+        if self.progress.is_none() {
+            match std::mem::take(&mut self.due) {
+                Due::Nothing => return,
+                Due::Polls if self.idle(env) => return self.observe(),
+                Due::Polls | Due::Reconcile => self.progress = Some(Progress::default()),
+            }
+        }
+        self.facts = env.facts(&self.needs());
+        while self.writing.is_none()
+            && let Some(progress) = &mut self.progress
+        {
+            let step = STEPS.get(progress.next).copied();
+            progress.next += 1;
+            match step {
+                Some(Step::Recorded(_)) if self.missing.is_some() => {}
+                Some(Step::Always(run) | Step::Recorded(run)) => run(self),
+                None => self.progress = None,
+            }
+        }
+    }
+
+    /// The record has changed: what the earlier steps decided is outdated.
+    fn start_over(&mut self) {
+        match &mut self.progress {
+            Some(progress) if progress.restarts < RESTARTS => {
+                *progress = Progress { next: 0, restarts: progress.restarts + 1 };
+            }
+            _ => {}
+        }
+    }
+
+    fn begin(&mut self) {
+        (self.last.looked_at, self.last.heard) = (self.now, self.tracker.fresh(self.now));
+        self.last.refused = false;
+    }
+
+    fn end(&mut self) {
+        self.say();
+        self.commands.push(Command::Route);
+        if self.run.ready(self.now) || self.requests.ready() || self.rounds.wait_ms(self.now) == Some(0) {
+            self.due = Due::Reconcile;
+        }
+    }
+
+    /// How long until the next [`Input::Tick`], unless another input comes first.
+    pub fn pause_ms(&self, now: u64) -> u64 {
+        let busy = self.last.attention || self.run.active() || self.local.active() || self.vouching.waits();
+        // The poll of the local members must not wait for the next interval: other sites judge them by its age.
+        let timers = [self.look.wait_ms(now), self.run.wait_ms(now), self.rounds.wait_ms(now)];
+        timers.into_iter().flatten().fold(if busy { BUSY_MS } else { CALM_MS }, u64::min)
+    }
+
+    /// Whether nothing has changed since the last reconcile. Then only the polls that are due run: a thousand idle
+    /// federations would otherwise keep a processor busy.
+    fn idle(&self, env: &impl Env) -> bool {
+        self.now.saturating_sub(self.last.looked_at) < DOZE_MS
+            && self.last.view.is_some()
+            && !self.last.refused
+            && self.last.heard == self.tracker.fresh(self.now)
+            && self.troubles().next().is_none()
+            && self.missing.is_none()
+            && self.rounds.is_empty()
+            && self.drains.rest()
+            && !self.specs.wanting()
+            && !self.vouching.waits()
+            && !self.busy()
+            && env.backups() == self.facts.backups
+    }
+
+    /// Whether the federation is active here or at another site: then this agent polls every second.
+    pub fn busy(&self) -> bool {
+        self.last.attention || self.run.active() || self.local.active() || self.tracker.others_attend()
+    }
+
+    fn note(&mut self, note: Note) {
+        self.commands.push(Command::Note(note));
+    }
+
+    fn event(&mut self, kind: &'static str, text: String) {
+        self.note(Note::Event(kind, text));
+    }
+
+    /// Counts a refusal by or of a peer, and logs it.
+    fn refusal_of(&mut self, peer: &SiteName, message: &'static str, reason: &Reason) {
+        self.note(Note::Refusal(reason.code.name()));
+        self.note(Note::Warning { peer: Some(peer.clone()), message, cause: reason.to_string() });
+    }
+
+    /// An operation that may have failed before has succeeded.
+    fn succeeded(&mut self, what: &'static str) {
+        if self.failing.remove(what).is_some() {
+            self.note(Note::Succeeded(what));
+        }
+    }
+
+    /// An operation has failed, and is retried.
+    fn refused(&mut self, what: &'static str, failure: Failure) {
+        self.last.refused = true;
+        let trouble = failure.trouble.map(|trouble| trouble.site(&self.names.site));
+        let known = self.failing.entry(what).or_default();
+        if trouble.is_some() {
+            known.clone_from(&trouble);
+        }
+        self.note(Note::Failed(what, Failure { trouble, ..failure }));
+    }
+
+    /// The host problems that block this agent.
+    fn troubles(&self) -> impl Iterator<Item = &Reason> {
+        self.failing.values().flatten()
+    }
+}

@@ -1,0 +1,294 @@
+//! Polls the local members, and composes the local observation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::compare::Comparisons;
+use super::links::Links;
+use super::watermark::Watermark;
+use super::{Address, Command, Controller, Due, Sampled};
+use crate::compaction::History;
+use crate::federation::member::{Incarnation, IncarnationState, Left, Process};
+use crate::federation::observed::{
+    Hindrance, LeaderClaim, ListedMember, LocalMember, MemberList, SiteObservation, Status,
+};
+use crate::federation::spec::RestoreMode;
+use crate::federation::view::HEARD_MS;
+use crate::id::{IncarnationId, MemberId, SiteName, Slot, Term};
+use crate::reason::{Code, Reason};
+use crate::{node, recovery};
+
+/// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
+/// after which an agent counts as unreachable.
+const SAMPLE_BUSY_MS: u64 = 500;
+const SAMPLE_CALM_MS: u64 = 1_500;
+/// A supervisor that sends samples sends the next one well before this; else the etcd is polled.
+const UNTOLD_MS: u64 = 2_500;
+
+/// The results of the last polls and probes.
+#[derive(Debug, Default)]
+pub(super) struct Look {
+    pub(super) statuses: BTreeMap<Slot, Status>,
+    pub(super) claim: Option<(Slot, MemberId, Term, MemberList)>,
+    /// Local clock at which `statuses` and `claim` were true.
+    pub(super) true_at: u64,
+    sampling: bool,
+    due: u64,
+    pub(super) links: Links,
+    pub(super) comparisons: Comparisons,
+    pub(super) disarm_due: u64,
+    pub(super) history: History,
+    pub(super) marks: BTreeMap<IncarnationId, Watermark>,
+}
+
+impl Look {
+    /// Makes the next poll of the local members due immediately.
+    pub(super) fn soon(&mut self) {
+        self.due = 0;
+    }
+
+    /// Time until the next poll of the local members; none while one is in progress.
+    pub(super) fn wait_ms(&self, now: u64) -> Option<u64> {
+        // At least a moment: a poll that is due was just started or cannot start.
+        (!self.sampling).then(|| self.due.saturating_sub(now).max(10))
+    }
+
+    /// The last status of a slot.
+    pub(super) fn status(&self, slot: &Slot) -> Option<&Status> {
+        self.statuses.get(slot)
+    }
+
+    /// The slots of the local voters.
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Slot> {
+        let votes = |(slot, status): &(&Slot, &Status)| !slot.is_external() && !status.learner;
+        self.statuses.iter().filter(votes).map(|(slot, _)| slot)
+    }
+
+    /// Whether the status of a local member contradicts its removal.
+    pub(super) fn denies_removal(&self, member: MemberId, now: u64) -> bool {
+        let reaches = |leader| self.links.reaches(leader, now);
+        self.statuses.values().any(|s| s.member == member && node::contradicts_removal(s, reaches))
+    }
+
+    /// The statuses of external members.
+    pub(super) fn foreign(&self) -> impl Iterator<Item = &Status> {
+        self.statuses.iter().filter(|(slot, _)| slot.is_external()).map(|(_, status)| status)
+    }
+
+    /// The linearizable list of the external leader.
+    pub(super) fn foreign_list(&self) -> Option<&MemberList> {
+        self.claim.as_ref().filter(|(slot, ..)| slot.is_external()).map(|(.., list)| list)
+    }
+
+    /// The slot of the local member that is leader.
+    pub(super) fn leading(&self) -> Option<&Slot> {
+        self.claim.as_ref().map(|(slot, ..)| slot)
+    }
+}
+
+/// Replaces reason codes that older agents do not know: they could not read the observation at all.
+fn portable(hindrance: Hindrance) -> Hindrance {
+    match hindrance.reason.code {
+        Code::NamespaceTerminating => {
+            Hindrance { reason: Reason { code: Code::HostFault, ..hindrance.reason }, ..hindrance }
+        }
+        _ => hindrance,
+    }
+}
+
+impl Controller {
+    /// Starts the polls and probes that are due.
+    pub(super) fn observe(&mut self) {
+        if !self.look.sampling && self.now >= self.look.due {
+            self.look.sampling = true;
+            self.look.due = self.now + if self.busy() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
+            self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
+        }
+        self.probe();
+        self.probe_moves();
+        self.compare();
+        self.disarm();
+        self.compact();
+    }
+
+    /// The local slots whose supervisors' samples replace a poll now, once each has sent one. That is enough while the
+    /// federation is idle, and costs a fraction of polling; an active federation polls the etcds.
+    pub fn listens_to(&self) -> Option<Vec<Slot>> {
+        (!self.look.sampling && !self.busy() && self.adopts().is_none()).then(|| self.running())
+    }
+
+    pub(super) fn told(&mut self, sampled: Sampled) -> Due {
+        if self.look.sampling || sampled.true_at <= self.look.true_at {
+            return Due::Nothing;
+        }
+        self.look.due = self.now + UNTOLD_MS;
+        self.sampled(sampled)
+    }
+
+    /// The local slots whose etcd may answer.
+    fn running(&self) -> Vec<Slot> {
+        let running =
+            |process: &Process| matches!(process, Process::Running | Process::Starting | Process::Unknown);
+        self.facts.reports.iter().filter(|r| running(&r.process)).map(|r| r.slot.clone()).collect()
+    }
+
+    pub(super) fn sampled(&mut self, sampled: Sampled) -> Due {
+        let Sampled { true_at, statuses, leading } = sampled;
+        self.look.sampling = false;
+        self.look.true_at = true_at;
+        let statuses = statuses.into_iter().collect();
+        let same = self.look.statuses == statuses;
+        self.look.statuses = statuses;
+        let before = self.look.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
+        self.look.claim = leading.and_then(|(slot, list, term)| {
+            // A list of another term is that of another leadership.
+            let status = self.look.statuses.get(&slot).filter(|status| status.term == term)?;
+            Some((slot, status.member, term, list))
+        });
+        let after = self.look.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
+        // A new list is probed, and its followers have to apply it.
+        if !self.run.looked(true_at) || before != after {
+            self.look.soon();
+        }
+        if !same || before != after || self.busy() {
+            return Due::Reconcile;
+        }
+        self.still_true();
+        Due::Polls
+    }
+
+    /// Updates the local observation in the tracker.
+    pub(super) fn note_own(&mut self) {
+        let observation = self.observation();
+        let age = self.now.saturating_sub(self.look.true_at);
+        if self.tracker.observation(&self.names.site).is_none_or(|old| **old != observation) {
+            self.tracker.hear(Arc::new(observation), age, self.now);
+        } else {
+            self.tracker.renew(&self.names.site, age, self.now);
+        }
+    }
+
+    fn observation(&self) -> SiteObservation {
+        let held_up = self.held_up();
+        let offers =
+            |layout| node::offers(&self.record, &layout, &self.names.site, &self.facts.reports, &self.urls());
+        SiteObservation {
+            site: self.names.site.clone(),
+            spec: self.own.as_ref().map(|own| own.digest),
+            deleted: self.deleted,
+            paused: self.own.as_ref().is_some_and(|own| own.paused),
+            record: self.summary(),
+            members: self.local_members(),
+            offers: self.layout().filter(|_| held_up.is_none()).map(offers).unwrap_or_default(),
+            links: self.links(),
+            peers: self.peer_links(),
+            reached: self.look.links.reached(self.now),
+            leader: self.claim(),
+            attention: self.last.attention && self.record.seeded.is_some(),
+            backup_age_s: self.facts.backup_age_s,
+            maintenance: self.facts.maintenance,
+            has_data: self.missing.is_some() || !self.record.incarnations.is_empty(),
+            seen: self.tracker.seen(),
+            held_up,
+            moved: self.tracker.moved(),
+            hindered: self.hindrances().map(portable).collect(),
+            endpoints: self.facts.endpoints.clone(),
+            backup: self.facts.backups.clone(),
+            left: self.left(),
+            nodes: self.facts.nodes.clone(),
+        }
+    }
+
+    /// The data of local members, if a recovery from survivors is requested.
+    fn left(&self) -> Option<Vec<Left>> {
+        let restore = recovery::wanted(&self.record, &self.own.as_ref()?.spec)?;
+        let survivors = restore.mode == RestoreMode::Survivors;
+        survivors.then(|| recovery::left(&self.record, &self.facts.reports)).flatten()
+    }
+
+    /// The host problems of the local members and of this agent.
+    pub(super) fn hindrances(&self) -> impl Iterator<Item = Hindrance> {
+        let members = self.facts.reports.iter().filter_map(|report| {
+            Some(Hindrance { reason: report.hindered.clone()?, slot: Some(report.slot.clone()) })
+        });
+        members.chain(self.troubles().map(|reason| Hindrance { slot: None, reason: reason.clone() }))
+    }
+
+    fn local_members(&self) -> Vec<LocalMember> {
+        let incarnations = self.record.incarnations.iter().filter(|i| {
+            i.state != IncarnationState::Removed
+                && i.member.is_some_and(|id| !self.record.removed.contains(&id))
+        });
+        let member = |i: &Incarnation| {
+            let report = self.facts.reports.iter().find(|r| r.slot == i.slot);
+            let here = report.filter(|r| r.incarnation.as_ref().is_some_and(|there| there.id == i.id));
+            let Address { serving, certificates_good, .. } = self.facts.address(&i.slot)?;
+            let view = self.last.view.as_ref().and_then(|view| view.member(i.member?));
+            // The list may show a change before it is recorded here.
+            let listed = view.map(|m| &m.peer_url).filter(|url| serving.also.contains(url));
+            // A learner is not promoted before its start is recorded: until then it could start again without its data.
+            let shown = |s: &&Status| Some(s.member) == i.member && (i.granted || !s.learner);
+            let options = here.and_then(|r| r.options.clone());
+            let listens = options.as_ref().map(|options| options.peer_ports == serving.ports);
+            let strange = options.as_ref().is_some_and(|o| self.trusts(o, serving) != o.trusts);
+            Some(LocalMember {
+                slot: i.slot.clone(),
+                incarnation: i.id,
+                state: i.state,
+                member: i.member,
+                peer_url: listed.unwrap_or(&serving.peer_url).clone(),
+                process: here.map_or(Process::Unknown, |r| r.process.clone()),
+                options,
+                moves_to: serving.moves_to.clone().filter(|_| listens == Some(true)),
+                restart: listens == Some(false) || strange || self.facts.leaving.contains(&i.slot),
+                admitted: self.admits(&i.slot),
+                status: self.look.statuses.get(&i.slot).filter(shown).cloned(),
+                certificates_good: *certificates_good,
+            })
+        };
+        incarnations.filter_map(member).chain(self.foreign_members()).collect()
+    }
+
+    fn claim(&self) -> Option<LeaderClaim> {
+        let (slot, member, term, list) = self.look.claim.as_ref()?;
+        let commit = self.look.statuses.get(slot)?.index;
+        let checks = self
+            .look
+            .comparisons
+            .checks
+            .values()
+            .filter(|c| list.get(c.member).is_some_and(|m| m.learner != c.as_voter));
+        Some(LeaderClaim {
+            member: *member,
+            term: *term,
+            commit,
+            list: list.clone(),
+            checks: checks.cloned().collect(),
+        })
+    }
+
+    /// The newest member list that is known here.
+    pub(super) fn list(&self) -> Option<&MemberList> {
+        let own = self.look.claim.as_ref().map(|(.., list)| list);
+        own.or_else(|| self.view()?.list.as_ref())
+    }
+
+    /// Its members.
+    pub(super) fn listed(&self) -> impl Iterator<Item = &ListedMember> {
+        self.list().into_iter().flat_map(MemberList::iter)
+    }
+
+    /// A site that has seen a higher number of this site than the local record contains: the record was rolled back.
+    pub(super) fn rolled_back(&self) -> Option<SiteName> {
+        let mine = (self.record.epoch, self.record.seq());
+        let knows = |o: &SiteObservation| {
+            o.seen.iter().any(|seen| seen.site == self.names.site && (seen.epoch, seen.seq) > mine)
+        };
+        let heard = self.tracker.heard(self.now);
+        // Only reachable sites: they can be asked for what they know.
+        heard
+            .into_iter()
+            .find(|(_, heard)| heard.age_ms < HEARD_MS && knows(&heard.observation))
+            .map(|(site, _)| site)
+    }
+}

@@ -1,0 +1,163 @@
+//! Publishes the local observation to peers and the status to users.
+
+use std::sync::Arc;
+
+use super::events::Events;
+use super::{Command, Controller, Publication, status};
+use crate::condition::{Status, endpoints};
+use crate::federation::observed::SiteObservation;
+use crate::federation::spec::Spec;
+use crate::federation::view::{View, Wish};
+use crate::id::{Digest, MemberId, SiteName};
+use crate::recovery;
+
+/// The status is updated at least this often: it contains the state of other sites and its age.
+const STATUS_BUSY_MS: u64 = 1_000;
+const STATUS_CALM_MS: u64 = 2_000;
+
+/// What was published last.
+#[derive(Debug, Default)]
+pub(super) struct Said {
+    observation: Option<Arc<SiteObservation>>,
+    true_at: u64,
+    sites: Vec<SiteName>,
+    version: u64,
+    status_at: Option<u64>,
+}
+
+/// The state of a federation, for users.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    /// The status.
+    pub status: Status,
+    /// The view that it was derived from, with ages and indices.
+    pub view: Option<Arc<View>>,
+    /// The desired state; none before the bootstrap.
+    pub wish: Option<Wish>,
+    /// The effective spec.
+    pub effective: Option<Arc<Spec>>,
+    /// The spec of the local CR, with its digest.
+    pub own: Option<(Digest, Arc<Spec>)>,
+    /// Recent events, oldest first.
+    pub events: Events,
+    /// There is no readable record.
+    pub missing: Option<String>,
+    /// The federation has nothing left at this site: it was never bootstrapped, has left, or was deleted at every site.
+    pub gone: bool,
+}
+
+impl Snapshot {
+    /// The snapshot before the first observation.
+    pub fn new(names: &super::Names) -> Self {
+        Self {
+            status: status::blank(names),
+            view: None,
+            wish: None,
+            effective: None,
+            own: None,
+            events: Events::default(),
+            missing: None,
+            gone: false,
+        }
+    }
+}
+
+impl Controller {
+    /// The local members were polled again without a change: only the age of the published observation is new.
+    pub(super) fn still_true(&mut self) {
+        let (now, true_at) = (self.now, self.look.true_at);
+        self.tracker.renew(&self.names.site, now.saturating_sub(true_at), now);
+        if let Some(observation) = self.said.observation.clone() {
+            self.said.true_at = true_at;
+            self.publish(observation);
+        }
+    }
+
+    /// Publishes an observation with its age to the current recipients.
+    fn publish(&mut self, observation: Arc<SiteObservation>) {
+        let publication = Publication {
+            federation: self.names.federation.clone(),
+            from: self.sender(),
+            observation,
+            true_at: self.said.true_at,
+            sites: self.said.sites.clone(),
+            version: self.said.version,
+            partings: self.partings(),
+        };
+        self.commands.push(Command::Publish(Box::new(publication)));
+    }
+
+    /// Publishes the local observation if it is new, and updates the status.
+    pub(super) fn say(&mut self) {
+        self.note_own();
+        let Some(observation) = self.tracker.observation(&self.names.site).cloned() else { return };
+        let sites = self.audience();
+        let changed = self.said.observation.as_ref() != Some(&observation);
+        if changed {
+            self.said.version += 1;
+        }
+        if changed || self.said.true_at != self.look.true_at || self.said.sites != sites {
+            self.said.true_at = self.look.true_at;
+            self.said.observation = Some(Arc::clone(&observation));
+            self.said.sites = sites;
+            self.publish(observation);
+        }
+        let now = self.now;
+        let period = if self.last.attention { STATUS_BUSY_MS } else { STATUS_CALM_MS };
+        if changed || self.said.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
+            self.said.status_at = Some(now);
+            self.commands.push(Command::Show);
+        }
+    }
+
+    /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
+    pub fn snapshot(&self, events: Events, clients: &[(MemberId, String)]) -> Snapshot {
+        let wish = self.wish();
+        let status = if self.record.departed() {
+            status::retired(&self.names, &self.record)
+        } else if self.record.deleted {
+            status::deleted(&self.names, &self.record)
+        } else if let Some((view, wish)) = self.last.view.as_ref().zip(wish.as_ref()) {
+            status::living(&self.names, &self.record, view, wish, &self.last.decision)
+        } else {
+            let heard = self.tracker.heard(self.now);
+            let own = self.hindrances().map(|h| h.reason).next();
+            let waits = own.or_else(|| self.ballot.waits.clone());
+            status::unborn(&self.names, &self.record, &self.sites(), &heard, waits.as_ref())
+        };
+        let status = match &self.missing {
+            Some(why) => status::without_record(status, &self.why_missing(), why),
+            None => status,
+        };
+        let restores =
+            self.own.as_ref().is_some_and(|own| recovery::wanted(&self.record, &own.spec).is_some());
+        let status = match self.ballot.waits.as_ref().filter(|_| restores) {
+            Some(reason) => status::unrestored(status, reason),
+            None => status,
+        };
+        let unknown =
+            self.others().into_iter().find(|site| !self.facts.mesh.iter().any(|(peer, _)| peer == site));
+        let status = match unknown {
+            Some(site) => status::without_peer(status, &site),
+            None => status,
+        };
+        let status = match self.namespace_ends().filter(|_| !self.at_rest()) {
+            Some(reason) => status::without_namespace(status, reason),
+            None => status,
+        };
+        let endpoints = match (&self.last.view, &wish) {
+            (Some(view), Some(wish)) => endpoints(view, wish, clients),
+            _ => Vec::new(),
+        };
+        Snapshot {
+            status: Status { endpoints, ..status },
+            view: self.last.view.clone(),
+            wish,
+            effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),
+            own: self.own.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
+            events,
+            missing: self.missing.clone(),
+            gone: self.missing.is_none() && (self.record.uid.is_none() || self.at_rest()),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What the runtime has to know to route clients and members between the sites.
+
+use super::Controller;
+use crate::federation::observed::MemberEndpoint;
+use crate::federation::view::{MemberView, View, Wish};
+use crate::id::{SiteName, Slot};
+use crate::membership::safety;
+
+/// The members of other sites. Unknown values leave the previous ones in force.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Others {
+    /// The addresses that the sites publish for their own members.
+    pub endpoints: Vec<MemberEndpoint>,
+    /// All slots of the federation that have a member or should have one.
+    pub slots: Option<Vec<Slot>>,
+    /// The slots of alive voters.
+    pub alive: Option<Vec<Slot>>,
+    /// The local slots whose members are about to be removed while others serve: clients must leave them first.
+    pub leaves: Vec<Slot>,
+}
+
+impl Controller {
+    /// The members of other sites.
+    pub fn other_members(&self) -> Others {
+        if self.at_rest() {
+            return Others { slots: Some(Vec::new()), ..Others::default() };
+        }
+        let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
+        let alive = led.map(|view| {
+            let alive = view.voters().filter(|member| member.life.alive());
+            alive.filter_map(|member| member.slot.clone()).collect()
+        });
+        let leaves =
+            led.zip(self.wish()).map(|(view, wish)| self.about_to_leave(view, &wish)).unwrap_or_default();
+        Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), alive, leaves }
+    }
+
+    /// The local slots whose members are to be removed, once another voter serves and stays.
+    fn about_to_leave(&self, view: &View, wish: &Wish) -> Vec<Slot> {
+        let leaves = |member: &MemberView| safety::leaving(view, wish).any(|leaving| leaving.id == member.id);
+        if !view.voters().any(|member| member.life.alive() && !leaves(member)) {
+            return Vec::new();
+        }
+        let slots = safety::leaving(view, wish).filter_map(|member| member.slot.clone());
+        slots.filter(|slot| slot.site == self.names.site).collect()
+    }
+
+    /// The sites whose applications use this etcd: those of its specs, while it is desired here.
+    pub fn sharing(&self) -> Vec<SiteName> {
+        let known = self.own.is_some() || self.record.effective.is_some();
+        if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
+    }
+
+    /// The addresses that other sites publish for their members. A site speaks only for its own.
+    fn heard_endpoints(&self) -> Vec<MemberEndpoint> {
+        let said =
+            |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();
+        let others = self.others().into_iter();
+        others.flat_map(|site| said(&site).into_iter().filter(move |told| told.slot.site == site)).collect()
+    }
+
+    /// The slots of all sites that have a member or should have one; none without the list of a leader.
+    fn all_slots(&self) -> Option<Vec<Slot>> {
+        let view = self.last.view.as_ref().filter(|view| view.leader.is_some() && view.open.is_none())?;
+        let members = view.members.iter().filter_map(|member| member.slot.clone());
+        let own = self.own.as_ref().map(|own| self.seated(&own.layout.slots));
+        let wanted = self.record.layout().map(|layout| self.seated(&layout.slots));
+        let mut all: Vec<Slot> = members.chain(own.into_iter().flatten()).chain(wanted?).collect();
+        all.sort();
+        all.dedup();
+        Some(all)
+    }
+}

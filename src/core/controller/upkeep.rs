@@ -1,0 +1,62 @@
+//! What the leader's agent does for etcd itself: it disarms alarms that have outlived their members, and compacts the
+//! history if no client does, before the database is full.
+
+use super::{Command, Controller};
+use crate::federation::observed::{Alarm, AlarmKind};
+use crate::id::Revision;
+use crate::membership::alarm;
+
+/// Between two attempts: meanwhile the members report that the alarm is gone.
+const PACE_MS: u64 = 5_000;
+
+impl Controller {
+    /// Disarms such an alarm at the local member, if that is leader.
+    pub(super) fn disarm(&mut self) {
+        if self.now < self.look.disarm_due {
+            return;
+        }
+        let Some(over) = self.view().and_then(alarm::outlived) else { return };
+        let Some((slot, _, _, list)) = self.look.claim.clone() else { return };
+        // The view may be older than the alarm.
+        if over.kind == AlarmKind::Corrupt && !self.look.comparisons.proven_since_alarm(&list) {
+            return;
+        }
+        self.look.disarm_due = self.now + PACE_MS;
+        self.commands.push(Command::Disarm(slot, over));
+    }
+
+    pub(super) fn disarmed(&mut self, alarm: Alarm, done: bool) {
+        if done {
+            self.look.soon();
+            let (member, kind) = (alarm.member, alarm.kind);
+            let whose = match member.0 {
+                0 => "that named no member".to_owned(),
+                _ => format!("of member {member}, which is no longer listed"),
+            };
+            self.event("AlarmDisarmed", format!("{kind:?} {whose}"));
+        }
+    }
+
+    /// Tracks the revisions of the local member, so that the next leader knows their age, and compacts if it is leader.
+    pub(super) fn compact(&mut self) {
+        let mut own = self.look.statuses.iter().filter(|(slot, _)| !slot.is_external());
+        let Some((slot, status)) = own.next() else { return };
+        self.look.history.note(self.now, status.revision);
+        let Some(spec) = self.record.agreed().filter(|_| self.look.leading() == Some(slot)) else { return };
+        // The operator has configured the compaction.
+        if spec.etcd.as_ref().is_some_and(|etcd| etcd.auto_compaction_mode.is_some()) {
+            return;
+        }
+        let Some(options) = self.options() else { return };
+        if let Some(revision) = self.look.history.due(self.now, status.db_size, options.quota_bytes) {
+            self.commands.push(Command::Compact(slot.clone(), revision));
+        }
+    }
+
+    pub(super) fn compacted(&mut self, revision: Revision, done: bool) {
+        if done {
+            let text = format!("up to revision {revision}: no other client does, and the database fills up");
+            self.event("Compacted", text);
+        }
+    }
+}

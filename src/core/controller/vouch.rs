@@ -1,0 +1,63 @@
+//! What the agents know of a local data directory before etcd is started on it again (rule I5). If a whole host was
+//! restored, the marks beside the directory are old too, and only the other sites have seen newer ones.
+
+use std::collections::BTreeMap;
+
+use crate::federation::member::MemberReport;
+use crate::id::Slot;
+
+use super::{Command, Controller};
+
+/// How long to wait for the first observations of other sites after a supervisor has asked; it waits for twice as long.
+const PATIENCE_MS: u64 = 1_000;
+
+/// The requests of supervisors.
+#[derive(Debug, Default)]
+pub(super) struct Vouching(BTreeMap<Slot, Asked>);
+
+#[derive(Debug)]
+struct Asked {
+    /// The number of the start that it is about.
+    starts: u64,
+    since: u64,
+    answered: bool,
+}
+
+impl Vouching {
+    /// Whether an answer still waits for other sites.
+    pub(super) fn waits(&self) -> bool {
+        self.0.values().any(|asked| !asked.answered)
+    }
+
+    /// The request in a report, unless it was answered.
+    fn asked(&mut self, report: &MemberReport, now: u64) -> Option<&mut Asked> {
+        let fresh = || Asked { starts: report.starts, since: now, answered: false };
+        let asked = self.0.entry(report.slot.clone()).or_insert_with(fresh);
+        if asked.starts != report.starts {
+            *asked = fresh();
+        }
+        Some(asked).filter(|asked| !asked.answered)
+    }
+}
+
+impl Controller {
+    /// Answers the supervisors that ask, once every other site has sent an observation or timed out. Needs no record.
+    pub(super) fn vouch(&mut self) {
+        let now = self.now;
+        let reports: Vec<_> = self.facts.reports.iter().filter(|report| report.asks).collect();
+        self.vouching.0.retain(|slot, _| reports.iter().any(|report| report.slot == *slot));
+        let all =
+            !reports.is_empty() && self.others().iter().all(|site| self.tracker.observation(site).is_some());
+        for report in reports {
+            let Some(asked) = self.vouching.asked(report, now) else { continue };
+            let Some(id) = report.incarnation.as_ref().map(|i| i.id) else { continue };
+            if !all && now.saturating_sub(asked.since) < PATIENCE_MS {
+                continue;
+            }
+            asked.answered = true;
+            let recorded = self.record.incarnation(id).map(|i| i.mark);
+            let mark = self.tracker.seen_mark(id).max(recorded.unwrap_or_default());
+            self.commands.push(Command::Vouch(report.slot.clone(), id, mark));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The runtime of a site: its facts, addresses and supervisors, and the host that evicts members.
+
+use super::agent::Agent;
+use super::faults::{Io, When};
+use super::scenario::url;
+use super::site::Volume;
+use super::world::{Event, World};
+use crate::backup::Copies;
+use crate::controller::{Action, Address, Env, Facts, Failure, Needs};
+use crate::federation::distance::Distance;
+use crate::federation::member::{Mark, Process};
+use crate::id::{PeerUrl, Slot};
+
+/// The round-trip time between any two sites.
+pub(super) const RTT_US: u32 = 500;
+/// So long after the permission a host evicts a member, and so long that stays away.
+const EVICTS_MS: u64 = 700;
+const AWAY_MS: u64 = 3_000;
+
+/// A site as its agent sees it.
+pub(super) struct Host<'a> {
+    world: &'a World,
+    s: usize,
+    follows: u32,
+    now: u64,
+}
+
+impl Env for Host<'_> {
+    fn now_ms(&self) -> u64 {
+        self.now
+    }
+
+    fn backups(&self) -> Option<Copies> {
+        None
+    }
+
+    fn facts(&self, needs: &Needs) -> Facts {
+        let Self { world, s, follows, .. } = *self;
+        let site = &world.sites[s];
+        let address = |(slot, listed): &(Slot, Option<PeerUrl>)| {
+            let volume = site.volumes.iter().find(|volume| volume.slot == *slot && volume.placed)?;
+            Some(Address {
+                slot: slot.clone(),
+                serving: volume.serving(),
+                strays: listed.as_ref().is_some_and(|listed| volume.strays(listed)),
+                certificates_good: !site.certificates_end,
+            })
+        };
+        let followed =
+            site.volumes.iter().enumerate().filter(|(v, volume)| volume.supervised && follows >> v & 1 == 1);
+        let others = world.names.iter().enumerate().filter(|(other, _)| *other != s);
+        let near = Distance { rtt_us: RTT_US, least_us: RTT_US };
+        Facts {
+            reports: followed.map(|(v, volume)| volume.report(world.dir(s, v))).collect(),
+            addresses: needs.iter().filter_map(address).collect(),
+            leaving: site
+                .volumes
+                .iter()
+                .filter(|volume| volume.leaving)
+                .map(|volume| volume.slot.clone())
+                .collect(),
+            maintenance: site.maintenance,
+            mesh: others
+                .map(|(other, name)| (name.clone(), (!world.sites[other].gone).then_some(near)))
+                .collect(),
+            backup_age_s: world.backup_age(s).filter(|_| world.options.backups),
+            ..Facts::default()
+        }
+    }
+}
+
+impl World {
+    pub(super) const fn host(&self, s: usize, follows: u32, now: u64) -> Host<'_> {
+        Host { world: self, s, follows, now }
+    }
+
+    /// The volume of a slot; an empty one if it had none.
+    pub(super) fn volume(&mut self, s: usize, slot: &Slot) -> usize {
+        let volumes = &mut self.sites[s].volumes;
+        volumes.iter().position(|volume| volume.slot == *slot).unwrap_or_else(|| {
+            volumes.push(Volume::new(slot.clone(), url(&self.key, slot)));
+            volumes.len() - 1
+        })
+    }
+
+    /// Does something that may fail before it happens, or lose its answer.
+    fn attempt(
+        &mut self,
+        s: usize,
+        agent: &mut Agent,
+        work: impl FnOnce(&mut Self, &mut Agent),
+    ) -> Result<(), Failure> {
+        let failed = self.io(s, agent, Io::Peer, When::Before) || {
+            work(self, agent);
+            self.io(s, agent, Io::Peer, When::After)
+        };
+        if failed { Err(Failure::new("a fault")) } else { Ok(()) }
+    }
+
+    pub(super) fn act(&mut self, s: usize, agent: &mut Agent, action: Action) -> Result<(), Failure> {
+        self.attempt(s, agent, |world, agent| match action {
+            Action::Place(slots) => {
+                for slot in slots {
+                    let v = world.volume(s, &slot);
+                    world.sites[s].volumes[v].placed = true;
+                }
+            }
+            Action::Follow(slot, listed) => {
+                let v = world.volume(s, &slot);
+                world.sites[s].volumes[v].follow(&listed);
+            }
+            Action::Supervise(wanted) => {
+                let v = world.volume(s, &wanted.slot);
+                agent.follows |= 1 << v;
+                let volume = &mut world.sites[s].volumes[v];
+                if !std::mem::replace(&mut volume.supervised, true) {
+                    (volume.placed, volume.process) = (true, Process::Unknown);
+                    world.supervise(s, v);
+                }
+            }
+            Action::Resume => agent.follows = u32::MAX,
+            Action::Grant(grant) => {
+                let v = world.volume(s, &grant.slot);
+                world.granted(s, v, *grant);
+            }
+            Action::Archive(slot, id, _) => {
+                let v = world.volume(s, &slot);
+                if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {
+                    world.archive(s, v);
+                }
+            }
+            Action::Retire(slot) => {
+                let v = world.volume(s, &slot);
+                world.judge_retirement(s, v);
+                world.stop_etcd(s, v);
+                world.sites[s].volumes[v].supervised = false;
+            }
+        })
+    }
+
+    /// The agent answers a supervisor.
+    pub(super) fn vouched(&mut self, s: usize, slot: &Slot, mark: Mark) {
+        let v = self.volume(s, slot);
+        if self.sites[s].volumes[v].asks.is_some() {
+            self.sites[s].volumes[v].seen = Some(mark);
+            self.supervise(s, v);
+        }
+    }
+
+    pub(super) fn admit(&mut self, s: usize, agent: &mut Agent, slot: Option<Slot>) -> Result<(), Failure> {
+        self.attempt(s, agent, |world, _| {
+            if let Some(slot) = &slot {
+                let v = world.volume(s, slot);
+                world.schedule(EVICTS_MS, Event::Evict(s, v));
+            }
+            world.sites[s].admitted = slot;
+        })
+    }
+
+    /// The host evicts a member, if it still wants to and may.
+    pub(super) fn evict(&mut self, s: usize, v: usize) {
+        self.advance_etcd();
+        let volume = &self.sites[s].volumes[v];
+        if volume.leaving && self.sites[s].admitted.as_ref() == Some(&volume.slot) {
+            self.sites[s].volumes[v].leaving = false;
+            self.interrupt(s, v, AWAY_MS);
+        }
+    }
+
+    fn wall(&self, s: usize) -> i64 {
+        i64::try_from(self.now).unwrap_or(i64::MAX) + self.sites[s].skew
+    }
+
+    /// The age by the wall clock, which may have jumped since, in whole minutes.
+    fn backup_age(&self, s: usize) -> Option<u64> {
+        let age = self.wall(s) - self.sites[s].backup_at?;
+        Some(u64::try_from(age).unwrap_or(0) / 60_000 * 60)
+    }
+
+    /// Records a verified backup.
+    pub(super) fn take_backup(&mut self, s: usize) {
+        self.truth.count_step("Snapshot");
+        self.truth.backup_at = Some(self.now);
+        self.sites[s].backup_at = Some(self.wall(s));
+    }
+}

@@ -1,0 +1,103 @@
+//! Performs the commands of a controller in the simulated world. Reads are answered at once.
+
+use super::agent::Agent;
+use super::etcd::Request;
+use super::faults::{Io, When};
+use super::world::World;
+use crate::controller::{Command, Input, Moment, Note};
+use crate::executor::{CallResult, Effect, Outcome};
+use crate::id::Term;
+use crate::reason::Code;
+
+impl World {
+    pub(super) fn perform(&mut self, s: usize, agent: &mut Agent, command: Command) {
+        let result = match command {
+            Command::Sample(slots, adopt) => {
+                Input::Sampled(Box::new(self.sample(s, slots, adopt.is_some(), agent.clock(self.now))))
+            }
+            Command::Probe(target, _) => {
+                Input::Probed { member: target.member, rtt_us: self.probe(s, &target) }
+            }
+            Command::Reach(target, _) => {
+                let rtt_us = self.probe(s, &target).filter(|_| self.listens(&target));
+                Input::Reached { member: target.member, peer_url: target.peer_url, rtt_us }
+            }
+            Command::Compare(comparison) => Input::Compared(self.hashes(s, &comparison)),
+            // The model has no history, and no alarm of a member.
+            Command::Compact(_, revision) => Input::Compacted(revision, false),
+            Command::Disarm(_, alarm) => Input::Disarmed(alarm, false),
+            Command::ProveRole(slot) => {
+                let read = |(c, at)| {
+                    let (term, list) = self.clusters.get::<usize>(c)?.linearizable_list(at)?;
+                    Some(Box::new((self.status(c, at)?, list.clone(), Term(term))))
+                };
+                let role = self.running(s, &slot).and_then(read);
+                Input::Role(role.filter(|_| !self.io(s, agent, Io::Etcd, When::Before)))
+            }
+            Command::FindLeader(slots, _) => {
+                let leader = slots.iter().find_map(|slot| self.leader_of(s, slot));
+                Input::Leader(leader.filter(|_| !self.io(s, agent, Io::Etcd, When::Before)))
+            }
+            Command::Call { slot, call, deadline_ms, not_after_ms } => {
+                return self.begin_call(s, agent, slot, call, (deadline_ms, not_after_ms));
+            }
+            Command::StepAside(slot, to, deadline_ms) => {
+                if let Some((c, at)) = self.running(s, &slot) {
+                    self.clusters[c].call(at, &Request::MoveLeader(to), deadline_ms, 0);
+                }
+                Input::SteppedAside(CallResult::Unknown)
+            }
+            Command::Member(action) => Input::Acted(self.act(s, agent, action)),
+            Command::Vouch(slot, _, mark) => {
+                self.vouched(s, &slot, mark);
+                Input::Vouched
+            }
+            Command::Admit(slot) => Input::Admitted(self.admit(s, agent, slot)),
+            Command::Trust(roots) => Input::Trusted(Ok(roots.is_some())),
+            // The external CA signs whatever reaches it.
+            Command::Certify(_, signer, _) => {
+                let reached = self.site(&signer).is_some_and(|to| self.links.both(s, to));
+                Input::Certified(Ok((usize::from(!reached), None)))
+            }
+            Command::Sign(id, site, ..) => Input::Signed { id, site, chain: Ok(None) },
+            Command::Ask { round, site, question, .. } => {
+                return self.request(s, agent, &site, round, question);
+            }
+            Command::Reply(id, reply) => return self.reply(s, agent, id, reply),
+            Command::Publish(publication) => return agent.mailbox.publish(publication),
+            Command::Back(_) => return self.take_backup(s),
+            Command::Note(note) => return self.take_note(s, agent, note),
+            Command::Renew | Command::Show | Command::Route => return,
+        };
+        agent.results.push(result);
+    }
+
+    fn take_note(&mut self, s: usize, agent: &mut Agent, note: Note) {
+        match note {
+            Note::Event(kind, text) => {
+                *self.truth.operations.entry(kind).or_default() += 1;
+                self.note(|| format!("{kind}: {text}"), Some(s));
+            }
+            Note::Refusal(reason) => self.count(Code::find(reason).and_then(Code::rule)),
+            Note::Rejected(kind, violation) => {
+                self.violate("check", format!("the check refused the planned {kind}: {violation}"));
+            }
+            Note::Moment(.., Moment::Before(effect)) => match *effect {
+                Effect::Propose(intent, _) => self.truth.note_proposal(&intent),
+                Effect::Tell(resolution, _) => agent.tells = Some(resolution),
+                Effect::Finish(Outcome::Applied(kind, _)) => self.truth.count_step(kind.name()),
+                Effect::Finish(Outcome::Moved(_)) => self.truth.count_step("MoveLeader"),
+                Effect::Finish(Outcome::Interrupted(reason)) => {
+                    self.note(|| format!("interrupted: {reason}"), Some(s));
+                }
+                _ => {}
+            },
+            Note::Moment(.., Moment::TellOwn) => {
+                agent.tells.take().iter().for_each(|resolution| self.truth.note_resolution(resolution));
+            }
+            Note::Failed(what, _) => self.note(|| format!("failed: {what}"), Some(s)),
+            Note::Warning { message, cause, .. } => self.note(|| format!("{message}: {cause}"), Some(s)),
+            Note::Moment(.., Moment::ProposeOwn) | Note::Intent(..) | Note::Succeeded(_) => {}
+        }
+    }
+}
