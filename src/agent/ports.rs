@@ -122,7 +122,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Applies what [`Runtime::strays`] detects to addresses and certificates, not to listeners of a running etcd.
     fn follow(&self, slot: &Slot, listed: &PeerUrl) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Supervises all earlier members again, without the record: the guard checks each data directory first.
-    fn resume(&self) -> impl Future<Output = ()> + Send;
+    /// Fails if a member that may be intact has no supervisor yet.
+    fn resume(&self) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Sends a grant. A running etcd is restarted if the grant has other settings.
     fn grant(&self, grant: &Grant) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Answers a supervisor that asks how far the agents have seen an incarnation (rule I5).

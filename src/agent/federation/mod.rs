@@ -89,8 +89,8 @@ impl<W: World> Federation<W> {
         let controller = Controller::new(names.clone(), settings, ids, loaded, now);
         if let Some(why) = controller.missing() {
             tracing::error!(federation = %names.federation, why, "no readable record: asking the other sites");
-            // Before the first reconcile: a member without a supervisor would count as lost.
-            ports.runtime.resume().await;
+            // Before anything is published about the local data. The controller repeats it, and reports a failure.
+            let _ = ports.runtime.resume().await;
         }
         let federation = Self {
             controller,

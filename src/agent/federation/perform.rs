@@ -143,10 +143,7 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Place(slots) => runtime.place(&slots).await,
         Action::Follow(slot, listed) => runtime.follow(&slot, &listed).await,
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
-        Action::Resume => {
-            runtime.resume().await;
-            Ok(())
-        }
+        Action::Resume => runtime.resume().await,
         Action::Grant(grant) => runtime.grant(&grant).await,
         Action::Archive(slot, id, reason) => runtime.stop(&slot, id, Some(reason)).await,
         Action::Retire(slot) => runtime.retire(&slot).await,

@@ -527,19 +527,13 @@ impl Runtime for KubernetesRuntime {
         self.enter(wanted)
     }
 
-    async fn resume(&self) {
-        let shared = &self.shared;
-        match shared.cluster.members(&shared.federation).await {
-            Ok(secrets) => {
-                for secret in secrets {
-                    let resumed = self.resumed(&secret).await;
-                    if let Err(error) = resumed {
-                        tracing::warn!(federation = %shared.federation, %error, "a member cannot be supervised");
-                    }
-                }
-            }
-            Err(error) => tracing::warn!(federation = %shared.federation, %error, "cannot list Secrets"),
+    async fn resume(&self) -> Result<(), Fault> {
+        let secrets = self.shared.cluster.members(&self.shared.federation).await;
+        let mut result = Ok(());
+        for secret in secrets.map_err(|error| Fault::from_error(&error))? {
+            result = self.resumed(&secret).await.and(result);
         }
+        result
     }
 
     async fn grant(&self, grant: &Grant) -> Result<(), Fault> {

@@ -222,12 +222,17 @@ impl Runtime for ProcessRuntime {
         Ok(())
     }
 
-    async fn resume(&self) {
+    async fn resume(&self) -> Result<(), Fault> {
+        let mut result = Ok(());
         for wanted in files::found(&self.shared.folder.join("members")) {
-            if let Err(error) = self.supervise(&wanted).await {
-                tracing::warn!(slot = %wanted.slot, %error, "a member cannot be supervised");
+            match self.supervise(&wanted).await {
+                // A problem of the host says nothing about the member.
+                Err(error) if error.trouble.is_some() => result = Err(error),
+                Err(error) => tracing::warn!(slot = %wanted.slot, %error, "a member cannot be supervised"),
+                Ok(()) => {}
             }
         }
+        result
     }
 
     async fn grant(&self, grant: &Grant) -> Result<(), Fault> {

@@ -62,7 +62,7 @@ enum Host {
 enum Changing {
     Permits,
     Revokes,
-    /// The same, but the permission may have been changed outside quorate since.
+    /// The same, but it has to be repeated: a permission may be in force afterwards.
     RevokesInVain,
 }
 
@@ -335,7 +335,12 @@ impl Controller {
             }
         };
         if !stays && now >= self.drains.revoke_at {
-            self.drains.changing = Some(Changing::Revokes);
+            // The runtime knows only the slots that have an address: for others it is repeated.
+            let unplaced =
+                !self.at_rest() && self.own_slots().iter().any(|slot| self.facts.address(slot).is_none());
+            let unsure = unplaced && self.drains.host == Host::Unsure;
+            self.drains.revoke_at = if unsure { now + REVOKE_AGAIN_MS } else { now };
+            self.drains.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
             self.commands.push(Command::Admit(None));
         }
     }

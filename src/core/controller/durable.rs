@@ -185,6 +185,7 @@ impl Controller {
     /// Takes the result of the last turn's write; returns whether its commands are to be performed.
     #[must_use]
     pub fn written(&mut self, now: u64, written: Written) -> bool {
+        self.rounds.extend(now.saturating_sub(self.now));
         self.now = now;
         let Some(writing) = self.writing.take() else { return false };
         let Writing { record, marks, after, .. } = *writing;

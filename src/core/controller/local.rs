@@ -128,7 +128,9 @@ impl Controller {
 
     /// Allocates addresses for new slots before anything is published about them. An ended federation gets none.
     pub(super) fn place(&mut self) {
-        if self.at_rest() || !self.local.free(self.now) {
+        // An address that cannot be allocated must not hold up the recovery of a record.
+        let resumes = self.missing.is_some() && !self.recovery.resumed;
+        if self.at_rest() || resumes || !self.local.free(self.now) {
             return;
         }
         let mut slots = self.own_slots();

@@ -14,7 +14,7 @@ use crate::federation::observed::{
 };
 use crate::federation::spec::RestoreMode;
 use crate::federation::view::HEARD_MS;
-use crate::id::{IncarnationId, MemberId, SiteName, Slot, Term};
+use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::reason::{Code, Reason};
 use crate::{node, recovery};
 
@@ -93,6 +93,24 @@ fn portable(hindrance: Hindrance) -> Hindrance {
             Hindrance { reason: Reason { code: Code::HostFault, ..hindrance.reason }, ..hindrance }
         }
         _ => hindrance,
+    }
+}
+
+/// A lost member of which nothing is left here.
+fn lost(i: &Incarnation, listed: &PeerUrl) -> LocalMember {
+    LocalMember {
+        slot: i.slot.clone(),
+        incarnation: i.id,
+        state: i.state,
+        member: i.member,
+        peer_url: listed.clone(),
+        process: Process::Unknown,
+        options: None,
+        moves_to: None,
+        restart: false,
+        admitted: false,
+        status: None,
+        certificates_good: false,
     }
 }
 
@@ -222,8 +240,11 @@ impl Controller {
         let member = |i: &Incarnation| {
             let report = self.facts.reports.iter().find(|r| r.slot == i.slot);
             let here = report.filter(|r| r.incarnation.as_ref().is_some_and(|there| there.id == i.id));
-            let Address { serving, certificates_good, .. } = self.facts.address(&i.slot)?;
-            let view = self.last.view.as_ref().and_then(|view| view.member(i.member?));
+            let view = self.view().and_then(|view| view.member(i.member?));
+            let Some(Address { serving, certificates_good, .. }) = self.facts.address(&i.slot) else {
+                // A slot that is no longer desired gives up its address, but only this site can attest the loss.
+                return view.filter(|_| i.state == IncarnationState::Lost).map(|m| lost(i, &m.peer_url));
+            };
             // The list may show a change before it is recorded here.
             let listed = view.map(|m| &m.peer_url).filter(|url| serving.also.contains(url));
             // A learner is not promoted before its start is recorded: until then it could start again without its data.

@@ -112,6 +112,10 @@ impl Controller {
             self.arrivals.strangers.insert(site.clone(), stranger);
             return;
         }
+        self.accept(site, observation, age_ms, arrival);
+    }
+
+    fn accept(&mut self, site: &SiteName, observation: Arc<SiteObservation>, age_ms: u64, arrival: u64) {
         // Stored observations and direct ones can overtake each other.
         if self.arrivals.newest.get(site).is_some_and(|known| *known >= arrival) {
             return;
@@ -151,7 +155,7 @@ impl Controller {
             .partition(|(site, _)| sites.contains(site));
         self.arrivals.strangers = rest;
         for (site, Stranger { observation, true_at, arrival }) in admitted {
-            self.hear(&site, observation, now.saturating_sub(true_at), arrival);
+            self.accept(&site, observation, now.saturating_sub(true_at), arrival);
         }
     }
 

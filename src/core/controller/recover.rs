@@ -53,9 +53,12 @@ impl Controller {
         }
         let Some((n, listed_here)) = self.known_voters() else { return };
         let records = self.of_one_federation();
-        // The record of a voter that the operator has declared lost never comes, and counts as if it had.
+        // The record of a voter that the operator has declared lost never comes, and counts as if it had. Not so
+        // the local one: that is the record in question.
         let lost = |m: &ListedMember| self.own.as_ref().is_some_and(|own| own.lost_members.contains(&m.id));
-        let came = self.voters(|m| lost(m) || records.keys().any(|site| self.hosts(site, m)));
+        let came = self.voters(|m| {
+            (lost(m) && !self.hosts(&self.names.site, m)) || records.keys().any(|site| self.hosts(site, m))
+        });
         if came <= n - quorum(n).min(n) && n > 1 {
             self.recovery.enough_at = None;
             return;

@@ -77,6 +77,11 @@ impl Rounds {
         self.open.iter().any(|round| round.purpose == purpose)
     }
 
+    /// The driver neither sends questions nor reads replies during a write, so that time does not count.
+    pub(super) fn extend(&mut self, ms: u64) {
+        self.open.iter_mut().for_each(|round| round.until += ms);
+    }
+
     /// Time until the next one ends.
     pub(super) fn wait_ms(&self, now: u64) -> Option<u64> {
         self.open.iter().map(|round| round.wait_ms(now)).min()

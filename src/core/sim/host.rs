@@ -133,7 +133,8 @@ impl World {
                 let v = world.volume(s, &slot);
                 world.judge_retirement(s, v);
                 world.stop_etcd(s, v);
-                world.sites[s].volumes[v].supervised = false;
+                let volume = &mut world.sites[s].volumes[v];
+                (volume.supervised, volume.placed) = (false, false);
             }
         })
     }

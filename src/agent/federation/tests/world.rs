@@ -407,7 +407,9 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
-    async fn resume(&self) {}
+    async fn resume(&self) -> Result<(), Fault> {
+        Ok(())
+    }
 
     async fn grant(&self, grant: &Grant) -> Result<(), Fault> {
         self.stop_for_restart(grant).await;
