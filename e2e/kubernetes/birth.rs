@@ -16,8 +16,8 @@ use crate::{Case, Measured};
 
 /// How long an etcd may take from the manifest to its last voter.
 const BORN: Duration = Duration::from_mins(3);
-/// How long twenty may take: their sixty etcds keep two cores busy, and the last pods start slowly.
-const ALL_BORN: Duration = Duration::from_mins(15);
+/// How long twenty may take.
+const ALL_BORN: Duration = Duration::from_mins(10);
 const MANY: usize = 20;
 /// How much later than a bootstrap begins its status may appear, s.
 const STATUS_DELAY: u64 = 20;
@@ -97,7 +97,8 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         // A federation that existed before has a record, and is not bootstrapped again.
         let now = Clock::unix_seconds() % 10_000;
         let names: Vec<String> = (0..MANY).map(|n| format!("many-{now}-{n:02}")).collect();
-        // Sixty idle etcds with ten heartbeats a second need half of a small machine; this case tests only bootstrap.
+        // This case tests only bootstrap. Sixty idle etcds need more than one core even with slow heartbeats, so each
+        // federation is deleted once it has all members.
         let slow = json!({"etcd": {"heartbeatMs": 500, "electionMs": 5_000}});
         let files = names.iter().map(|name| mesh::federation(name, &clusters, &slow).to_string());
         let file = files.collect::<Vec<_>>().join("\n---\n");
@@ -107,18 +108,18 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         // A federation that once had all members counts as bootstrapped; and a slow bootstrap lets another one begin.
         let (mut most, mut born, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
         let all_born = until("twenty federations", ALL_BORN, async || {
-            // Each list takes processor time from sixty etcds.
+            // Each list takes processor time from the bootstraps.
             tokio::time::sleep(Duration::from_secs(3)).await;
             let all = clusters[0].kubectl(&["get", "federatedetcds", "-n", NAMESPACE, "-o", "json"]).await?;
             let all: Value = serde_json::from_str(&all)?;
             let objects = all["items"].as_array().map(Vec::as_slice).unwrap_or_default();
             let ours = |object: &&Value| names.iter().any(|name| object["metadata"]["name"] == name.as_str());
-            let (mut underway, mut there) = (0, 0);
+            let (mut underway, mut complete) = (0, Vec::new());
             for object in objects.iter().filter(ours) {
-                let (name, status) = (object["metadata"]["name"].to_string(), &object["status"]);
+                let (name, status) =
+                    (object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), &object["status"]);
                 if status["arithmetic"]["alive"] == 3 && mesh::holds(status, "Quorate") {
-                    born.insert(name);
-                    there += 1;
+                    complete.extend(born.insert(name.clone()).then_some(name));
                 } else if !status["uid"].is_null() && !born.contains(&name) {
                     // The status appears later than the bootstrap begins.
                     let since = begun.entry(name).or_insert_with(Clock::unix_seconds);
@@ -127,7 +128,11 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 }
             }
             most = most.max(underway);
-            Ok((there == MANY).then_some(()))
+            if !complete.is_empty() {
+                mesh::begin_deletion(&clusters, &complete.iter().map(String::as_str).collect::<Vec<_>>())
+                    .await?;
+            }
+            Ok((born.len() == MANY).then_some(()))
         })
         .await;
         // The status of the last bootstrap may appear later than that of the next one.

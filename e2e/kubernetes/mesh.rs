@@ -187,10 +187,7 @@ pub(crate) async fn delete(clusters: &[Cluster], name: &str) -> Result<()> {
 
 /// The same with several.
 pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<()> {
-    for cluster in clusters {
-        let delete = ["delete", "federatedetcd", "-n", NAMESPACE, "--wait=false", "--ignore-not-found"];
-        cluster.kubectl(&[&delete[..], names].concat()).await?;
-    }
+    begin_deletion(clusters, names).await?;
     let labels = format!("quorate.dev/federation in ({})", names.join(","));
     for cluster in clusters {
         until(&format!("the end of {names:?} in {}", cluster.name), GONE, async || {
@@ -200,6 +197,15 @@ pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<(
             Ok((!names.iter().any(there) && pods.is_empty()).then_some(()))
         })
         .await?;
+    }
+    Ok(())
+}
+
+/// Deletes federations in all clusters, without waiting for their end.
+pub(crate) async fn begin_deletion(clusters: &[Cluster], names: &[&str]) -> Result<()> {
+    for cluster in clusters {
+        let delete = ["delete", "federatedetcd", "-n", NAMESPACE, "--wait=false", "--ignore-not-found"];
+        cluster.kubectl(&[&delete[..], names].concat()).await?;
     }
     Ok(())
 }
