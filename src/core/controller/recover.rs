@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::federation::layout::default_zone;
 use crate::federation::member::{Incarnation, IncarnationState, Process};
-use crate::id::{IncarnationId, SiteName, Uid};
+use crate::id::{IncarnationId, SiteName, Slot, Uid};
 use crate::intent::record::Record;
 use crate::membership::quorum::quorum;
 use crate::node;
@@ -151,24 +152,23 @@ impl Controller {
                 Some(Process::Running | Process::Starting | Process::Exited | Process::Stopped) => true,
                 Some(Process::AwaitingGrant | Process::Fenced | Process::Quarantined(_)) | None => false,
             };
-            let slot = report.map(|r| r.slot.clone()).or_else(|| {
-                let slots = layout.iter().flat_map(|l| l.slots.iter());
-                slots.clone().find(|s| s.site == site && s.ordinal == ordinal).cloned()
-            });
-            match (beside, slot) {
-                (Some(i), _) if lives_on => lives.push(Incarnation { granted: true, ..i }),
-                (beside, Some(slot)) => {
+            let desired =
+                || layout.iter().flat_map(|l| &l.slots).find(|s| s.site == site && s.ordinal == ordinal);
+            let known = report.map(|r| &r.slot).or_else(desired).cloned();
+            // Nothing is left that knows the zone of a slot that is no longer desired; its loss is attested anyway.
+            let slot = known.unwrap_or_else(|| Slot { site, ordinal, zone: default_zone() });
+            lives.push(match beside {
+                Some(i) if lives_on => Incarnation { granted: true, ..i },
+                beside => {
                     let id = beside.map_or_else(|| IncarnationId((self.fresh)()), |i| i.id);
-                    let lost = Incarnation {
+                    Incarnation {
                         state: IncarnationState::Lost,
                         cluster: record.seeded.map(|s| s.cluster),
                         member: Some(member.id),
                         ..node::planned(record, &slot, id, false)
-                    };
-                    lives.push(lost);
+                    }
                 }
-                (_, None) => {}
-            }
+            });
         }
         // A member that was removed meanwhile is not listed, but its directory is still to be archived.
         let ran = |i: &&Incarnation| i.epoch == record.epoch && i.state.may_have_run();
