@@ -183,9 +183,7 @@ impl Controller {
     fn unknown_life(&self) -> Option<Slot> {
         self.record.uid?;
         let unknown = |i: &Incarnation| {
-            i.epoch == self.record.epoch
-                && i.state.may_have_run()
-                && !self.record.incarnations.iter().any(|known| known.id == i.id)
+            i.epoch == self.record.epoch && i.state.may_have_run() && self.record.incarnation(i.id).is_none()
         };
         self.facts
             .reports

@@ -93,9 +93,13 @@ impl Controller {
     }
 
     /// Accepts only sites of the effective, the pending or the local spec, and hosts of a listed member or of a pending
-    /// intent; without a leader also former participants.
+    /// intent; without a leader also former participants; without a record also those of [`Self::with_their_peers`].
+    fn speakers(&self) -> Vec<SiteName> {
+        self.with_their_peers(self.parts().speakers())
+    }
+
     pub(super) fn may_speak(&self, site: &SiteName) -> bool {
-        self.with_their_peers(self.parts().speakers()).contains(site)
+        self.speakers().contains(site)
     }
 
     /// Takes the observation of a peer.
@@ -138,7 +142,7 @@ impl Controller {
     /// Uses the stored observations of sites that participate now, and stores those of sites that no longer do: an
     /// observation is sent only once.
     pub(super) fn sort_out_strangers(&mut self) {
-        let (now, sites) = (self.now, self.with_their_peers(self.parts().speakers()));
+        let (now, sites) = (self.now, self.speakers());
         let me = &self.names.site;
         let gone: Vec<SiteName> =
             self.tracker.known().filter(|site| *site != me && !sites.contains(site)).cloned().collect();
