@@ -5,7 +5,7 @@
 //! 2. [`Controller::turn`] runs [`STEPS`] until one needs a durable write, and returns what is to be done.
 //! 3. The driver makes that write, reports it with [`Controller::written`], and only then performs the commands.
 //!
-//! The record in memory is always the durable one, so nothing that is derived from it can be published too early.
+//! A promise enters the record in memory only after its write, so that it cannot be published too early.
 
 mod adopt;
 mod answer;
