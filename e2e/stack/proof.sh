@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # proof.sh mutants|exhaustive ARGS...: mutation tests of the decisions, or a check of every small world. Progress goes
-# to stderr, the last line on stdout is JSON. Mutants: each precondition of each rule is removed; then small mistakes
-# are made in code newer than src/core/mutants.txt and in a part of the rest, or with --all in everything.
+# to stderr, the last line on stdout is JSON. Mutants: conditions are disabled and small mistakes
+# are made in code newer than e2e/mutants/results.txt and in a part of the rest, or with --all in everything.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -22,15 +22,12 @@ case ${1:-} in
   exhaustive) long membership::worlds::every_small_world ;;
   mutants)
     tools=$("$stack/setup.sh" mutants)
-    status=0
-    rules=$(long in_force::tests::every_precondition) || status=1
     work=$(target_dir)/mutants
     mkdir -p "$work"
     PATH="$tools:$PATH" cargo mutants --list --json --package quorate-core --file 'src/core/membership/*.rs' \
-      --file src/core/ballot.rs --file 'src/core/intent/*.rs' >"$work/list.json"
-    found=$(cargo run --quiet -p quorate-core --features sim --bin quorate-mutants -- "$work/list.json" "$work" "${@:2}") || status=1
-    printf '%s,%s\n' "${rules%\}}" "${found#\{}"
-    exit "$status"
+      --file 'src/core/intent/*.rs' --file 'src/core/executor/*.rs' --file src/core/ballot.rs --file src/core/identity.rs \
+      --file src/core/recovery.rs >"$work/list.json"
+    cargo run --quiet -p quorate-mutants -- "$work/list.json" "$work" "${@:2}"
     ;;
   *) die "usage: proof.sh mutants|exhaustive" ;;
 esac

@@ -12,7 +12,6 @@ use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::{Heard, Seeded, SiteObservation};
 use crate::federation::spec::Spec;
 use crate::id::{Digest, Epoch, Generation, PeerUrl, SiteName, Slot, Uid};
-use crate::in_force::in_force;
 use crate::intent::record::{Activated, Record};
 use crate::reason::{Code, Reason};
 use crate::recovery;
@@ -183,16 +182,14 @@ pub(crate) fn agrees(s: Situation<'_>, site: &SiteName) -> Result<(), Reason> {
     let Some(digest) = heard.observation.spec else {
         return Err(Reason::new(Code::WaitingForClusters).site(site));
     };
-    if digest != s.digest && in_force() {
+    if digest != s.digest {
         return Err(Reason::new(Code::SpecMismatch).site(site));
     }
-    if heard.observation.record.missing && in_force() {
+    if heard.observation.record.missing {
         return Err(Reason::new(missing(s.heard, s.record.uid.is_some())).site(site));
     }
     match (heard.observation.record.uid, s.record.uid) {
-        (Some(theirs), Some(mine)) if theirs != mine && in_force() => {
-            Err(Reason::new(Code::BallotConflict).site(site))
-        }
+        (Some(theirs), Some(mine)) if theirs != mine => Err(Reason::new(Code::BallotConflict).site(site)),
         _ => Ok(()),
     }
 }
@@ -302,7 +299,7 @@ fn clean(site: &SiteName, record: &Record) -> Result<(), Reason> {
     let alive = |i: &Incarnation| !ended(i) && !interrupted(i);
     // An intent or an effective spec proves that a cluster of this epoch runs somewhere.
     let runs = record.seeded.is_some() || record.intent.is_some() || record.effective.is_some();
-    if (runs || record.incarnations.iter().any(alive)) && in_force() {
+    if runs || record.incarnations.iter().any(alive) {
         return Err(Reason::new(Code::VoteRefused).site(site));
     }
     Ok(())
@@ -327,39 +324,37 @@ pub struct Voter<'a> {
 /// vote per (uid, epoch), ever; it binds namespace and name to the uid.
 pub fn vote(record: &Record, ballot: &Arc<Ballot>, voter: Voter<'_>) -> Result<Record, Reason> {
     let reason = |code: Code| Reason::new(code).site(voter.site);
-    if voter.record_missing && in_force() {
+    if voter.record_missing {
         return Err(reason(Code::NoRecord));
     }
-    if !ballot.sites.contains(voter.site) && in_force() {
+    if !ballot.sites.contains(voter.site) {
         return Err(reason(Code::VoteRefused));
     }
-    if record.uid.is_some_and(|uid| uid != ballot.uid) && in_force() {
+    if record.uid.is_some_and(|uid| uid != ballot.uid) {
         return Err(reason(Code::BallotConflict));
     }
     if let Some(mine) = &record.vote {
         if mine.as_ref() == ballot.as_ref() {
             return Ok(record.clone());
         }
-        if ballot.epoch <= mine.epoch && in_force() {
+        if ballot.epoch <= mine.epoch {
             return Err(reason(Code::BallotConflict).numbers(mine.epoch.0, ballot.epoch.0));
         }
     }
-    if ballot.epoch <= record.epoch && in_force() {
+    if ballot.epoch <= record.epoch {
         return Err(reason(Code::WrongEpoch).numbers(record.epoch.0, ballot.epoch.0));
     }
     match voter.digest {
         None => return Err(reason(Code::WaitingForClusters)),
-        Some(digest) if digest != ballot.spec_digest && in_force() => return Err(reason(Code::SpecMismatch)),
+        Some(digest) if digest != ballot.spec_digest => return Err(reason(Code::SpecMismatch)),
         Some(_) => {}
     }
     let forgotten = record.seeds.iter().find(|s| !ballot.sites.contains(s) && !ballot.skipped.contains(s));
-    if let Some(seed) = forgotten
-        && in_force()
-    {
+    if let Some(seed) = forgotten {
         return Err(Reason::new(Code::VoteRefused).site(seed));
     }
     // The seed is stopped and archived before the vote is given; in the other order two seeds could run.
-    if (voter.foreign_data || voter.unarchived_seed) && in_force() {
+    if voter.foreign_data || voter.unarchived_seed {
         return Err(reason(Code::VoteRefused));
     }
     recovery::permits(record, ballot, voter.site)?;

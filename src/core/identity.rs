@@ -4,7 +4,6 @@
 use crate::federation::member::{
     DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark,
 };
-use crate::in_force::in_force;
 use crate::reason::{Code, Reason};
 
 /// What the guard permits.
@@ -53,12 +52,12 @@ pub fn decide(e: Evidence<'_>) -> Start {
             None => reason,
         }
     };
-    if e.fenced && in_force() {
+    if e.fenced {
         return Start::Refuse(reason(Code::DataLost));
     }
     // A record of an earlier incarnation does not count: its directory was archived first, so it must be empty.
     let record = e.incarnation.filter(|i| i.id == grant.incarnation);
-    if record.is_none() && e.incarnation.is_some_and(|i| i.state < IncarnationState::Removed) && in_force() {
+    if record.is_none() && e.incarnation.is_some_and(|i| i.state < IncarnationState::Removed) {
         return Start::Await(reason(Code::AwaitingGrant));
     }
     let outside = e.outside.filter(|mark| mark.incarnation == grant.incarnation);
@@ -69,17 +68,13 @@ pub fn decide(e: Evidence<'_>) -> Start {
     };
     let reached = outside.filter(ran).map(|mark| mark.state);
     let state = record.map(|i| i.state).max(reached).unwrap_or(IncarnationState::Planned);
-    if state >= IncarnationState::Removing && in_force() {
+    if state >= IncarnationState::Removing {
         return Start::Refuse(reason(Code::DataLost));
     }
     // Whatever the states are: a mark above zero, from any source, proves that this incarnation has run.
     let noted = record.map(|i| i.mark).unwrap_or_default();
     let known = noted.max(outside.map(|o| o.mark).unwrap_or_default()).max(grant.mark).max(e.seen);
-    if known != Mark::default()
-        && !matches!(e.dir, DirFacts::Present { .. })
-        && !seeding(record, outside)
-        && in_force()
-    {
+    if known != Mark::default() && !matches!(e.dir, DirFacts::Present { .. }) && !seeding(record, outside) {
         return Start::Refuse(reason(Code::DataLost).numbers(0, known.index.0));
     }
     match e.dir {
@@ -100,17 +95,17 @@ pub fn decide(e: Evidence<'_>) -> Start {
             let ours = |have: Option<u64>, dir: u64| have.is_none_or(|id| id == dir);
             let identity = ours(record.cluster.or(grant.cluster).map(|c| c.0), cluster.0)
                 && ours(record.member.or(grant.member).map(|m| m.0), member.0);
-            if !identity && in_force() {
+            if !identity {
                 return Start::Refuse(reason(Code::DataLost));
             }
             if state < IncarnationState::Started {
                 // There is a log although no start was ever permitted: it belongs to another member.
                 return Start::Refuse(reason(Code::DataLost));
             }
-            if outside.is_none() && in_force() {
+            if outside.is_none() {
                 return Start::Await(reason(Code::HighWaterMissing));
             }
-            if (*index < known.index || *term < known.term) && in_force() {
+            if *index < known.index || *term < known.term {
                 return Start::Refuse(reason(Code::DataLost).numbers(index.0, known.index.0));
             }
             Start::Resume

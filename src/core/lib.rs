@@ -20,7 +20,6 @@ pub mod executor;
 pub mod federation;
 pub mod id;
 pub mod identity;
-mod in_force;
 pub mod intent;
 pub mod joiner;
 pub mod lease;

@@ -11,7 +11,6 @@ use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::federation::view::{SiteView, View};
 use crate::id::{Confirmed, MemberId, SiteName, Slot};
-use crate::in_force::in_force;
 use crate::intent::record::Record;
 use crate::membership::quorum::quorum;
 use crate::reason::{Code, Reason};
@@ -24,7 +23,7 @@ pub fn wanted<'a>(record: &Record, spec: &'a Spec) -> Option<&'a RestoreSpec> {
 /// The next step of this site in a restore.
 pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove, Reason> {
     let Confirmed { uid, epoch } = restore.confirm;
-    if s.record.uid.is_some_and(|mine| mine != uid) && in_force() {
+    if s.record.uid.is_some_and(|mine| mine != uid) {
         return Err(Reason::new(Code::RestoreOther).site(s.me));
     }
     // The restore happened without this site, which binds to the new cluster once none of its old members can run.
@@ -41,16 +40,12 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
         agrees(s, site)?;
     }
     let heard = || s.heard.iter().filter(|(_, heard)| heard.age_ms < HEARD_MS);
-    if let Some((site, heard)) = heard().find(|(_, heard)| heard.observation.record.epoch > epoch)
-        && in_force()
-    {
+    if let Some((site, heard)) = heard().find(|(_, heard)| heard.observation.record.epoch > epoch) {
         return Err(Reason::new(Code::WrongEpoch)
             .site(site)
             .numbers(heard.observation.record.epoch.0, epoch.0));
     }
-    if let Some((site, _)) = heard().find(|(_, heard)| heard.observation.leader.is_some())
-        && in_force()
-    {
+    if let Some((site, _)) = heard().find(|(_, heard)| heard.observation.leader.is_some()) {
         return Err(Reason::new(Code::StillQuorate).site(site));
     }
     // Nothing is lost if a majority of the members can simply be started. A site without data cannot judge that, and
@@ -59,7 +54,7 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
         let have: usize = heard().map(|(_, heard)| survivors(&heard.observation)).sum();
         let before = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
         let need = quorum(before.map_or(s.layout.slots.len(), |layout| layout.slots.len()));
-        if have >= need && in_force() {
+        if have >= need {
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
     }
@@ -179,7 +174,7 @@ fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
     left.sort_by_key(|left| left.reach());
     let furthest = left.pop().ok_or(Code::NothingSurvives)?;
     // Only its volume has these data.
-    if !s.layout.slots.contains(&furthest.slot) && in_force() {
+    if !s.layout.slots.contains(&furthest.slot) {
         return Err(Reason::new(Code::SurvivorLeftOut).site(&furthest.slot.site));
     }
     Ok((furthest.slot.clone(), Source::Survivor(furthest.clone())))
@@ -193,19 +188,15 @@ pub(crate) fn permits(record: &Record, ballot: &Ballot, me: &SiteName) -> Result
         // unreachable.
         let unfinished = ballot.spec.restore.is_some()
             || record.seeded.is_none() && record.vote.as_ref().is_some_and(|vote| vote.restore.is_some());
-        return if unfinished && in_force() {
-            Err(Reason::new(Code::RestoreUnfinished).site(me))
-        } else {
-            Ok(())
-        };
+        return if unfinished { Err(Reason::new(Code::RestoreUnfinished).site(me)) } else { Ok(()) };
     }
-    if !fenced(record) && in_force() {
+    if !fenced(record) {
         return refused(me);
     }
     let known = record.effective.iter().flat_map(|effective| effective.spec.sites());
     match known.into_iter().find(|site| !ballot.sites.contains(site) && !ballot.skipped.contains(site)) {
-        Some(forgotten) if in_force() => refused(forgotten),
-        _ => Ok(()),
+        Some(forgotten) => refused(forgotten),
+        None => Ok(()),
     }
 }
 

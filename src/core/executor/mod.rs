@@ -12,7 +12,6 @@ pub use words::*;
 use crate::federation::observed::{MemberList, RecordSummary};
 use crate::federation::view::{Life, MemberView, View};
 use crate::id::{Generation, MemberId, OpId, Seq, SiteName};
-use crate::in_force::in_force;
 use crate::intent::resolve::{self, Ending, Evidence};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind, Resolution};
 use crate::membership::quorum::quorum;
@@ -150,7 +149,7 @@ impl Executor {
         let mut opens: Vec<Arc<Intent>> = Vec::new();
         let mut seqs: Vec<Seq> = Vec::new();
         for record in self.records.iter().filter_map(|(_, r)| r.as_ref()).filter(bound) {
-            if record.epoch > self.id.epoch && in_force() {
+            if record.epoch > self.id.epoch {
                 let reason = Reason::new(Code::WrongEpoch).numbers(record.epoch.0, self.id.epoch.0);
                 return finish(Outcome::Interrupted(reason.site(&self.id.me)));
             }
@@ -240,7 +239,7 @@ impl Executor {
     fn looked(&mut self, mut look: Box<Look>) -> Effect {
         let same_list =
             self.role.as_ref().map(|r| r.list.digest()) == look.view.list.as_ref().map(MemberList::digest);
-        if (!same_list || !look.view.own_leads) && in_force() {
+        if !same_list || !look.view.own_leads {
             let reason = Reason::new(Code::FenceFailed).site(&self.id.me);
             return finish(Outcome::Interrupted(reason));
         }
@@ -259,7 +258,7 @@ impl Executor {
         let Decision::Step(step) = decision else {
             return finish(Outcome::Decided(decision));
         };
-        if outdated && !matches!(step.kind, StepKind::ActivateSpec { .. }) && in_force() {
+        if outdated && !matches!(step.kind, StepKind::ActivateSpec { .. }) {
             return finish(Outcome::Interrupted(Reason::new(Code::SpecDrift).site(&self.id.me)));
         }
         if let Err(violation) = check::verify(&look.raw, &self.id.me, &look.wish, &step.kind, step.overridden)
@@ -277,7 +276,7 @@ impl Executor {
 
     fn too_few_records(&self, view: &View) -> Option<Reason> {
         let (have, need) = (self.covered(view), quorum(view.voters().count()));
-        if have >= need || !in_force() {
+        if have >= need {
             return None;
         }
         let silent = |site: &SiteName| {
@@ -528,7 +527,7 @@ impl Executor {
         };
         let missing_target = target.filter(|site| !yes(site));
         let failed = if yes(&self.id.me) { missing_target.cloned() } else { Some(self.id.me.clone()) };
-        if (failed.is_some() || have < need) && in_force() {
+        if failed.is_some() || have < need {
             let refusal = acks.iter().find_map(|(_, ack)| ack.as_ref().err().cloned());
             let site = failed.or_else(|| acks.iter().find(|(_, a)| a.is_err()).map(|(s, _)| s.clone()));
             let reason = Reason::new(Code::NotAcknowledged)
@@ -537,9 +536,7 @@ impl Executor {
             return self.give_up(refusal.unwrap_or(reason));
         }
         self.acked = acks.into_iter().filter_map(|(site, ack)| Some((site, ack.ok()?))).collect();
-        if let Err(reason) = self.closed_for_good()
-            && in_force()
-        {
+        if let Err(reason) = self.closed_for_good() {
             return finish(Outcome::Interrupted(reason));
         }
         let happened = self.role.as_ref().is_some_and(|role| resolve::effect_present(&intent, &role.list));
@@ -624,7 +621,7 @@ impl Executor {
         let judged_at = self.role.as_ref().map_or(0, |judged| judged.at_ms);
         let young = |r: &Role| r.at_ms.saturating_sub(judged_at) <= LOOK_MS;
         let same = |r: &Role| r.leads && young(r) && r.term == intent.term && r.list.digest() == intent.list;
-        let valid = role.filter(|r| same(r) || !in_force());
+        let valid = role.filter(same);
         let Some(role) = valid else {
             let reason = Reason::new(Code::FenceFailed).site(&self.id.me).numbers(0, intent.term.0);
             return self.unmark(reason);
@@ -692,7 +689,7 @@ impl Executor {
             return self.not_leader();
         };
         let present = role.is_some_and(|role| resolve::effect_present(&intent, &role.list));
-        if present || !in_force() {
+        if present {
             let closed = self.closed_ops(intent.op);
             return self.tell(&intent, IntentState::Applied, closed);
         }
@@ -709,7 +706,7 @@ impl Executor {
                     young && b.term == r.term && b.list.digest() == r.list.digest()
                 })
         };
-        let Some(role) = role.filter(|r| same(r) || !in_force()) else {
+        let Some(role) = role.filter(same) else {
             return self.not_leader();
         };
         let not_after_ms = role.at_ms + FENCE_MS;

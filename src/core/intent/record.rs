@@ -12,7 +12,6 @@ use crate::federation::member::Incarnation;
 use crate::federation::observed::{MemberList, RecordSummary, Seeded};
 use crate::federation::spec::{Override, Spec};
 use crate::id::{Digest, Epoch, FederationKey, Generation, MemberId, OpId, Seq, SiteName, Uid};
-use crate::in_force::in_force;
 use crate::intent::{Change, HeldIntent, Intent, IntentKind, IntentState, Resolution};
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
@@ -151,38 +150,36 @@ impl Record {
     /// Answers a proposal: the record to persist before acknowledging, or the reason for the refusal (rule I18).
     pub fn propose(&self, intent: &Arc<Intent>, witness: Witness<'_>) -> Result<Self, Reason> {
         let reason = |code: Code| Reason::new(code).site(witness.site);
-        if witness.record_missing && in_force() {
+        if witness.record_missing {
             return Err(reason(Code::NoRecord));
         }
-        if !self.bound_to(intent) && in_force() {
+        if !self.bound_to(intent) {
             return Err(reason(Code::WrongEpoch).numbers(self.epoch.0, intent.epoch.0));
         }
-        if intent.exception.is_some() && intent.exception.as_ref() != witness.exception && in_force() {
+        if intent.exception.is_some() && intent.exception.as_ref() != witness.exception {
             return Err(reason(Code::SpecDrift));
         }
-        if intent.lost_members.iter().any(|id| !witness.lost_members.contains(id)) && in_force() {
+        if intent.lost_members.iter().any(|id| !witness.lost_members.contains(id)) {
             return Err(reason(Code::SpecDrift));
         }
-        if intent.activates() && intent.activated(&self.federation).is_none() && in_force() {
+        if intent.activates() && intent.activated(&self.federation).is_none() {
             return Err(reason(Code::SpecDrift));
         }
         let mine = self.seq();
-        if intent.seq < mine && in_force() {
+        if intent.seq < mine {
             return Err(reason(Code::Stale).numbers(mine.0, intent.seq.0));
         }
         if let Some(held) = &self.intent {
-            if intent.seq == mine && (held.intent.op != intent.op || !held.open()) && in_force() {
+            if intent.seq == mine && (held.intent.op != intent.op || !held.open()) {
                 return Err(reason(Code::IntentConflict).numbers(mine.0, intent.seq.0));
             }
             let knows = |op| intent.op == op || intent.closes_ops.contains(&op);
             let closes = intent.op == held.intent.op || intent.closes.contains(&held.intent.seq);
-            if held.open() && !(closes && held.unended().all(|open| knows(open.op))) && in_force() {
+            if held.open() && !(closes && held.unended().all(|open| knows(open.op))) {
                 return Err(reason(Code::IntentUnresolved).numbers(mine.0, intent.seq.0));
             }
             // Two sites that repeat one op at once do not know of each other: the one that is not listed may send.
-            if let Some(site) = held.unended().find_map(|open| intent.forgets(open))
-                && in_force()
-            {
+            if let Some(site) = held.unended().find_map(|open| intent.forgets(open)) {
                 return Err(Reason::new(Code::IntentConflict).site(site).numbers(mine.0, intent.seq.0));
             }
         }

@@ -9,7 +9,6 @@ use crate::backup;
 use crate::federation::observed::{AlarmKind, DataCheck};
 use crate::federation::view::{Life, MemberView, View, Wish};
 use crate::id::{MemberId, PeerUrl, SiteName};
-use crate::in_force::in_force;
 use crate::intent::{Change, IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, concentration, quorum};
 use crate::membership::step::StepKind;
@@ -100,14 +99,10 @@ impl Proposed<'_> {
 
 /// I1: at most one pending intent, at most one learner.
 pub fn i1_single_flight(p: Proposed<'_>) -> Verdict {
-    if let Some((site, held)) = &p.view.open
-        && in_force()
-    {
+    if let Some((site, held)) = &p.view.open {
         return Err(Reason::new(Code::IntentUnresolved).site(site).numbers(held.intent.seq.0, 0));
     }
-    if let (StepKind::AddLearner { .. }, Some(learner)) = (p.kind, p.view.learners().next())
-        && in_force()
-    {
+    if let (StepKind::AddLearner { .. }, Some(learner)) = (p.kind, p.view.learners().next()) {
         return Err(about(Code::LearnerPresent, learner));
     }
     Ok(())
@@ -125,7 +120,7 @@ pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => arithmetic(p.view),
     };
-    if then.margin() < 0 && in_force() {
+    if then.margin() < 0 {
         let missing = p.view.voters().find(|m| !m.life.alive());
         let reason = Reason::new(Code::NewQuorumNotAlive).numbers(then.alive as u64, then.quorum as u64);
         return Err(match missing {
@@ -150,9 +145,7 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     }
     let then = after(p.view, None, Some(m.id));
     let missing = p.view.voters().find(|other| other.id != m.id && !other.life.alive());
-    if let Some(other) = missing
-        && in_force()
-    {
+    if let Some(other) = missing {
         return Err(about(Code::RemovalWhileDegraded, other).numbers(then.alive as u64, then.voters as u64));
     }
     if p.operation.kind.takes_back() {
@@ -160,11 +153,11 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     }
     // Scaling down from three to one begins with the first removal, so the flag is required there.
     let to_one = then.voters == 1 || p.wish.slots.len() == 1;
-    if (then.voters == 0 || (to_one && !single_voter_wanted(p.wish))) && in_force() {
+    if then.voters == 0 || (to_one && !single_voter_wanted(p.wish)) {
         return Err(about(Code::SingleVoterNotAllowed, m).numbers(then.voters as u64 + 1, 1));
     }
     // With all others alive there is fault tolerance left: of three or more voters one may always be missing.
-    if !m.life.alive() && then.voters < 3 && in_force() {
+    if !m.life.alive() && then.voters < 3 {
         return Err(about(Code::LostMemberUnconfirmed, m));
     }
     Ok(())
@@ -200,7 +193,7 @@ pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
             concentration(&without.iter().copied(), zones).0 < next
         };
         let keeps = even == 0 && next > lent && p.view.voters().any(|m| better(&m));
-        if (keeps || next > now.max(0).max(goal) + even) && in_force() {
+        if keeps || next > now.max(0).max(goal) + even {
             let holds = u64::try_from(next).unwrap_or(0);
             return Err(Reason::new(Code::DomainBound).maybe_site(worst.as_ref()).numbers(holds, 0));
         }
@@ -226,13 +219,11 @@ pub fn i6_no_id_reuse(p: Proposed<'_>) -> Verdict {
     let rest = |url: &PeerUrl| p.view.freed.iter().find(|(freed, age)| freed == url && *age < URL_REST_MS);
     match p.kind {
         StepKind::AddLearner { slot, peer_url, .. } => match rest(peer_url) {
-            Some((_, age)) if in_force() => {
-                Err(Reason::new(Code::UrlTooFresh).site(&slot.site).numbers(*age, URL_REST_MS))
-            }
-            _ => Ok(()),
+            Some((_, age)) => Err(Reason::new(Code::UrlTooFresh).site(&slot.site).numbers(*age, URL_REST_MS)),
+            None => Ok(()),
         },
         StepKind::Promote { member } | StepKind::UpdateUrl { member, .. }
-            if p.view.removed.contains(member) && in_force() =>
+            if p.view.removed.contains(member) =>
         {
             Err(Reason::new(Code::IdRemoved).member(*member).maybe_site(p.view.site_of(*member)))
         }
@@ -247,7 +238,7 @@ pub fn i6_no_id_reuse(p: Proposed<'_>) -> Verdict {
 
 /// I8, first half: only the agent whose own member leads sends anything. Acknowledgements and fence follow later.
 pub fn i8_only_the_executor(view: &View) -> Verdict {
-    if view.own_leads || !in_force() {
+    if view.own_leads {
         return Ok(());
     }
     let Some(leader) = view.leader else {
@@ -269,7 +260,6 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     };
     match l.life {
         Life::Alive => {}
-        _ if !in_force() => {}
         Life::Unknown(Code::LearnerUnreachable) => return Err(about(Code::LearnerUnreachable, l)),
         Life::Unknown(Code::LearnerLagging) => {
             return Err(
@@ -281,21 +271,21 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
         }
     }
     let track = p.view.learner.filter(|track| track.member == l.id);
-    if !track.is_some_and(|t| t.good_samples >= GOOD_SAMPLES && t.good_ms >= PROVEN_MS) && in_force() {
+    if !track.is_some_and(|t| t.good_samples >= GOOD_SAMPLES && t.good_ms >= PROVEN_MS) {
         let max = crate::federation::view::MAX_LAG;
         return Err(about(Code::LearnerLagging, l).numbers(l.lag.unwrap_or(0), max));
     }
-    if l.linked_ms < PROVEN_MS && in_force() {
+    if l.linked_ms < PROVEN_MS {
         return Err(about(Code::LearnerUnreachable, l));
     }
-    if !p.view.checks.iter().any(|c| c.member == l.id && c.equal) && in_force() {
+    if !p.view.checks.iter().any(|c| c.member == l.id && c.equal) {
         return Err(about(Code::LearnerDataUnproven, l));
     }
     let oldest = p.view.voters().filter_map(|m| m.version).map(|v| (v.major, v.minor)).min();
-    if l.version.map(|v| (v.major, v.minor)) < oldest && in_force() {
+    if l.version.map(|v| (v.major, v.minor)) < oldest {
         return Err(about(Code::LearnerTooOld, l));
     }
-    if !l.certificates_good && in_force() {
+    if !l.certificates_good {
         return Err(about(Code::CertificateExpiring, l));
     }
     Ok(())
@@ -308,8 +298,8 @@ pub fn within_reach(p: Proposed<'_>) -> Verdict {
         return Ok(());
     };
     match p.view.site_of(*member).and_then(|site| too_far(p.view, site)) {
-        Some(reason) if in_force() => Err(reason.member(*member)),
-        _ => Ok(()),
+        Some(reason) => Err(reason.member(*member)),
+        None => Ok(()),
     }
 }
 
@@ -328,13 +318,12 @@ pub fn i10_leader_out_of_the_way(p: Proposed<'_>) -> Verdict {
     };
     match p.kind {
         StepKind::Remove { member, learner: false }
-            if *member == leader.id && p.view.voters().count() > 1 && in_force() =>
+            if *member == leader.id && p.view.voters().count() > 1 =>
         {
             Err(about(Code::LeaderInTheWay, leader))
         }
         StepKind::Promote { member }
-            if (doubles_leaders_domain(p, *member, leader) || balances_a_move(p, *member, leader))
-                && in_force() =>
+            if doubles_leaders_domain(p, *member, leader) || balances_a_move(p, *member, leader) =>
         {
             Err(about(Code::LeaderInTheWay, leader))
         }
@@ -410,7 +399,7 @@ pub fn i10_transferee(p: Proposed<'_>) -> Verdict {
         .view
         .member(*to)
         .is_some_and(|m| !m.learner && m.life.alive() && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG));
-    if good || !in_force() {
+    if good {
         Ok(())
     } else {
         Err(Reason::new(Code::NoTransferee)
@@ -423,7 +412,7 @@ pub fn i10_transferee(p: Proposed<'_>) -> Verdict {
 /// I11: without a linearizable read nothing is changed. A leader is known only through a read that was made just now.
 pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
     let now = arithmetic(view);
-    if (view.leader.is_some() && now.margin() >= 0) || !in_force() {
+    if view.leader.is_some() && now.margin() >= 0 {
         return Ok(());
     }
     let missing = view.voters().find(|m| !m.life.alive());
@@ -457,9 +446,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
         // The next step is the removal of the source: all others must be alive.
         let source = p.operation.source;
         let missing = p.view.voters().find(|m| Some(m.id) != source && !m.life.alive());
-        if let Some(m) = missing
-            && in_force()
-        {
+        if let Some(m) = missing {
             return Err(about(Code::EvenStateUnprepared, m));
         }
         if !everything_moves(p.view, p.wish) {
@@ -480,12 +467,10 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     let Some(first) = open.peek().copied() else {
         return Ok(());
     };
-    if open.any(|slot| ready(&slot)) || !in_force() {
+    if open.any(|slot| ready(&slot)) {
         return Ok(());
     }
-    if let Some(reason) = too_far(p.view, &first.site)
-        && in_force()
-    {
+    if let Some(reason) = too_far(p.view, &first.site) {
         return Err(reason);
     }
     Err(Reason::new(Code::EvenStateUnprepared).site(&first.site))
@@ -494,29 +479,24 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
 /// I13: membership changes only on a stable cluster.
 pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     let Proposed { view, wish, .. } = p;
-    if let Some(raised) = view.alarms.iter().find(|raised| !alarm::permits(view, **raised, p.kind))
-        && in_force()
-    {
+    if let Some(raised) = view.alarms.iter().find(|raised| !alarm::permits(view, **raised, p.kind)) {
         let site = view.site_of(raised.member);
         return Err(Reason::new(Code::AlarmActive).member(raised.member).maybe_site(site));
     }
-    if let Some(m) = mixed_versions(view)
-        && in_force()
-    {
+    if let Some(m) = mixed_versions(view) {
         return Err(about(Code::MixedVersions, m));
     }
-    if view.leader_changes >= 2 && in_force() {
+    if view.leader_changes >= 2 {
         return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));
     }
     if let Some(site) =
         view.sites.iter().find(|s| s.heard() && s.observation.as_ref().is_some_and(|o| o.maintenance))
-        && in_force()
     {
         return Err(Reason::new(Code::MaintenanceRunning).site(&site.name));
     }
     i13_spec_drift(view, wish)?;
     fresh_matrix(view)?;
-    if view.since_change_ms < view.settle_ms && in_force() {
+    if view.since_change_ms < view.settle_ms {
         return Err(Reason::new(Code::TooSoon).numbers(view.since_change_ms, view.settle_ms));
     }
     Ok(())
@@ -532,8 +512,8 @@ fn mixed_versions(view: &View) -> Option<&MemberView> {
 /// The reachable agents of the effective spec's sites must hold the same spec.
 pub fn i13_spec_drift(view: &View, wish: &Wish) -> Verdict {
     match agreement::differing(view, wish) {
-        Some((site, difference)) if in_force() => Err(Reason::new(difference).site(&site.name)),
-        _ => Ok(()),
+        Some((site, difference)) => Err(Reason::new(difference).site(&site.name)),
+        None => Ok(()),
     }
 }
 
@@ -546,7 +526,7 @@ fn fresh_matrix(view: &View) -> Verdict {
         let complete = row.and_then(|s| s.observation.as_ref()).is_some_and(|o| {
             view.voters().all(|other| other.id == voter.id || o.link(other.id).is_some_and(|l| !l.stale))
         });
-        if (age >= crate::federation::view::HEARD_MS || !complete) && in_force() {
+        if age >= crate::federation::view::HEARD_MS || !complete {
             return Err(about(Code::MatrixStale, voter).numbers(age, crate::federation::view::HEARD_MS));
         }
     }
@@ -565,18 +545,16 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
         return Err(Code::QuorumLost.into());
     };
     for voter in view.voters().filter(|m| m.life.alive()) {
-        if voter.list != Some(list.digest()) && in_force() {
+        if voter.list != Some(list.digest()) {
             return Err(about(Code::NotSettled, voter));
         }
         // While there is a CORRUPT alarm etcd reports no member as ready.
         let ready = voter.ready || view.alarms.iter().any(|raised| raised.kind == AlarmKind::Corrupt);
-        if (voter.says_learner == Some(true) || !ready) && in_force() {
+        if voter.says_learner == Some(true) || !ready {
             return Err(about(Code::PromotionNotSettled, voter));
         }
     }
-    if let Some(m) = view.divergent().find(|m| Some(m.id) != goes)
-        && in_force()
-    {
+    if let Some(m) = view.divergent().find(|m| Some(m.id) != goes) {
         return Err(about(Code::DivergentData, m));
     }
     // Once per voter and leadership, also for those that were not promoted just now: the rule requires all alive
@@ -585,8 +563,8 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     let mut others =
         view.voters().filter(|m| m.life.alive() && view.leader != Some(m.id) && Some(m.id) != goes);
     match others.find(|m| !compared(m)) {
-        Some(uncompared) if in_force() => Err(about(Code::DataUnproven, uncompared)),
-        _ => Ok(()),
+        Some(uncompared) => Err(about(Code::DataUnproven, uncompared)),
+        None => Ok(()),
     }
 }
 
@@ -627,12 +605,12 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     let Some(m) = p.view.member(*member) else {
         return Err(Reason::new(Code::UpdateUnproven).member(*member));
     };
-    if m.learner && in_force() {
+    if m.learner {
         return Err(about(Code::UpdateOfLearner, m));
     }
     let others_alive = p.view.voters().filter(|other| other.id != m.id).all(|other| other.life.alive());
     let proven = p.wish.url_changes.iter().any(|(id, url, good)| *id == m.id && url == peer_url && *good);
-    if (others_alive && proven) || !in_force() { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
+    if others_alive && proven { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
 }
 
 /// I17: a recent verified backup before a voter is removed; off where no backups are made.
@@ -642,8 +620,7 @@ pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
     };
     match backup::age_s(p.view) {
         Some(age) if age <= limit => Ok(()),
-        age if in_force() => Err(Reason::new(Code::BackupTooOld).numbers(age.unwrap_or(u64::MAX), limit)),
-        _ => Ok(()),
+        age => Err(Reason::new(Code::BackupTooOld).numbers(age.unwrap_or(u64::MAX), limit)),
     }
 }
 

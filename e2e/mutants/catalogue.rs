@@ -1,4 +1,4 @@
-//! The mutants that cargo-mutants lists, by function.
+//! The mutants that cargo-mutants lists and the disabled conditions, by function.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_core::id::Digest;
 use serde::Deserialize;
 
-use crate::Failure;
+use crate::{Failure, conditions};
 
 /// One mutant: a piece of a function is replaced.
 #[derive(Debug, Clone)]
@@ -108,12 +108,19 @@ fn of_file(file: &str, text: &str, mut listed: Vec<Listed>) -> Result<Vec<Functi
                 mutants: Vec::new(),
             });
         }
-        if the_same(&text[place.clone()], &mutant.replacement) {
-            continue;
-        }
         let what = described(text, &place, &mutant.replacement);
         let last = functions.last_mut().ok_or("no function")?;
         last.mutants.push(Mutant { place, replacement: mutant.replacement, what });
+    }
+    if conditions::FILES.contains(&file) {
+        for (place, replacement) in conditions::mutants(text)? {
+            // Conditions in tests are in none of the functions.
+            if let Some(function) = functions.iter_mut().find(|function| function.span.contains(&place.start))
+            {
+                let what = described(text, &place, replacement);
+                function.mutants.push(Mutant { place, replacement: replacement.to_owned(), what });
+            }
+        }
     }
     Ok(functions)
 }
@@ -123,18 +130,15 @@ fn code(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// Whether a mutant changes nothing: `in_force()` is always true here, only its own tests take rules out of force.
-fn the_same(old: &str, new: &str) -> bool {
-    [("in_force()", "true"), ("!in_force()", "false")].contains(&(old, new))
-}
-
 /// `<= for < at 10 in: if alive < quorum {`; longer replaced texts are left out.
 fn described(text: &str, place: &Range<usize>, replacement: &str) -> String {
     let start = text[..place.start].rfind('\n').map_or(0, |at| at + 1);
     let end = text[place.start..].find('\n').map_or(text.len(), |at| place.start + at);
     let column = text[start..place.start].trim_start().chars().count() + 1;
     let (line, old) = (text[start..end].trim(), &text[place.clone()]);
-    if old.contains('\n') || old.len() > 30 {
+    if old.is_empty() {
+        format!("{replacement}at {column} in: {line}")
+    } else if old.contains('\n') || old.len() > 30 {
         format!("{} for all from: {line}", shown(replacement))
     } else {
         format!("{} for {old} at {column} in: {line}", shown(replacement))

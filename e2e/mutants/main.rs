@@ -1,9 +1,10 @@
 //! `quorate-mutants MUTANTS.json FOLDER [--all]`: finds mutants of the decision code that no test notices.
 //!
 //! cargo-mutants lists the mutants. All of them are built into one program, and an environment variable selects one: a
-//! build takes minutes and a trial a second, so all can be tried. The results are stored in `mutants.txt`.
+//! build takes minutes and a trial a second, so all can be tried. The results are stored in `results.txt`.
 
 mod catalogue;
+mod conditions;
 mod record;
 mod trial;
 mod weave;
@@ -24,8 +25,9 @@ use workshop::Workshop;
 const AGAIN_PERCENT: usize = 5;
 /// Percentage of mutants that may survive, each with an explanation.
 const SURVIVORS_PERCENT: usize = 3;
-const CORE: &str = env!("CARGO_MANIFEST_DIR");
-const RECORD: &str = "mutants.txt";
+/// Both are relative to the root of the project, where the program runs.
+const CORE: &str = "src/core";
+const RECORD: &str = "e2e/mutants/results.txt";
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -37,8 +39,7 @@ fn main() -> Result<ExitCode, Failure> {
         _ => return Err("usage: quorate-mutants MUTANTS.json FOLDER [--all]".into()),
     };
     let functions = catalogue::read(&std::fs::read_to_string(list)?, Path::new(CORE))?;
-    let mut record =
-        Record::read(&std::fs::read_to_string(Path::new(CORE).join(RECORD)).unwrap_or_default())?;
+    let mut record = Record::read(&std::fs::read_to_string(RECORD).unwrap_or_default())?;
     record.forget(&functions);
     let due = due(&functions, &record, all);
     let number: usize = due.iter().map(|function| function.mutants.len()).sum();
@@ -46,7 +47,7 @@ fn main() -> Result<ExitCode, Failure> {
     if !due.is_empty() {
         try_all(&due, Path::new(folder), &mut record)?;
     }
-    std::fs::write(Path::new(CORE).join(RECORD), record.to_string())?;
+    std::fs::write(RECORD, record.to_string())?;
     let figures = record.figures();
     println!("{}", serde_json::to_string(&figures)?);
     let good =
@@ -79,7 +80,7 @@ fn shuffled(mut functions: Vec<&Function>) -> Vec<&Function> {
 
 /// Tries the mutants and stores the results after each function, so that an interrupted run can be continued.
 fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), Failure> {
-    let shop = Workshop::open(Path::new(CORE), folder)?;
+    let shop = Workshop::open(&std::path::absolute(CORE)?, folder)?;
     let mut left_out = BTreeSet::new();
     let woven = loop {
         let woven = weave::weave(due, Path::new(CORE), &left_out)?;
@@ -107,7 +108,7 @@ fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), 
         }
         if *all == woven.number_of(i) {
             record.learn(due[i], *all - survivors.len(), survivors);
-            std::fs::write(Path::new(CORE).join(RECORD), record.to_string())?;
+            std::fs::write(RECORD, record.to_string())?;
         }
         Ok(())
     })

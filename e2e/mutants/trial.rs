@@ -14,8 +14,6 @@ use crate::weave::Woven;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The limit for memory: a mutant that allocates without end is noticed as well.
 const MEMORY: &str = "--as=4294967296";
-/// These tests take rules out of force themselves, and would fail here.
-const NOT_THESE: [&str; 2] = ["--skip", "in_force::tests"];
 
 struct Test {
     name: String,
@@ -33,7 +31,7 @@ pub(crate) struct Trials {
 impl Trials {
     /// Runs each test alone, to record which functions it reaches.
     pub(crate) fn prepare(program: PathBuf) -> Result<Self, Failure> {
-        let list = Command::new(&program).args(["--list", "--format", "terse"]).args(NOT_THESE).output()?;
+        let list = Command::new(&program).args(["--list", "--format", "terse"]).output()?;
         let names = String::from_utf8(list.stdout)?;
         let names: Vec<&str> = names.lines().filter_map(|line| line.strip_suffix(": test")).collect();
         let tests = Mutex::new(Vec::new());

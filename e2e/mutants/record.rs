@@ -1,4 +1,4 @@
-//! `mutants.txt`: the results by function, and why surviving mutants are harmless.
+//! `results.txt`: the results by function, and why surviving mutants are harmless.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,7 +42,7 @@ impl Record {
         for (i, line) in
             text.lines().enumerate().filter(|(_, line)| !line.starts_with('#') && !line.is_empty())
         {
-            let wrong = || format!("mutants.txt:{}: not understood", i + 1);
+            let wrong = || format!("results.txt:{}: not understood", i + 1);
             let known = last.as_ref().and_then(|last| record.0.get_mut(last));
             if let Some(reason) = line.strip_prefix(REASON) {
                 let survivor = survivor.as_ref().ok_or_else(wrong)?;
