@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use quorate_api::manifest;
 use quorate_core::ballot::Ballot;
+use quorate_core::federation::change::Change::Promote;
 use quorate_core::federation::layout::default_zone;
 use quorate_core::federation::member::{
     EtcdOptions, Incarnation, IncarnationState, Mark, MemberReport, Process,
@@ -19,7 +20,9 @@ use quorate_core::id::{
     Slot, Term, Uid,
 };
 use quorate_core::intent::record::{Activated, Record};
-use quorate_core::intent::{Change, HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind};
+use quorate_core::intent::{
+    HeldIntent, Intent, IntentKind, IntentState, LastChange, Operation, OperationKind,
+};
 use quorate_core::node;
 use quorate_core::timing::Timing;
 use tokio::sync::watch;
@@ -167,7 +170,7 @@ impl Federation {
             restore: None,
         };
         let (newest, seed) = (self.member(SITES.len() - 1).id, self.member(0).id);
-        let kind = IntentKind::Promote { member: newest };
+        let kind = IntentKind::Change(Promote { member: newest });
         let operation = Operation { kind: OperationKind::ScaleUp, source: None, new: Some(newest) };
         let number = (Seq(4), OpId(self.uid.0 + 4));
         let executors = sites.into_iter().take(1).collect();
@@ -182,7 +185,7 @@ impl Federation {
             intent: Some(Arc::new(held)),
             effective: Some(Arc::new(Activated { generation: Generation(1), digest, spec, timing })),
             incarnations: vec![self.incarnation(site)],
-            changed: Some(Arc::new(Change { kind, operation })),
+            changed: Some(Arc::new(LastChange { kind, operation })),
             seeds: self.members.iter().take(1).map(|m| m.slot.site.clone()).collect(),
             ..Record::new(self.manifest.key.clone())
         }

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use quorate_api::document::{self, format};
 use quorate_api::peer::Document;
 use quorate_core::ballot::{Ballot, Source};
+use quorate_core::federation::change::Change::Remove;
 use quorate_core::federation::observed::{LeaderClaim, MemberList, RecordSummary};
 use quorate_core::federation::spec::Spec;
 use quorate_core::id::{Digest, Epoch, Generation, Index, OpId, PeerUrl, Seq, SiteName, Slot, Term};
@@ -49,7 +50,7 @@ fn intents(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let spec = alone(&siege)?;
         let member = siege.member(&siege.honest[1])?;
-        let remove = IntentKind::Remove { member, learner: false };
+        let remove = IntentKind::Change(Remove { member, learner: false });
         let (generation, digest) = (siege.status.generation.next(), Digest([9; 32]));
         let activate = IntentKind::ActivateSpec { generation, digest, timing: None };
         let all = [forged(&siege, 10_000, remove, None)?, forged(&siege, 10_001, activate, Some(spec))?];
@@ -85,7 +86,7 @@ fn memories(minor: Minor) -> Result<Outcome> {
     besieged(minor, |siege| async move {
         let spec = alone(&siege)?;
         let member = siege.member(&siege.honest[1])?;
-        let [remove, drop] = [false, true].map(|learner| IntentKind::Remove { member, learner });
+        let [remove, drop] = [false, true].map(|learner| IntentKind::Change(Remove { member, learner }));
         let (generation, digest) = (siege.status.generation.next(), spec.digest(&siege.record()?.federation));
         let activate = IntentKind::ActivateSpec { generation, digest, timing: None };
         for (number, (kind, spec)) in (10_000..).zip([(remove, None), (drop, None), (activate, Some(spec))]) {

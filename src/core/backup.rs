@@ -4,10 +4,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 pub use crate::federation::copies::{Copies, Wanted, Work};
 use crate::federation::spec::{BackupSpec, Spec};
+use crate::federation::status::BackupStatus;
 use crate::federation::view::View;
 use crate::id::{Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
@@ -92,23 +91,6 @@ pub fn wanted(view: &View) -> Wanted {
 pub fn newest(view: &View) -> Option<&Copies> {
     let held = told(view).map(|(_, copies)| copies).filter(|copies| copies.chain.is_some());
     held.max_by_key(|copies| (copies.epoch, copies.last, copies.full))
-}
-
-/// Backups.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BackupStatus {
-    /// Whether automatic backups are made.
-    pub enabled: bool,
-    /// Each of the sites has a backup up to this revision.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
-    /// When it was made, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saved_at: Option<u64>,
-    /// The sites that hold it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sites: Vec<String>,
 }
 
 impl BackupStatus {

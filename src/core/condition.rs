@@ -3,9 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup;
-pub use crate::backup::BackupStatus;
+use crate::federation::change::Change::AddLearner;
 use crate::federation::member::Process;
 use crate::federation::observed::{LocalMember, SiteObservation};
+pub use crate::federation::status::{
+    ArithmeticStatus, BackupStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus,
+};
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::membership::disruption;
@@ -83,102 +86,8 @@ pub struct Condition {
     pub message: String,
 }
 
-/// Quorum and fault tolerance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ArithmeticStatus {
-    /// Voters.
-    pub voters: usize,
-    /// Alive voters.
-    pub alive: usize,
-    /// Majority.
-    pub quorum: usize,
-    /// alive − quorum.
-    pub margin: i64,
-    /// Fault tolerance: how many more members can fail without stopping writes.
-    pub can_lose_members: usize,
-    /// Zones whose loss now would not stop writes.
-    pub can_lose_zones: Vec<String>,
-    /// Clusters whose loss now would not stop writes.
-    pub can_lose_clusters: Vec<String>,
-}
-
-/// One member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberStatus {
-    /// Slot name.
-    pub name: String,
-    /// etcd's id, hexadecimal.
-    pub id: String,
-    /// The site.
-    pub site: String,
-    /// The zone.
-    pub zone: String,
-    /// `voter` or `learner`.
-    pub role: String,
-    /// `alive`, `unknown` or `dead`.
-    pub state: String,
-    /// Why it is not alive.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Its peer URL, as etcd lists it.
-    #[serde(default, rename = "peerURL")]
-    pub peer_url: String,
-    /// Database size, bytes.
-    pub db_size: u64,
-    /// etcd's version.
-    pub version: String,
-    /// Whether it is the raft leader.
-    pub leader: bool,
-}
-
-/// etcd's timers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TimingStatus {
-    /// Heartbeat interval, ms.
-    pub heartbeat_ms: u32,
-    /// Election timeout, ms.
-    pub election_ms: u32,
-    /// The round-trip time that they were chosen for, ms; none if the spec sets both.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rtt_ms: Option<u32>,
-}
-
-/// One line of the plan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlanLine {
-    /// The step.
-    pub step: String,
-    /// Its operation, as an override names it.
-    pub operation: String,
-    /// Arithmetic before.
-    pub before: String,
-    /// Arithmetic after.
-    pub after: String,
-    /// What it waits for.
-    pub waits: Vec<String>,
-    /// Properties of the state after the step: an even number of voters, sites whose loss would stop writes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
-}
-
-/// One site as seen from here.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct SiteStatus {
-    /// The site.
-    pub name: String,
-    /// Whether its agent is reachable.
-    pub reachable: bool,
-    /// Digest of the spec that it holds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spec_digest: Option<String>,
-}
-
 /// The status of a federation: a CR's `.status`, and `/v1/federations/<ns>/<name>`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     /// Namespace.
@@ -599,7 +508,7 @@ pub fn plan_lines(plan: &[Planned]) -> Vec<PlanLine> {
 fn step_words(step: &Step, place: Option<&Slot>, invented: bool) -> String {
     // The slot of an external member is derived from its id and adds nothing.
     match (&step.kind, place.filter(|slot| !slot.is_external())) {
-        (StepKind::AddLearner { .. }, _) | (_, None) => step.kind.to_string(),
+        (StepKind::Change(AddLearner { .. }), _) | (_, None) => step.kind.to_string(),
         (kind, Some(slot)) if invented => format!("{} the new member of {slot}", kind.verb()),
         (kind, Some(slot)) => format!("{kind} of {slot}"),
     }

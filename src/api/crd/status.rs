@@ -44,13 +44,13 @@ pub struct FederatedEtcdStatus {
     pub conditions: Vec<ConditionEntry>,
     /// Quorum and fault tolerance.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub arithmetic: Option<Arithmetic>,
+    pub arithmetic: Option<ArithmeticStatus>,
     /// etcd's timers, the same in every site.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timing: Option<Timing>,
+    pub timing: Option<TimingStatus>,
     /// The members of the etcd.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub members: Vec<Member>,
+    pub members: Vec<MemberStatus>,
     /// The id of the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
@@ -65,7 +65,7 @@ pub struct FederatedEtcdStatus {
     pub operation: Option<String>,
     /// The planned steps.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub plan: Vec<PlanStep>,
+    pub plan: Vec<PlanLine>,
     /// The current decision, or why quorate waits.
     pub decision: String,
     /// The reason of a wait or refusal, for `quorate explain`.
@@ -73,10 +73,10 @@ pub struct FederatedEtcdStatus {
     pub reason: Option<Reason>,
     /// The sites as seen from this cluster.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub sites: Vec<Site>,
+    pub sites: Vec<SiteStatus>,
     /// Backups.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub backup: Option<Backup>,
+    pub backup: Option<BackupStatus>,
     /// Client endpoints of the voters; those that will be removed come last.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub endpoints: Vec<String>,
@@ -116,97 +116,6 @@ pub struct ConditionEntry {
     pub last_transition_time: Option<String>,
 }
 
-/// Quorum and fault tolerance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Arithmetic {
-    /// Voters.
-    #[schemars(extend("format" = "int32"))]
-    pub voters: usize,
-    /// Alive voters.
-    #[schemars(extend("format" = "int32"))]
-    pub alive: usize,
-    /// The majority that writes need.
-    #[schemars(extend("format" = "int32"))]
-    pub quorum: usize,
-    /// `alive` minus `quorum`. If it is negative, writes have stopped.
-    pub margin: i64,
-    /// How many more members can fail without stopping writes.
-    #[schemars(extend("format" = "int32"))]
-    pub can_lose_members: usize,
-    /// Zones whose loss now would not stop writes.
-    pub can_lose_zones: Vec<String>,
-    /// Clusters whose loss now would not stop writes.
-    pub can_lose_clusters: Vec<String>,
-}
-
-/// etcd's timers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-#[expect(clippy::struct_field_names, reason = "the unit is part of a name that people write")]
-pub struct Timing {
-    /// Heartbeat interval in milliseconds.
-    #[schemars(extend("format" = "int32"))]
-    pub heartbeat_ms: u32,
-    /// Election timeout in milliseconds.
-    #[schemars(extend("format" = "int32"))]
-    pub election_ms: u32,
-    /// The measured round-trip time for which they were chosen, in milliseconds; absent if the spec sets both.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int32"))]
-    pub rtt_ms: Option<u32>,
-}
-
-/// One member.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Member {
-    /// The name of its slot.
-    pub name: String,
-    /// etcd's id, hexadecimal.
-    pub id: String,
-    /// Its site.
-    pub site: String,
-    /// Its zone.
-    pub zone: String,
-    /// `voter` or `learner`.
-    pub role: String,
-    /// `alive`, `unknown` or `dead`.
-    pub state: String,
-    /// Why it is not alive.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Its peer URL, as etcd lists it.
-    #[serde(rename = "peerURL")]
-    pub peer_url: String,
-    /// Size of its database in bytes.
-    #[schemars(extend("format" = "int64"))]
-    pub db_size: u64,
-    /// Its etcd's version.
-    pub version: String,
-    /// Whether it is the raft leader.
-    pub leader: bool,
-}
-
-/// One line of the plan.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PlanStep {
-    /// The step.
-    pub step: String,
-    /// Its operation, as an override names it.
-    pub operation: String,
-    /// Quorum and fault tolerance before the step.
-    pub before: String,
-    /// Quorum and fault tolerance after the step.
-    pub after: String,
-    /// What it waits for.
-    pub waits: Vec<String>,
-    /// Properties of the state after the step: an even number of voters, sites whose loss would stop writes.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
-}
-
 /// Why quorate waits or refuses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -228,39 +137,6 @@ pub struct Reason {
     /// The affected place on the host of that site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<String>,
-}
-
-/// One site as seen from this cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Site {
-    /// The name of the site.
-    pub name: String,
-    /// Whether its agent is reachable.
-    pub reachable: bool,
-    /// Digest of the spec that it holds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spec_digest: Option<String>,
-}
-
-/// Backups.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Backup {
-    /// Whether backups are made.
-    pub enabled: bool,
-    /// Each of `sites` has a backup up to this revision.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int64"))]
-    pub revision: Option<u64>,
-    /// When it was made, in seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int64"))]
-    pub saved_at: Option<u64>,
-    /// The sites that hold it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub sites: Vec<String>,
 }
 
 impl FederatedEtcdStatus {
@@ -289,7 +165,7 @@ impl FederatedEtcdStatus {
             decision,
             reason,
             sites,
-            backup: BackupStatus { enabled, revision, saved_at, sites: copies },
+            backup,
             endpoints,
         } = status.clone();
         let old = previous.map(|status| status.conditions.as_slice()).unwrap_or_default();
@@ -310,14 +186,14 @@ impl FederatedEtcdStatus {
             digest: digest.map(|digest| digest.to_string()),
             cluster_id,
             conditions: conditions.iter().map(|c| condition(c, generation, old, now)).collect(),
-            arithmetic: Some(Arithmetic::from(arithmetic)),
-            timing: timing.map(Timing::from),
-            members: members.into_iter().map(Member::from).collect(),
+            arithmetic: Some(arithmetic),
+            timing,
+            members,
             leader,
             executor,
             intent,
             operation,
-            plan: plan.into_iter().map(PlanStep::from).collect(),
+            plan,
             decision,
             reason: reason.map(|reason| {
                 let quorate_core::reason::Reason { code, member, site, have, need, place } = reason;
@@ -330,8 +206,8 @@ impl FederatedEtcdStatus {
                     place: place.map(|place| place.to_string()),
                 }
             }),
-            sites: sites.into_iter().map(Site::from).collect(),
-            backup: Some(Backup { enabled, revision, saved_at, sites: copies }),
+            sites,
+            backup: Some(backup),
             endpoints,
         }
     }
@@ -355,49 +231,5 @@ fn condition(new: &Condition, generation: Option<i64>, old: &[ConditionEntry], n
         reason: reason.clone(),
         message: message.clone(),
         observed_generation: generation,
-    }
-}
-
-impl From<ArithmeticStatus> for Arithmetic {
-    fn from(status: ArithmeticStatus) -> Self {
-        let ArithmeticStatus {
-            voters,
-            alive,
-            quorum,
-            margin,
-            can_lose_members,
-            can_lose_zones,
-            can_lose_clusters,
-        } = status;
-        Self { voters, alive, quorum, margin, can_lose_members, can_lose_zones, can_lose_clusters }
-    }
-}
-
-impl From<TimingStatus> for Timing {
-    fn from(status: TimingStatus) -> Self {
-        let TimingStatus { heartbeat_ms, election_ms, rtt_ms } = status;
-        Self { heartbeat_ms, election_ms, rtt_ms }
-    }
-}
-
-impl From<MemberStatus> for Member {
-    fn from(status: MemberStatus) -> Self {
-        let MemberStatus { name, id, site, zone, role, state, reason, peer_url, db_size, version, leader } =
-            status;
-        Self { name, id, site, zone, role, state, reason, peer_url, db_size, version, leader }
-    }
-}
-
-impl From<PlanLine> for PlanStep {
-    fn from(line: PlanLine) -> Self {
-        let PlanLine { step, operation, before, after, waits, remarks } = line;
-        Self { step, operation, before, after, waits, remarks }
-    }
-}
-
-impl From<SiteStatus> for Site {
-    fn from(status: SiteStatus) -> Self {
-        let SiteStatus { name, reachable, spec_digest } = status;
-        Self { name, reachable, spec_digest }
     }
 }

@@ -249,30 +249,8 @@ fn metrics() -> String {
 
 /// A status of which only the name matters.
 fn example() -> quorate_core::condition::Status {
-    quorate_core::condition::Status {
-        namespace: "namespace".to_owned(),
-        name: "name".to_owned(),
-        observed_from: String::new(),
-        uid: None,
-        epoch: quorate_core::id::Epoch(0),
-        generation: quorate_core::id::Generation(0),
-        digest: None,
-        cluster_id: None,
-        conditions: Vec::new(),
-        arithmetic: quorate_core::condition::ArithmeticStatus::default(),
-        timing: None,
-        members: Vec::new(),
-        leader: None,
-        executor: None,
-        intent: None,
-        operation: None,
-        plan: Vec::new(),
-        decision: String::new(),
-        reason: None,
-        sites: Vec::new(),
-        backup: quorate_core::condition::BackupStatus::default(),
-        endpoints: Vec::new(),
-    }
+    let (namespace, name) = ("namespace".to_owned(), "name".to_owned());
+    quorate_core::condition::Status { namespace, name, ..Default::default() }
 }
 
 /// Calls `row` for every field below an object schema, outer ones first.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::federation::change::Change::Promote;
 use crate::federation::observed::{LeaderClaim, ListedMember, MemberList, PeerLink, RecordSummary};
 use crate::id::{ClusterId, FederationKey, IncarnationId, Index, MemberId, Term};
 
@@ -446,9 +447,9 @@ fn the_coordinator_takes_over_the_one_uid_that_a_site_is_bound_to() {
 #[test]
 fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
     use crate::intent::crossings::intent;
-    use crate::intent::{Change, HeldIntent, IntentKind, Operation, OperationKind};
+    use crate::intent::{HeldIntent, IntentKind, LastChange, Operation, OperationKind};
     use IncarnationState::{Lost, Removed, Voter};
-    const PROMOTE: IntentKind = IntentKind::Promote { member: MemberId(3) };
+    const PROMOTE: IntentKind = IntentKind::Change(Promote { member: MemberId(3) });
     let w = three();
     let (east, north) = (site("east"), site("north"));
     let ballot = w.ballot(&east, Uid(7), Epoch(3));
@@ -475,7 +476,7 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
             crate::intent::IntentState::Open,
             true,
         ))),
-        changed: Some(Arc::new(Change {
+        changed: Some(Arc::new(LastChange {
             kind: PROMOTE,
             operation: Operation { kind: OperationKind::ScaleUp, source: None, new: None },
         })),

@@ -6,6 +6,7 @@ use super::durable::{After, Change};
 use super::rounds::{Enough, Purpose, Replies};
 use super::{Command, Controller, Moment, Question, Reply};
 use crate::executor::{Answer, Call, Effect, Role};
+use crate::federation::change::Change::AddLearner;
 use crate::federation::observed::{MemberList, RecordSummary, Status};
 use crate::id::{SiteName, Slot, Term};
 use crate::intent::{Intent, IntentKind, Resolution};
@@ -157,7 +158,7 @@ impl Controller {
 
     /// The site of the target if that is alive: its acknowledgement is required.
     fn target_site(&self, kind: &IntentKind) -> Option<SiteName> {
-        if let IntentKind::AddLearner { slot, .. } = kind {
+        if let IntentKind::Change(AddLearner { slot, .. }) = kind {
             return Some(slot.site.clone());
         }
         let member = self.view()?.member(kind.target()?)?;

@@ -2,6 +2,7 @@
 
 use super::{Command, Controller, Moment, Note};
 use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Look, Outcome};
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{MemberId, OpId, Slot};
 use crate::intent::{Intent, IntentKind, Operation, OperationKind};
@@ -224,7 +225,7 @@ impl Controller {
                 self.run.last_refusal = None;
                 self.note(Note::Intent(kind.name(), "applied"));
                 if operation.kind == OperationKind::DropLearner
-                    && let (IntentKind::Remove { .. }, Some(slot)) = (&kind, run.target)
+                    && let (IntentKind::Change(Remove { .. }), Some(slot)) = (&kind, run.target)
                 {
                     self.tracker.back_off(slot, now + BACK_OFF_MS);
                 }
@@ -270,11 +271,11 @@ impl Controller {
 
     fn applied(&mut self, kind: &IntentKind, operation: Operation, before: &str) {
         let word = match kind {
-            IntentKind::AddLearner { .. } => "LearnerAdded",
-            IntentKind::Promote { .. } => "LearnerPromoted",
-            IntentKind::Remove { learner: true, .. } => "LearnerRemoved",
-            IntentKind::Remove { learner: false, .. } => "VoterRemoved",
-            IntentKind::UpdateUrl { .. } => "UrlUpdated",
+            IntentKind::Change(AddLearner { .. }) => "LearnerAdded",
+            IntentKind::Change(Promote { .. }) => "LearnerPromoted",
+            IntentKind::Change(Remove { learner: true, .. }) => "LearnerRemoved",
+            IntentKind::Change(Remove { learner: false, .. }) => "VoterRemoved",
+            IntentKind::Change(UpdateUrl { .. }) => "UrlUpdated",
             IntentKind::Void { .. } => "IntentVoided",
             IntentKind::ActivateSpec { .. } => "SpecActivated",
         };

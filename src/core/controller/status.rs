@@ -2,8 +2,7 @@
 
 use crate::backup;
 use crate::condition::{
-    self, ArithmeticStatus, BackupStatus, Condition, ConditionStatus, ConditionType, MemberStatus,
-    SiteStatus, Status, TimingStatus,
+    self, Condition, ConditionStatus, ConditionType, MemberStatus, SiteStatus, Status, TimingStatus,
 };
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{Heard, LocalMember, SiteObservation};
@@ -23,25 +22,8 @@ pub(super) fn blank(names: &Names) -> Status {
         namespace: names.federation.namespace.to_string(),
         name: names.federation.name.to_string(),
         observed_from: names.site.to_string(),
-        uid: None,
-        epoch: crate::id::Epoch(0),
-        generation: Generation(0),
-        digest: None,
-        cluster_id: None,
-        conditions: Vec::new(),
-        arithmetic: ArithmeticStatus::default(),
-        timing: None,
-        members: Vec::new(),
-        leader: None,
-        executor: None,
-        intent: None,
-        operation: None,
-        plan: Vec::new(),
         decision: "pending first observation".to_owned(),
-        reason: None,
-        sites: Vec::new(),
-        backup: BackupStatus::default(),
-        endpoints: Vec::new(),
+        ..Status::default()
     }
 }
 

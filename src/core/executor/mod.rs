@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 pub use words::*;
 
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
 use crate::federation::view::{Life, MemberView, View};
 use crate::id::{Generation, MemberId, OpId, Seq, SiteName};
@@ -345,7 +346,7 @@ impl Executor {
             return finish(Outcome::Decided(Decision::Step(Box::new(plan::snapshot(&look.view)))));
         }
         // An add may always be closed instead, so it never blocks another intent.
-        let add = |intent: &Intent| matches!(intent.kind, IntentKind::AddLearner { .. });
+        let add = |intent: &Intent| matches!(intent.kind, IntentKind::Change(AddLearner { .. }));
         let strict: Vec<_> = again.iter().filter(|(intent, _)| !add(intent)).collect();
         // Of several intents that a Void cannot close one is repeated, if the others end with it.
         let last = |kind: &IntentKind| strict.iter().all(|(i, _)| resolve::ends_with(&i.kind, kind));
@@ -378,7 +379,7 @@ impl Executor {
 
     fn propose_again(&mut self, look: Box<Look>, open: &Intent, kind: IntentKind, op: OpId) -> Effect {
         let operation = match kind {
-            IntentKind::Remove { member, learner: true } if op != open.op => {
+            IntentKind::Change(Remove { member, learner: true }) if op != open.op => {
                 Operation { kind: OperationKind::DropLearner, source: Some(member), new: None }
             }
             _ => open.operation,
@@ -430,7 +431,7 @@ impl Executor {
     fn executors(&self, open: &Intent, kind: &IntentKind, op: OpId) -> Vec<SiteName> {
         let mut executors = Vec::new();
         if matches!(kind, IntentKind::Void { .. }) {
-            let add = |intent: &&Arc<Intent>| matches!(intent.kind, IntentKind::AddLearner { .. });
+            let add = |intent: &&Arc<Intent>| matches!(intent.kind, IntentKind::Change(AddLearner { .. }));
             // A Void sends nothing, and what it closes is among the pending intents itself.
             let void = |intent: &&Arc<Intent>| matches!(intent.kind, IntentKind::Void { .. });
             let rest = self.opens.iter().filter(|i| !add(i) && !void(i));
@@ -471,7 +472,9 @@ impl Executor {
         };
         // Only a removal can rest on an operator's declaration.
         let lost_members = match &kind {
-            IntentKind::Remove { member, .. } if look.wish.lost_members.contains(member) => vec![*member],
+            IntentKind::Change(Remove { member, .. }) if look.wish.lost_members.contains(member) => {
+                vec![*member]
+            }
             _ => Vec::new(),
         };
         let (run, number) = ((self.id.uid, self.id.epoch), (self.highest().next(), op));
@@ -492,7 +495,7 @@ impl Executor {
         let intent = Arc::new(intent);
         let mut sites: Vec<SiteName> = look.view.sites.iter().map(|s| s.name.clone()).collect();
         let target = match &intent.kind {
-            IntentKind::AddLearner { slot, .. } => Some(slot.site.clone()),
+            IntentKind::Change(AddLearner { slot, .. }) => Some(slot.site.clone()),
             kind => kind.target().and_then(|id| look.view.site_of(id)).cloned(),
         };
         for site in target.into_iter().chain([self.id.me.clone()]) {
@@ -520,7 +523,7 @@ impl Executor {
         let have: usize = acks.iter().filter(|(_, a)| a.is_ok()).map(|(s, _)| view.voters_at(s)).sum();
         let need = quorum(view.voters().count());
         let target = match &intent.kind {
-            IntentKind::AddLearner { slot, .. } => Some(&slot.site),
+            IntentKind::Change(AddLearner { slot, .. }) => Some(&slot.site),
             kind => {
                 kind.target().and_then(|id| view.member(id)).filter(|m| m.life.alive()).and_then(|m| m.site())
             }
@@ -550,11 +553,9 @@ impl Executor {
                 self.tell(&intent, IntentState::Applied, closed)
             }
             // An activation is announced instead of called: marked and fenced like a call, so that "not sent" is true.
-            IntentKind::ActivateSpec { .. }
-            | IntentKind::AddLearner { .. }
-            | IntentKind::Promote { .. }
-            | IntentKind::Remove { .. }
-            | IntentKind::UpdateUrl { .. } => self.go(State::Marking, Effect::MarkSent(intent.seq, true)),
+            IntentKind::ActivateSpec { .. } | IntentKind::Change(_) => {
+                self.go(State::Marking, Effect::MarkSent(intent.seq, true))
+            }
         }
     }
 
@@ -627,10 +628,10 @@ impl Executor {
             return self.unmark(reason);
         };
         let call = match &intent.kind {
-            IntentKind::AddLearner { peer_url, .. } => Call::AddLearner(peer_url.clone()),
-            IntentKind::Promote { member } => Call::Promote(*member),
-            IntentKind::Remove { member, .. } => Call::Remove(*member),
-            IntentKind::UpdateUrl { member, peer_url } => Call::Update(*member, peer_url.clone()),
+            IntentKind::Change(AddLearner { peer_url, .. }) => Call::AddLearner(peer_url.clone()),
+            IntentKind::Change(Promote { member }) => Call::Promote(*member),
+            IntentKind::Change(Remove { member, .. }) => Call::Remove(*member),
+            IntentKind::Change(UpdateUrl { member, peer_url }) => Call::Update(*member, peer_url.clone()),
             IntentKind::ActivateSpec { .. } => {
                 let closed = self.closed_ops(intent.op);
                 return self.tell(&intent, IntentState::Applied, closed);

@@ -1,6 +1,7 @@
 //! The desired state, the observation of each agent, and the merge of both.
 
 pub mod ballot;
+pub mod change;
 mod commits;
 pub mod copies;
 pub mod distance;
@@ -10,5 +11,6 @@ pub mod member;
 pub mod observed;
 pub mod seating;
 pub mod spec;
+pub mod status;
 pub mod track;
 pub mod view;

@@ -13,7 +13,7 @@ use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,
     Slot, Term, Uid,
 };
-use crate::intent::{Change, HeldIntent};
+use crate::intent::{HeldIntent, LastChange};
 use crate::reason::Reason;
 use crate::timing::Timing;
 
@@ -362,7 +362,7 @@ pub struct RecordSummary {
     pub timing: Option<Timing>,
     /// The last membership change that took effect.
     #[serde(default)]
-    pub changed: Option<Arc<Change>>,
+    pub changed: Option<Arc<LastChange>>,
     /// Ids that were removed.
     #[serde(default)]
     pub removed: Vec<MemberId>,

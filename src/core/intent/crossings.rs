@@ -1,6 +1,7 @@
 //! Concurrent, repeated and late proposals: each history once broke a rule of docs/design/agreement.md.
 
 use crate::executor::*;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::*;
@@ -143,7 +144,7 @@ fn a_closing_removal_of_a_learner_that_became_a_voter_is_judged() {
     let i = intent(
         6,
         2,
-        IntentKind::Remove { member: MemberId(3), learner: true },
+        IntentKind::Change(Remove { member: MemberId(3), learner: true }),
         "east",
         OperationKind::DropLearner,
     );
@@ -160,7 +161,7 @@ fn an_open_intent_waits_for_the_rule_that_stands_against_it() {
         "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\nelections 2",
     );
     let (view, wish) = (story.view(), story.wish());
-    let kind = IntentKind::Promote { member: MemberId(3) };
+    let kind = IntentKind::Change(Promote { member: MemberId(3) });
     let i = intent(6, 2, kind, "east", OperationKind::ScaleUp);
     let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, true)).summary()))];
     let list = view.list.clone().unwrap();
@@ -176,7 +177,7 @@ fn an_op_open_under_two_numbers_can_be_closed() {
         "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north unknown\nsilent north",
     );
     // The op is voidable although its slot is still desired: executor east attests "not sent".
-    let kind = IntentKind::Remove { member: MemberId(3), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
     let old = intent(5, 1, kind.clone(), "east", OperationKind::ReplaceLive);
     let new = intent(7, 1, kind, "east", OperationKind::ReplaceLive);
     let mut records = vec![
@@ -242,7 +243,7 @@ fn an_activation_that_was_voided_does_not_take_effect() {
 fn two_steps_that_cannot_both_be_repeated_are_closed_if_their_executor_attests() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
     let remove = |seq, op, id| {
-        let kind = IntentKind::Remove { member: MemberId(id), learner: false };
+        let kind = IntentKind::Change(Remove { member: MemberId(id), learner: false });
         intent(seq, op, kind, "north", OperationKind::ReplaceLive)
     };
     let both = vec![remove(4, 1, 2), remove(5, 2, 3)];
@@ -306,7 +307,8 @@ fn the_promoted_voter_is_compared_also_after_an_activation() {
     let story = Story::read(
         "wish east west north\noffer north\nmember 1 east leader uncompared\nmember 2 west uncompared",
     );
-    let promoted = intent(5, 1, IntentKind::Promote { member: MemberId(2) }, "east", OperationKind::ScaleUp);
+    let promoted =
+        intent(5, 1, IntentKind::Change(Promote { member: MemberId(2) }), "east", OperationKind::ScaleUp);
     let after = intent(
         6,
         2,
@@ -440,7 +442,7 @@ fn a_freeze_does_not_turn_a_promotion_into_a_removal() {
         "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\ndrift west\nelections 2\nchanged 100",
     );
     let (view, wish) = (story.view(), story.wish());
-    let i = intent(6, 2, IntentKind::Promote { member: MemberId(3) }, "west", OperationKind::ScaleUp);
+    let i = intent(6, 2, IntentKind::Change(Promote { member: MemberId(3) }), "west", OperationKind::ScaleUp);
     let list = view.list.clone().unwrap();
     let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, false)).summary()))];
     let e = resolve::ending(&i, Evidence { list: &list, records: &records, view: &view, wish: &wish });
@@ -457,11 +459,11 @@ fn no_membership_call_under_an_alarm_also_for_closing_moves() {
     let i = intent(
         6,
         2,
-        IntentKind::AddLearner {
+        IntentKind::Change(AddLearner {
             slot: wish.slots[2].clone(),
             peer_url: PeerUrl("https://main-west-0.other.test:2380".into()),
             incarnation: IncarnationId(1),
-        },
+        }),
         "west",
         OperationKind::ScaleUp,
     );
@@ -481,7 +483,7 @@ fn a_void_whose_acknowledgement_got_lost_can_be_repeated() {
     let x = intent(
         5,
         1,
-        IntentKind::Remove { member: MemberId(3), learner: false },
+        IntentKind::Change(Remove { member: MemberId(3), learner: false }),
         "east",
         OperationKind::ReplaceLive,
     );
@@ -513,7 +515,7 @@ fn a_resolution_of_a_higher_epoch_is_refused() {
     let mut i = intent(
         5,
         1,
-        IntentKind::Remove { member: MemberId(3), learner: false },
+        IntentKind::Change(Remove { member: MemberId(3), learner: false }),
         "east",
         OperationKind::ReplaceDead,
     )
@@ -536,7 +538,7 @@ fn a_resolution_of_a_higher_epoch_is_refused() {
 /// Two sites repeat one op at the same time: each copy names its own proposer only.
 #[test]
 fn an_executor_is_not_forgotten_at_an_equal_number() {
-    let kind = IntentKind::Remove { member: MemberId(5), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(5), learner: false });
     let again = |by: &[&str]| {
         let mut i = intent(6, 1, kind.clone(), "south", OperationKind::ReplaceLive).as_ref().clone();
         i.executors.extend(by.iter().map(|by| site(by)));
@@ -570,7 +572,7 @@ fn an_executor_is_not_forgotten_at_an_equal_number() {
 /// A Void closes what its proposer knows; an agent whose record has one more executor refuses it.
 #[test]
 fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
-    let kind = IntentKind::Remove { member: MemberId(3), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
     let x = intent(5, 1, kind, "east", OperationKind::ReplaceLive);
     let mut known = x.as_ref().clone();
     known.executors.push(site("west"));
@@ -594,7 +596,7 @@ fn a_void_rests_on_a_declared_death_only_where_the_own_cr_says_so() {
         "wish east west north south\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nmember 4 south\n\
          member 5 north-1\nsilent west\nlost 2",
     );
-    let kind = IntentKind::Remove { member: MemberId(5), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(5), learner: false });
     let x = intent(5, 1, kind, "west", OperationKind::ReplaceLive);
     let mut records: Vec<_> =
         ["east", "north", "south"].map(|n| (site(n), act(&rec(None), n, &x).unwrap())).to_vec();
@@ -702,7 +704,7 @@ fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\noffer north");
     let (mut view, wish) = (story.view(), story.wish());
     let Decision::Step(step) = plan::next(&view, &wish) else { panic!("a step") };
-    let kind = IntentKind::Remove { member: MemberId(9), learner: true };
+    let kind = IntentKind::Change(Remove { member: MemberId(9), learner: true });
     let open = held(&intent(6, 2, kind, "west", OperationKind::DropLearner), IntentState::Open, false);
     view.open = Some((site("west"), open.unwrap()));
     let refused = plan::judge_step(&view, &wish, &step.kind, step.operation).unwrap_err();
@@ -716,8 +718,10 @@ fn what_a_repeated_step_could_not_close_is_not_forgotten() {
         "wish east west north south centre\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south\n\
          member 5 centre",
     );
-    let kind =
-        IntentKind::UpdateUrl { member: MemberId(2), peer_url: PeerUrl("https://elsewhere:2380".into()) };
+    let kind = IntentKind::Change(UpdateUrl {
+        member: MemberId(2),
+        peer_url: PeerUrl("https://elsewhere:2380".into()),
+    });
     let sent = intent(5, 1, kind, "north", OperationKind::ChangeUrl);
     let older = Arc::new(Intent { op: OpId(2), ..activation("south").as_ref().clone() });
     let mut records = ["east", "west", "north", "south", "centre"].map(|name| {
@@ -735,7 +739,7 @@ fn what_a_repeated_step_could_not_close_is_not_forgotten() {
 #[test]
 fn a_void_that_leaves_out_what_an_agent_acknowledged_is_refused() {
     let remove = |seq, op, id, by| {
-        let kind = IntentKind::Remove { member: MemberId(id), learner: false };
+        let kind = IntentKind::Change(Remove { member: MemberId(id), learner: false });
         intent(seq, op, kind, by, OperationKind::ReplaceLive)
     };
     let (one, two) = (remove(4, 1, 2, "east"), remove(5, 2, 3, "north"));

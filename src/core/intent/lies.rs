@@ -6,6 +6,7 @@ use super::crossings::{drive, held, intent, key, rec, site};
 use super::record::Record;
 use super::*;
 use crate::executor::Outcome;
+use crate::federation::change::Change::{Promote, Remove};
 use crate::membership::scenario::Story;
 use crate::reason::{Code, Reason};
 
@@ -15,7 +16,7 @@ use crate::reason::{Code, Reason};
 fn a_step_that_one_site_invents_ends_without_its_word() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
     for learner in [false, true] {
-        let kind = IntentKind::Remove { member: MemberId(2), learner };
+        let kind = IntentKind::Change(Remove { member: MemberId(2), learner });
         let lie = intent(5, 1, kind, "north", OperationKind::ReplaceLive);
         let mut records: Vec<_> = ["east", "west"].map(|n| (site(n), rec(None))).to_vec();
         records.push((site("north"), rec(held(&lie, IntentState::Open, true))));
@@ -54,7 +55,7 @@ fn what_a_void_closes_is_not_forgotten_because_one_site_leaves_it_out() {
         "wish east west north south centre\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south\n\
          member 5 centre",
     );
-    let kind = IntentKind::Remove { member: MemberId(2), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(2), learner: false });
     let step = intent(5, 1, kind, "north", OperationKind::ReplaceLive);
     let void = |seq, body: &Arc<Intent>| {
         let kind = IntentKind::Void { closes: OpId(1) };
@@ -62,7 +63,8 @@ fn what_a_void_closes_is_not_forgotten_because_one_site_leaves_it_out() {
         let closed = vec![body.clone()];
         Arc::new(Intent { closes: vec![Seq(5)], closes_ops: vec![OpId(1)], closed, ..one.as_ref().clone() })
     };
-    let other = intent(1, 9, IntentKind::Promote { member: MemberId(99) }, "south", OperationKind::ScaleUp);
+    let other =
+        intent(1, 9, IntentKind::Change(Promote { member: MemberId(99) }), "south", OperationKind::ScaleUp);
     let (honest, lie) = (void(6, &step), void(7, &other));
     let mut records = ["east", "west", "north", "centre", "south"].map(|name| {
         let told = if name == "south" { &lie } else { &honest };
@@ -80,7 +82,7 @@ fn what_a_void_closes_is_not_forgotten_because_one_site_leaves_it_out() {
 #[test]
 fn a_rebuilt_record_is_no_witness_for_what_one_site_invents() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let kind = IntentKind::Remove { member: MemberId(2), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(2), learner: false });
     let lie = intent(5, 1, kind, "north", OperationKind::ReplaceLive);
     let liar = rec(held(&lie, IntentState::Open, true));
     let west = Record::recover(key(), &site("west"), &[rec(None), liar.clone()], (Epoch(1), Seq(5))).unwrap();
@@ -98,9 +100,10 @@ fn a_rebuilt_record_is_no_witness_for_what_one_site_invents() {
 #[test]
 fn what_was_sent_is_not_forgotten_because_something_else_has_happened() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let kind = IntentKind::Remove { member: MemberId(3), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
     let sent = intent(5, 1, kind, "east", OperationKind::ReplaceLive);
-    let lie = intent(5, 2, IntentKind::Promote { member: MemberId(2) }, "north", OperationKind::ScaleUp);
+    let lie =
+        intent(5, 2, IntentKind::Change(Promote { member: MemberId(2) }), "north", OperationKind::ScaleUp);
     let open = |intent, sent| rec(held(intent, IntentState::Open, sent));
     let mut records =
         [("east", open(&sent, true)), ("west", open(&sent, false)), ("north", open(&lie, false))]

@@ -15,45 +15,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::federation::change::Change::{self, AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::ListedMember;
 use crate::federation::spec::{Override, Spec};
-use crate::id::{
-    Digest, Epoch, FederationKey, Generation, IncarnationId, MemberId, OpId, PeerUrl, Seq, SiteName, Slot,
-    Term, Uid,
-};
+use crate::id::{Digest, Epoch, FederationKey, Generation, MemberId, OpId, Seq, SiteName, Term, Uid};
 use crate::timing::Timing;
 
 /// What an intent does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntentKind {
-    /// Adds a learner for a slot. Members are never added as voters.
-    AddLearner {
-        /// The slot.
-        slot: Slot,
-        /// The peer URL.
-        peer_url: PeerUrl,
-        /// The incarnation that will use the id.
-        incarnation: IncarnationId,
-    },
-    /// Makes a learner a voter.
-    Promote {
-        /// The learner.
-        member: MemberId,
-    },
-    /// Removes a member.
-    Remove {
-        /// The member.
-        member: MemberId,
-        /// It was a learner when the intent was made.
-        learner: bool,
-    },
-    /// Changes a voter's peer URL.
-    UpdateUrl {
-        /// The voter.
-        member: MemberId,
-        /// The new URL.
-        peer_url: PeerUrl,
-    },
     /// Closes a pending intent that was never sent.
     Void {
         /// The operation that it closes.
@@ -69,16 +39,16 @@ pub enum IntentKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         timing: Option<Timing>,
     },
+    /// Changes etcd's member list.
+    #[serde(untagged)]
+    Change(Change),
 }
 
 impl IntentKind {
     /// The kind's name, a metric label.
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::AddLearner { .. } => "AddLearner",
-            Self::Promote { .. } => "Promote",
-            Self::Remove { .. } => "Remove",
-            Self::UpdateUrl { .. } => "UpdateUrl",
+            Self::Change(change) => change.name(),
             Self::Void { .. } => "Void",
             Self::ActivateSpec { .. } => "ActivateSpec",
         }
@@ -86,21 +56,14 @@ impl IntentKind {
 
     /// Changes etcd's member list.
     pub const fn changes_membership(&self) -> bool {
-        match self {
-            Self::AddLearner { .. } | Self::Promote { .. } | Self::Remove { .. } | Self::UpdateUrl { .. } => {
-                true
-            }
-            Self::Void { .. } | Self::ActivateSpec { .. } => false,
-        }
+        matches!(self, Self::Change(_))
     }
 
     /// The member that it concerns, if that is listed already.
     pub const fn target(&self) -> Option<MemberId> {
         match self {
-            Self::Promote { member } | Self::Remove { member, .. } | Self::UpdateUrl { member, .. } => {
-                Some(*member)
-            }
-            Self::AddLearner { .. } | Self::Void { .. } | Self::ActivateSpec { .. } => None,
+            Self::Change(change) => change.target(),
+            Self::Void { .. } | Self::ActivateSpec { .. } => None,
         }
     }
 }
@@ -108,15 +71,7 @@ impl IntentKind {
 impl fmt::Display for IntentKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // In a plan for users the URL of a site that has not offered its slot yet is unknown.
-            Self::AddLearner { slot, peer_url, .. } if peer_url.0.is_empty() => {
-                write!(f, "AddLearner {slot}")
-            }
-            Self::AddLearner { slot, peer_url, .. } => write!(f, "AddLearner {slot} {peer_url}"),
-            Self::Promote { member } => write!(f, "Promote {member}"),
-            Self::Remove { member, learner: true } => write!(f, "Remove learner {member}"),
-            Self::Remove { member, learner: false } => write!(f, "Remove {member}"),
-            Self::UpdateUrl { member, peer_url } => write!(f, "UpdateUrl {member} {peer_url}"),
+            Self::Change(change) => change.fmt(f),
             Self::Void { closes } => write!(f, "Void {closes}"),
             Self::ActivateSpec { generation, digest, timing } => {
                 write!(f, "ActivateSpec generation {generation} {}", digest.short())?;
@@ -186,21 +141,20 @@ impl fmt::Display for Operation {
 
 /// A completed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct LastChange {
     /// What it was.
     pub kind: IntentKind,
     /// The operation that it belongs to.
     pub operation: Operation,
 }
 
-impl Change {
+impl LastChange {
     /// Whether it added or promoted this member.
     pub fn brought(&self, listed: &ListedMember) -> bool {
         match &self.kind {
-            IntentKind::AddLearner { peer_url, .. } => *peer_url == listed.peer_url,
-            IntentKind::Promote { member } => *member == listed.id,
-            IntentKind::Remove { .. }
-            | IntentKind::UpdateUrl { .. }
+            IntentKind::Change(AddLearner { peer_url, .. }) => *peer_url == listed.peer_url,
+            IntentKind::Change(Promote { member }) => *member == listed.id,
+            IntentKind::Change(Remove { .. } | UpdateUrl { .. })
             | IntentKind::Void { .. }
             | IntentKind::ActivateSpec { .. } => false,
         }
@@ -275,7 +229,9 @@ impl Intent {
     /// Whether another copy has the same step. It never changes, but a learner may be a voter when it is removed.
     pub fn same_step(&self, other: &Self) -> bool {
         let same = match (&self.kind, &other.kind) {
-            (IntentKind::Remove { member, .. }, IntentKind::Remove { member: other, .. }) => member == other,
+            (IntentKind::Change(Remove { member, .. }), IntentKind::Change(Remove { member: other, .. })) => {
+                member == other
+            }
             (one, other) => one == other,
         };
         same && self.op == other.op && self.operation == other.operation

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::federation::ballot::Ballot;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::Incarnation;
 use crate::federation::observed::{MemberList, RecordSummary, Seeded};
 use crate::federation::spec::{Override, Spec};
 use crate::id::{Digest, Epoch, FederationKey, Generation, MemberId, OpId, Seq, SiteName, Uid};
-use crate::intent::{Change, HeldIntent, Intent, IntentKind, IntentState, Resolution};
+use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, LastChange, Resolution};
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
@@ -62,7 +63,7 @@ pub struct Record {
     /// The last membership change: which voter is the new one (rules I9 and I12), whatever intents without a change
     /// followed.
     #[serde(default)]
-    pub changed: Option<Arc<Change>>,
+    pub changed: Option<Arc<LastChange>>,
     /// Seed sites of every ballot that this site ever voted for: they must vote in every later one.
     #[serde(default)]
     pub seeds: BTreeSet<SiteName>,
@@ -296,10 +297,11 @@ impl Record {
     /// arrives late may have been voided since, and `catch_up` repairs one that was only missed.
     fn take_effect(&mut self, intent: &Intent, latest: bool) {
         if latest && intent.kind.changes_membership() {
-            self.changed = Some(Arc::new(Change { kind: intent.kind.clone(), operation: intent.operation }));
+            self.changed =
+                Some(Arc::new(LastChange { kind: intent.kind.clone(), operation: intent.operation }));
         }
         match &intent.kind {
-            IntentKind::Remove { member, .. } => {
+            IntentKind::Change(Remove { member, .. }) => {
                 self.removed.insert(*member);
             }
             IntentKind::ActivateSpec { generation, digest, timing } if latest => {
@@ -309,9 +311,7 @@ impl Record {
                     self.activate(Activated { generation, digest, spec: Arc::clone(spec), timing });
                 }
             }
-            IntentKind::AddLearner { .. }
-            | IntentKind::Promote { .. }
-            | IntentKind::UpdateUrl { .. }
+            IntentKind::Change(AddLearner { .. } | Promote { .. } | UpdateUrl { .. })
             | IntentKind::ActivateSpec { .. }
             | IntentKind::Void { .. } => {}
         }
@@ -406,7 +406,7 @@ mod tests {
     }
 
     fn intent(seq: u64, op: u128) -> Arc<Intent> {
-        let kind = IntentKind::Remove { member: MemberId(0xa), learner: false };
+        let kind = IntentKind::Change(Remove { member: MemberId(0xa), learner: false });
         crate::intent::crossings::intent(seq, op, kind, "east", OperationKind::ReplaceDead)
     }
 
@@ -550,7 +550,7 @@ mod tests {
         let later = Arc::new(Intent { seq: Seq(9), ..one.as_ref().clone() });
         assert!([&one, &two, &later].iter().all(|intent| held(&closing).acknowledged(intent)));
         assert!(!held(&closing).acknowledged(&intent(5, 3)), "another op");
-        let other = IntentKind::Remove { member: MemberId(0xb), learner: false };
+        let other = IntentKind::Change(Remove { member: MemberId(0xb), learner: false });
         assert!(
             !held(&closing).acknowledged(&Intent { kind: other, ..one.as_ref().clone() }),
             "another step"

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
 use crate::federation::view::{Life, MemberView, View, Wish};
 use crate::id::{MemberId, OpId, SiteName};
@@ -52,10 +53,10 @@ pub struct Evidence<'a> {
 /// Whether the list shows the effect of an intent.
 pub fn effect_present(intent: &Intent, list: &MemberList) -> bool {
     match &intent.kind {
-        IntentKind::AddLearner { peer_url, .. } => list.by_url(peer_url).is_some(),
-        IntentKind::Promote { member } => list.get(*member).is_some_and(|m| !m.learner),
-        IntentKind::Remove { member, .. } => list.get(*member).is_none(),
-        IntentKind::UpdateUrl { member, peer_url } => {
+        IntentKind::Change(AddLearner { peer_url, .. }) => list.by_url(peer_url).is_some(),
+        IntentKind::Change(Promote { member }) => list.get(*member).is_some_and(|m| !m.learner),
+        IntentKind::Change(Remove { member, .. }) => list.get(*member).is_none(),
+        IntentKind::Change(UpdateUrl { member, peer_url }) => {
             list.get(*member).is_some_and(|m| m.peer_url == *peer_url)
         }
         IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => false,
@@ -88,7 +89,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
         return closed_by_others(intent, e);
     }
     match &intent.kind {
-        IntentKind::AddLearner { slot, .. } => {
+        IntentKind::Change(AddLearner { slot, .. }) => {
             // A late duplicate can only create a learner without a process: it is removed as an orphan. An add that is
             // not permitted now, or that etcd must refuse, is closed: it would block the step that removes the cause.
             let (alive, voters) = (arithmetic(e.view).alive, e.view.voters().count());
@@ -96,14 +97,14 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
             let again = e.wish.slots.contains(slot) && connected && judge(intent, e).is_ok();
             if again { Ending::Again(intent.kind.clone()) } else { Ending::Voidable }
         }
-        IntentKind::Promote { member } => match e.list.get(*member) {
+        IntentKind::Change(Promote { member }) => match e.list.get(*member) {
             None => Ending::Voidable, // a removed id can never be promoted
             Some(_) => promotion(intent, *member, e),
         },
         // It may have been promoted since: then this removes a voter.
-        IntentKind::Remove { member, learner: true } => {
+        IntentKind::Change(Remove { member, learner: true }) => {
             let voter = e.list.get(*member).is_some_and(|m| !m.learner);
-            let kind = IntentKind::Remove { member: *member, learner: !voter };
+            let kind = IntentKind::Change(Remove { member: *member, learner: !voter });
             match judge_kind(&kind, intent, e) {
                 Ok(()) => Ending::Again(kind),
                 Err(reason) => Ending::Wait(reason),
@@ -115,11 +116,11 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
             if proven { Ending::Again(intent.kind.clone()) } else { Ending::Yields }
         }
         IntentKind::ActivateSpec { .. } => Ending::Again(intent.kind.clone()),
-        IntentKind::Remove { learner: false, .. } => match judge(intent, e) {
+        IntentKind::Change(Remove { learner: false, .. }) => match judge(intent, e) {
             Ok(()) => Ending::Again(intent.kind.clone()),
             Err(reason) => cured(reason, e),
         },
-        IntentKind::UpdateUrl { .. } => match judge(intent, e) {
+        IntentKind::Change(UpdateUrl { .. }) => match judge(intent, e) {
             Ok(()) => Ending::Again(intent.kind.clone()),
             Err(_) => Ending::Voidable,
         },
@@ -131,7 +132,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
 fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
     let wished = match &intent.kind {
         // A learner may be removed at any time; a member that was one when the intent was made may be a voter by now.
-        IntentKind::Remove { member, .. } => e.view.member(*member).is_none_or(|m| {
+        IntentKind::Change(Remove { member, .. }) => e.view.member(*member).is_none_or(|m| {
             let surplus = m.slot.as_ref().is_some_and(|slot| !e.wish.slots.contains(slot));
             m.learner || m.life.dead() || surplus
         }),
@@ -140,9 +141,9 @@ fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
             let offered = e.wish.pending.iter().chain(&e.wish.retimed).map(|pending| pending.digest);
             offered.chain(own).any(|known| known == *digest)
         }
-        IntentKind::AddLearner { .. } => false,
+        IntentKind::Change(AddLearner { .. }) => false,
         // A learner may be promoted at any time, and only an offered URL is accepted (rule I16).
-        IntentKind::Promote { .. } | IntentKind::UpdateUrl { .. } | IntentKind::Void { .. } => true,
+        IntentKind::Change(Promote { .. } | UpdateUrl { .. }) | IntentKind::Void { .. } => true,
     };
     !wished && !witnessed(intent, e)
 }
@@ -186,7 +187,7 @@ fn voters_at(e: Evidence<'_>, sites: &[&SiteName]) -> usize {
 /// A Void is sent to every agent that does not know of one yet. Its executors may attest. If they do not, the step is
 /// overtaken as soon as enough agents hold the Void that never acknowledged what it closes.
 fn closed_by_others(intent: &Intent, e: Evidence<'_>) -> Ending {
-    let proven = matches!(intent.kind, IntentKind::AddLearner { .. });
+    let proven = matches!(intent.kind, IntentKind::Change(AddLearner { .. }));
     let open = proven || in_force_nowhere(intent, e) || !known_to_all(intent, e);
     if open { Ending::Voidable } else { Ending::Wait(unresolved(intent)) }
 }
@@ -228,7 +229,7 @@ fn promotion(intent: &Intent, member: MemberId, e: Evidence<'_>) -> Ending {
         Ok(()) => Ending::Again(intent.kind.clone()),
         Err(reason) if e.view.member(member).is_some_and(|m| m.life.alive()) => cured(reason, e),
         Err(_) => {
-            let instead = IntentKind::Remove { member, learner: true };
+            let instead = IntentKind::Change(Remove { member, learner: true });
             match judge_kind(&instead, intent, e) {
                 Ok(()) => Ending::Instead(instead),
                 Err(reason) => Ending::Wait(reason),
@@ -241,7 +242,7 @@ fn promotion(intent: &Intent, member: MemberId, e: Evidence<'_>) -> Ending {
 /// was removed.
 pub fn pointless_after(open: &IntentKind, done: &IntentKind) -> bool {
     let removed = matches!((open, done),
-        (IntentKind::Promote { member }, IntentKind::Remove { member: removed, .. }) if member == removed);
+        (IntentKind::Change(Promote { member }), IntentKind::Change(Remove { member: removed, .. })) if member == removed);
     open == done || removed
 }
 
@@ -355,7 +356,7 @@ pub fn attested(
         |site: &SiteName| acks.iter().any(|(name, sent)| name == site && !sent) || gone_if(site, e, agreed);
     let acked = |name: &SiteName| acks.iter().any(|(site, _)| site == name);
     let proven = |step: &Intent| {
-        matches!(step.kind, IntentKind::AddLearner { .. })
+        matches!(step.kind, IntentKind::Change(AddLearner { .. }))
             || pointless(step, e)
             || (in_force_nowhere(step, e) && reached(step, e).all(acked))
     };

@@ -4,6 +4,7 @@ use super::resolve::{
     Ending, Evidence, attested, closed_for_good, ending, ends_with, pointless, pointless_after,
 };
 use super::*;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::layout::default_zone;
 use crate::federation::observed::RecordSummary;
 use crate::id::FederationKey;
@@ -25,21 +26,27 @@ fn intent(seq: u64, op: u128, kind: IntentKind, by: &[&str]) -> Arc<Intent> {
     Arc::new(Intent { executors, ..one.as_ref().clone() })
 }
 
-const PROMOTE: IntentKind = IntentKind::Promote { member: MemberId(3) };
-const REMOVE: IntentKind = IntentKind::Remove { member: MemberId(3), learner: false };
+const PROMOTE: IntentKind = IntentKind::Change(Promote { member: MemberId(3) });
+const REMOVE: IntentKind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
 
 #[test]
 fn each_kind_says_what_it_changes_and_of_whom() {
     let (member, peer_url) = (MemberId(3), PeerUrl("https://west:2380".into()));
-    let add =
-        |peer_url| IntentKind::AddLearner { slot: slot("west"), peer_url, incarnation: IncarnationId(1) };
+    let add = |peer_url| {
+        IntentKind::Change(AddLearner { slot: slot("west"), peer_url, incarnation: IncarnationId(1) })
+    };
     let told = [
         (add(peer_url.clone()), true, None, "AddLearner west/default-0 https://west:2380"),
         (add(PeerUrl("".into())), true, None, "AddLearner west/default-0"),
         (PROMOTE, true, Some(member), "Promote 3"),
         (REMOVE, true, Some(member), "Remove 3"),
-        (IntentKind::Remove { member, learner: true }, true, Some(member), "Remove learner 3"),
-        (IntentKind::UpdateUrl { member, peer_url }, true, Some(member), "UpdateUrl 3 https://west:2380"),
+        (IntentKind::Change(Remove { member, learner: true }), true, Some(member), "Remove learner 3"),
+        (
+            IntentKind::Change(UpdateUrl { member, peer_url }),
+            true,
+            Some(member),
+            "UpdateUrl 3 https://west:2380",
+        ),
     ];
     for (kind, changes, target, text) in told {
         assert_eq!((kind.changes_membership(), kind.target()), (changes, target), "{kind}");
@@ -56,12 +63,14 @@ fn a_member_comes_with_its_addition_and_its_promotion() {
         let operation = Operation { kind: OperationKind::ScaleUp, source: None, new: None };
         let listed =
             ListedMember { id: MemberId(id), name: "".into(), peer_url: PeerUrl(url.into()), learner: false };
-        Change { kind, operation }.brought(&listed)
+        LastChange { kind, operation }.brought(&listed)
     };
-    let add = || IntentKind::AddLearner {
-        slot: slot("west"),
-        peer_url: peer_url.clone(),
-        incarnation: IncarnationId(1),
+    let add = || {
+        IntentKind::Change(AddLearner {
+            slot: slot("west"),
+            peer_url: peer_url.clone(),
+            incarnation: IncarnationId(1),
+        })
     };
     assert!(came(add(), 3, &peer_url.0) && !came(add(), 3, "https://east:2380"));
     assert!(came(PROMOTE, 3, &peer_url.0) && !came(PROMOTE, 2, &peer_url.0));
@@ -115,7 +124,8 @@ use IntentState::{Applied, Open};
 #[test]
 fn an_addition_that_was_sent_is_sent_again() {
     let peer_url = PeerUrl("https://main-north-0.north.quorate.test:2380".into());
-    let kind = IntentKind::AddLearner { slot: slot("north"), peer_url, incarnation: IncarnationId(1) };
+    let kind =
+        IntentKind::Change(AddLearner { slot: slot("north"), peer_url, incarnation: IncarnationId(1) });
     let add = intent(5, 1, kind.clone(), &["east"]);
     let end = |story: &str| with(story, &[("east", &add, Open, true)], |e| ending(&add, e));
     let two = "wish east west north\nmember 1 east leader\nmember 2 west";
@@ -148,7 +158,7 @@ fn a_promotion_waits_for_a_learner_that_lives_and_gives_up_another_one() {
     };
     assert_eq!(end(""), Ending::Again(PROMOTE));
     assert!(matches!(end("fresh"), Ending::Wait(reason) if reason.code == Code::LearnerLagging));
-    let instead = IntentKind::Remove { member: MemberId(3), learner: true };
+    let instead = IntentKind::Change(Remove { member: MemberId(3), learner: true });
     assert_eq!(end("unknown"), Ending::Instead(instead));
 }
 
@@ -221,7 +231,7 @@ fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let waits = |ending| matches!(ending, Ending::Wait(reason) if reason.code == Code::IntentUnresolved);
     assert!(waits(end(&remove, &[told])));
     // Another step under an op that other agents know.
-    let kind = IntentKind::Remove { member: MemberId(4), learner: false };
+    let kind = IntentKind::Change(Remove { member: MemberId(4), learner: false });
     let changed = Arc::new(Intent { kind, ..remove.as_ref().clone() });
     assert!(waits(end(&changed, &[north, south, ("west", &changed, Open, true)])));
     let dead = FIVE.replace("3 north", "3 north dead");
@@ -242,14 +252,15 @@ fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     assert_eq!(wished(7), Ending::Again(spec.kind.clone()));
     assert!(waits(wished(8)));
     let peer_url = PeerUrl("https://elsewhere:2380".into());
-    let kind = IntentKind::AddLearner { slot: slot("south"), peer_url, incarnation: IncarnationId(1) };
+    let kind =
+        IntentKind::Change(AddLearner { slot: slot("south"), peer_url, incarnation: IncarnationId(1) });
     let add = intent(5, 1, kind, &["west"]);
     assert_eq!(end(&add, &[("west", &add, Open, true)]), Ending::Voidable);
 }
 
 #[test]
 fn of_two_open_steps_one_ends_with_the_other_if_that_removes_its_learner_or_it_sends_nothing() {
-    let gone = |member| IntentKind::Remove { member: MemberId(member), learner: true };
+    let gone = |member| IntentKind::Change(Remove { member: MemberId(member), learner: true });
     let void = IntentKind::Void { closes: OpId(1) };
     let pairs = [(&PROMOTE, gone(3)), (&PROMOTE, gone(4)), (&gone(3), PROMOTE), (&void, PROMOTE)];
     assert_eq!(
@@ -269,7 +280,7 @@ fn what_is_closed_for_good_was_sent_by_nobody() {
     };
     let unresolved = Err((Code::IntentUnresolved, Some(site("east"))));
     assert_eq!([closed(&open, false, &[]), closed(&open, true, &[])], [Ok(()), unresolved]);
-    let unlisted = intent(5, 1, IntentKind::Promote { member: MemberId(9) }, &["east"]);
+    let unlisted = intent(5, 1, IntentKind::Change(Promote { member: MemberId(9) }), &["east"]);
     assert_eq!(closed(&unlisted, true, &[]), Ok(()), "a removed id can never be promoted");
     let other = intent(5, 3, PROMOTE, &["west"]);
     let held = ["west", "north"].map(|site| (site, &other, Applied, false));
@@ -322,9 +333,11 @@ fn an_activation_is_over_where_somebody_holds_its_spec() {
 fn a_late_copy_changes_nothing_where_its_effect_is_or_its_member_is_not() {
     let (generation, digest) = (Generation(2), Digest([7; 32]));
     let activation = intent(5, 1, IntentKind::ActivateSpec { generation, digest, timing: None }, &["east"]);
-    let gone = IntentKind::Remove { member: MemberId(9), learner: false };
-    let url =
-        IntentKind::UpdateUrl { member: MemberId(9), peer_url: PeerUrl("https://elsewhere:2380".into()) };
+    let gone = IntentKind::Change(Remove { member: MemberId(9), learner: false });
+    let url = IntentKind::Change(UpdateUrl {
+        member: MemberId(9),
+        peer_url: PeerUrl("https://elsewhere:2380".into()),
+    });
     let told = |effective: bool| {
         with(THREE, &[("east", &activation, Open, false), ("west", &activation, Open, false)], |e| {
             let mut records = e.records.to_vec();
@@ -373,8 +386,8 @@ fn an_activation_that_is_in_force_nowhere_ends_without_its_executor() {
 #[test]
 fn an_executor_is_asked_only_for_what_may_still_come() {
     let peer_url = PeerUrl("https://elsewhere:2380".into());
-    let add = IntentKind::AddLearner { slot: slot("south"), peer_url, incarnation: IncarnationId(1) };
-    let gone = IntentKind::Remove { member: MemberId(9), learner: false };
+    let add = IntentKind::Change(AddLearner { slot: slot("south"), peer_url, incarnation: IncarnationId(1) });
+    let gone = IntentKind::Change(Remove { member: MemberId(9), learner: false });
     let closes = |kinds: &[&IntentKind]| {
         let steps = (1..).zip(kinds).map(|(op, kind)| intent(5, op, (*kind).clone(), &["north"]));
         let void = intent(6, 7, IntentKind::Void { closes: OpId(1) }, &["north"]);

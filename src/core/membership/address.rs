@@ -36,6 +36,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::federation::change::Change::UpdateUrl;
     use crate::federation::observed::Reached;
     use crate::membership::plan;
     use crate::membership::scenario::Story;
@@ -67,7 +68,7 @@ mod tests {
     fn every_other_voter_must_have_reached_the_new_url_for_a_while() {
         let good = [("east", PROVEN_MS), ("north", PROVEN_MS)];
         let Decision::Step(step) = decide(THREE, &good) else { panic!("{:?}", decide(THREE, &good)) };
-        assert!(matches!(step.kind, StepKind::UpdateUrl { member: MemberId(2), .. }));
+        assert!(matches!(step.kind, StepKind::Change(UpdateUrl { member: MemberId(2), .. })));
         for reached in [&[][..], &good[..1], &[("east", PROVEN_MS), ("north", PROVEN_MS - 1)][..]] {
             assert_eq!(decide(THREE, reached).reason().unwrap().code, Code::UpdateUnproven, "{reached:?}");
         }

@@ -1,5 +1,6 @@
 //! etcd's alarms: which step resolves one, and when to disarm it. etcd disarms none, not even one of a removed member.
 
+use crate::federation::change::Change::Remove;
 use crate::federation::observed::{Alarm, AlarmKind, DataCheck};
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::MemberId;
@@ -14,7 +15,8 @@ pub fn permits(view: &View, alarm: Alarm, kind: &StepKind) -> bool {
         MemberId(0) => contradicted(view).is_some_and(|m| m.id == id),
         named => named == id,
     };
-    alarm.kind == AlarmKind::Corrupt && matches!(kind, StepKind::Remove { member, .. } if wrong(*member))
+    alarm.kind == AlarmKind::Corrupt
+        && matches!(kind, StepKind::Change(Remove { member, .. }) if wrong(*member))
 }
 
 /// The one voter whose data differ from those of most others, according to etcd.
@@ -59,7 +61,7 @@ pub fn replacement(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
             .id;
         return Some((StepKind::MoveLeader { to }, operation(Some(to))));
     }
-    Some((StepKind::Remove { member: corrupt.id, learner: false }, operation(None)))
+    Some((StepKind::Change(Remove { member: corrupt.id, learner: false }), operation(None)))
 }
 
 /// The alarm that can be disarmed because its member is removed. After CORRUPT writes may continue only if all voters

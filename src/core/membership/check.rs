@@ -1,6 +1,7 @@
 //! The independent check of a planned step. It shares no code with the planner: it reads the raw observations again,
 //! with arithmetic of its own, and imports only ids, raw observations and plain types. A plan that fails here is a bug.
 
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::IncarnationState;
 use crate::federation::observed::{
     Alarm, AlarmKind, Heard, LeaderClaim, ListedMember, LocalMember, SiteObservation,
@@ -73,7 +74,7 @@ pub fn verify(
     }
     let facts = Facts { raw, own, claim, wish };
     match kind {
-        StepKind::AddLearner { peer_url, .. } => {
+        StepKind::Change(AddLearner { peer_url, .. }) => {
             facts.calm(kind, overridden)?;
             if claim.list.learners().next().is_some() {
                 return Err(Violation::SecondLearner);
@@ -83,7 +84,7 @@ pub fn verify(
             }
             facts.majority(|m| !m.learner)
         }
-        StepKind::Promote { member } => {
+        StepKind::Change(Promote { member }) => {
             facts.calm(kind, overridden)?;
             let learner =
                 claim.list.get(*member).filter(|m| m.learner).ok_or(Violation::WrongTarget(*member))?;
@@ -94,13 +95,13 @@ pub fn verify(
             }
             facts.majority(|m| !m.learner || m.id == *member)
         }
-        StepKind::Remove { member, learner } => {
+        StepKind::Change(Remove { member, learner }) => {
             facts.calm(kind, overridden)?;
             let target = claim.list.get(*member).filter(|m| m.learner == *learner);
             let target = target.ok_or(Violation::WrongTarget(*member))?;
             if *learner { Ok(()) } else { facts.removal(target, overridden) }
         }
-        StepKind::UpdateUrl { member, .. } => {
+        StepKind::Change(UpdateUrl { member, .. }) => {
             facts.calm(kind, overridden)?;
             let voter =
                 claim.list.get(*member).filter(|m| !m.learner).ok_or(Violation::WrongTarget(*member))?;
@@ -215,7 +216,7 @@ impl Facts<'_> {
             let differs = |id| self.claim.checks.iter().any(|c| c.member == id && !c.equal);
             let named = |id| if alarm.member.0 == 0 { differs(id) } else { id == alarm.member };
             alarm.kind == AlarmKind::Corrupt
-                && matches!(kind, StepKind::Remove { member, .. } if named(*member))
+                && matches!(kind, StepKind::Change(Remove { member, .. }) if named(*member))
         };
         if heard.any(|status| !status.alarms().all(|alarm| ends(&alarm))) {
             return Err(Violation::Alarm);
@@ -234,25 +235,25 @@ mod tests {
     use crate::membership::scenario::Story;
 
     fn remove(id: u64) -> StepKind {
-        StepKind::Remove { member: MemberId(id), learner: false }
+        StepKind::Change(Remove { member: MemberId(id), learner: false })
     }
 
     fn add(site: &str) -> StepKind {
         let site = SiteName::new(site).unwrap();
         let peer_url = PeerUrl(format!("https://main-{site}-0.{site}.quorate.test:2380").into());
         let zone = crate::federation::layout::default_zone();
-        StepKind::AddLearner {
+        StepKind::Change(AddLearner {
             slot: Slot { site, ordinal: 0, zone },
             peer_url,
             incarnation: IncarnationId(1),
-        }
+        })
     }
 
     /// Steps of a planner without one of the rules; the check alone must refuse each.
     #[test]
     fn planted_planner_bugs_are_caught_by_the_check_alone() {
         let three = "wish east west north\nmember 1 east leader\nmember 2 west\n";
-        let promote = StepKind::Promote { member: MemberId(3) };
+        let promote = StepKind::Change(Promote { member: MemberId(3) });
         let cases: Vec<(&str, String, StepKind, Violation)> = vec![
             (
                 "I1: a second learner",
@@ -425,7 +426,7 @@ mod tests {
 
     #[test]
     fn who_is_promoted_was_compared_and_leaves_a_majority() {
-        let promote = StepKind::Promote { member: MemberId(3) };
+        let promote = StepKind::Change(Promote { member: MemberId(3) });
         let said = |west: &str, learner: &str| {
             let story = format!(
                 "wish east west north\nmember 1 east leader\nmember 2 west {west}\nmember 3 north learner {learner}"

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::federation::change::Change::{Remove, UpdateUrl};
 use crate::federation::member::EtcdOptions;
 use crate::federation::view::{MemberView, View};
 use crate::id::{MemberId, SiteName, Term};
@@ -122,7 +123,7 @@ impl Tokens {
             return decision;
         };
         let relies = match step.kind {
-            StepKind::Remove { member, learner: false } | StepKind::UpdateUrl { member, .. } => {
+            StepKind::Change(Remove { member, learner: false } | UpdateUrl { member, .. }) => {
                 view.member(member).is_some_and(|target| target.life.alive() && !evictable(target))
             }
             StepKind::MoveLeader { to } => view.member(to).is_some_and(evictable),
@@ -448,7 +449,7 @@ mod tests {
         assert_eq!(waits(&tokens.held(step(), &away, later)), Some(Some(MemberId(2))));
         assert!(tokens.held(step(), &away, later + TOKEN_MS).step().is_some(), "its agent does not answer");
         let later = later + TOKEN_MS;
-        let remove = |member| StepKind::Remove { member: MemberId(member), learner: false };
+        let remove = |member| StepKind::Change(Remove { member: MemberId(member), learner: false });
         let lead = |member| StepKind::MoveLeader { to: MemberId(member) };
         for (kind, proceeds) in [(remove(2), true), (remove(3), false), (lead(2), false), (lead(3), true)] {
             let mut other = crate::membership::plan::snapshot(&view);

@@ -1,6 +1,7 @@
 //! The planner: from the view to the next step towards the desired state. Total: it returns a step, a wait or a
 //! refusal, each with a typed reason.
 
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{DataCheck, ListedMember, MemberList, SiteObservation, SlotOffer};
 use crate::federation::view::{LearnerTrack, Life, MemberView, Pending, SiteView, View, Wish};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
@@ -149,11 +150,9 @@ const fn passes(code: Code) -> bool {
 
 fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::Arithmetic {
     match kind {
-        StepKind::Promote { member } => after(view, Some(*member), None),
-        StepKind::Remove { member, learner: false } => after(view, None, Some(*member)),
-        StepKind::Remove { .. }
-        | StepKind::AddLearner { .. }
-        | StepKind::UpdateUrl { .. }
+        StepKind::Change(Promote { member }) => after(view, Some(*member), None),
+        StepKind::Change(Remove { member, learner: false }) => after(view, None, Some(*member)),
+        StepKind::Change(Remove { .. } | AddLearner { .. } | UpdateUrl { .. })
         | StepKind::MoveLeader { .. }
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => arithmetic(view),
@@ -209,7 +208,7 @@ fn divergent(view: &View) -> Option<(StepKind, Operation)> {
 }
 
 fn remove(member: &MemberView, kind: OperationKind) -> (StepKind, Operation) {
-    let step = StepKind::Remove { member: member.id, learner: member.learner };
+    let step = StepKind::Change(Remove { member: member.id, learner: member.learner });
     (step, Operation { kind, source: Some(member.id), new: None })
 }
 
@@ -218,7 +217,7 @@ fn goal(view: &View, wish: &Wish) -> Goal {
         let goal = with_learner(view, wish, learner);
         // A promotion that has to wait must not block the removal of a dead voter: it may be waiting for just that.
         return match (&goal, dead_voter(view, wish)) {
-            (Goal::Step(kind @ StepKind::Promote { .. }, operation), Some((remove, why)))
+            (Goal::Step(kind @ StepKind::Change(Promote { .. }), operation), Some((remove, why)))
                 if (Proposed { view, wish, kind, operation: *operation }).permitted().is_err() =>
             {
                 Goal::Step(remove, why)
@@ -250,7 +249,10 @@ fn goal(view: &View, wish: &Wish) -> Goal {
     }
     if let Some((member, peer_url, _)) = wish.url_changes.first() {
         let operation = Operation { kind: OperationKind::ChangeUrl, source: Some(*member), new: None };
-        return Goal::Step(StepKind::UpdateUrl { member: *member, peer_url: peer_url.clone() }, operation);
+        return Goal::Step(
+            StepKind::Change(UpdateUrl { member: *member, peer_url: peer_url.clone() }),
+            operation,
+        );
     }
     if let Some(goal) = hand_over_to_restart(view, wish) {
         return goal;
@@ -299,7 +301,7 @@ fn extras<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = &'a Member
 /// waits for its activation waits a little longer. With a voter missing, the operator may need another spec.
 fn only_forward(view: &View, wish: &Wish) -> bool {
     let removed = safety::last_change(view).is_some_and(|change| {
-        matches!(change.kind, IntentKind::Remove { .. })
+        matches!(change.kind, IntentKind::Change(Remove { .. }))
             && change.operation.kind == OperationKind::ReplaceLive
     });
     let complete = wish.slots.iter().all(|slot| view.voters().any(|m| m.slot.as_ref() == Some(slot)));
@@ -348,7 +350,7 @@ fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
         }
         _ => Operation { kind: OperationKind::ScaleUp, source: None, new: Some(learner.id) },
     };
-    Goal::Step(StepKind::Promote { member: learner.id }, operation)
+    Goal::Step(StepKind::Change(Promote { member: learner.id }), operation)
 }
 
 /// An agent binds a new id to its incarnation within a second or two after it is listed; this is much more.
@@ -437,7 +439,7 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
         _ => Operation { kind: OperationKind::ScaleUp, source: None, new: None },
     };
     let (peer_url, incarnation) = (offer.peer_url.clone(), offer.incarnation);
-    Goal::Step(StepKind::AddLearner { slot: slot.clone(), peer_url, incarnation }, operation)
+    Goal::Step(StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation }), operation)
 }
 
 /// One line of a plan.
@@ -484,8 +486,7 @@ impl std::fmt::Display for Remark {
 }
 
 fn remarks(model: &View, step: &Step) -> Vec<Remark> {
-    let moves_voters =
-        matches!(step.kind, StepKind::Promote { .. } | StepKind::Remove { learner: false, .. });
+    let moves_voters = matches!(step.kind, StepKind::Change(Promote { .. } | Remove { learner: false, .. }));
     if !moves_voters {
         return Vec::new();
     }
@@ -513,7 +514,7 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
             Decision::Step(step) if steps.len() < MAX_STEPS => {
                 let target = step.kind.target();
                 let place = match &step.kind {
-                    StepKind::AddLearner { slot, .. } => Some(slot.clone()),
+                    StepKind::Change(AddLearner { slot, .. }) => Some(slot.clone()),
                     _ => target.and_then(|id| model.member(id)).and_then(|m| m.slot.clone()),
                 };
                 apply(&mut model, &mut wish, &step);
@@ -665,7 +666,7 @@ fn complete_rows(model: &mut View, members: &[MemberId]) {
 fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
     use std::sync::Arc;
     match &step.kind {
-        StepKind::AddLearner { slot, peer_url, incarnation } => {
+        StepKind::Change(AddLearner { slot, peer_url, incarnation }) => {
             let id = MemberId(model.members.iter().map(|m| m.id.0).max().unwrap_or(0).wrapping_add(1));
             model.members.push(MemberView {
                 id,
@@ -689,16 +690,16 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
                 admitted: false,
             });
         }
-        StepKind::Promote { member } => {
+        StepKind::Change(Promote { member }) => {
             if let Some(m) = model.members.iter_mut().find(|m| m.id == *member) {
                 m.learner = false;
             }
         }
-        StepKind::Remove { member, .. } => {
+        StepKind::Change(Remove { member, .. }) => {
             model.members.retain(|m| m.id != *member);
             model.checks.retain(|c| c.member != *member);
         }
-        StepKind::UpdateUrl { member, .. } => {
+        StepKind::Change(UpdateUrl { member, .. }) => {
             wish.url_changes.retain(|(id, _, _)| id != member);
         }
         StepKind::MoveLeader { to } => {
@@ -727,7 +728,7 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
 
 /// The local record would hold the step as its last change: replacements are recognised by it.
 fn remember(model: &mut View, step: &Step) {
-    use crate::intent::Change;
+    use crate::intent::LastChange;
     use std::sync::Arc;
     let Some(kind) = step.kind.intent().filter(|_| step.kind.changes_membership()) else {
         return;
@@ -735,7 +736,7 @@ fn remember(model: &mut View, step: &Step) {
     let me = model.me.clone();
     let own = model.sites.iter_mut().find(|s| s.name == me).and_then(|s| s.observation.as_mut());
     if let Some(observation) = own {
-        let change = Change { kind, operation: step.operation };
+        let change = LastChange { kind, operation: step.operation };
         Arc::make_mut(&mut Arc::make_mut(observation).record).changed = Some(Arc::new(change));
     }
 }

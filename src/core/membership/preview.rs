@@ -174,6 +174,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::federation::change::Change::{AddLearner, Remove};
     use crate::federation::spec::AdoptSpec;
     use crate::id::ClusterId;
     use crate::membership::plan::{self, Planned, Remark};
@@ -329,7 +330,8 @@ mod tests {
             let (view, wish) = unborn(draft);
             let (steps, end) = plan::plan(&view, &wish);
             assert_eq!(end, Decision::Done, "{sites:?}: {steps:?}");
-            let added = steps.iter().filter(|p| matches!(p.step.kind, StepKind::AddLearner { .. })).count();
+            let added =
+                steps.iter().filter(|p| matches!(p.step.kind, StepKind::Change(AddLearner { .. }))).count();
             assert_eq!(added, layout.voters() - 1, "{sites:?}");
             assert!(steps.iter().all(|planned| planned.waits.is_empty()), "{steps:?}");
             for site in &view.sites {
@@ -353,9 +355,10 @@ mod tests {
         let (view, wish) = unborn(draft);
         let (steps, end) = plan::plan(&view, &wish);
         assert_eq!(end, Decision::Done, "{steps:?}");
-        let added = steps.iter().filter(|p| matches!(p.step.kind, StepKind::AddLearner { .. })).count();
+        let added =
+            steps.iter().filter(|p| matches!(p.step.kind, StepKind::Change(AddLearner { .. }))).count();
         assert_eq!(added, layout.voters());
         let last = steps.last().map(|planned| &planned.step.kind);
-        assert_eq!(last, Some(&StepKind::Remove { member: MemberId(1), learner: false }));
+        assert_eq!(last, Some(&StepKind::Change(Remove { member: MemberId(1), learner: false })));
     }
 }

@@ -6,10 +6,11 @@
 //! I18 in [`crate::intent::record`].
 
 use crate::backup;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{AlarmKind, DataCheck};
 use crate::federation::view::{Life, MemberView, View, Wish};
 use crate::id::{MemberId, PeerUrl, SiteName};
-use crate::intent::{Change, IntentKind, Operation, OperationKind};
+use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, concentration, quorum};
 use crate::membership::step::StepKind;
 use crate::membership::{agreement, alarm};
@@ -102,7 +103,7 @@ pub fn i1_single_flight(p: Proposed<'_>) -> Verdict {
     if let Some((site, held)) = &p.view.open {
         return Err(Reason::new(Code::IntentUnresolved).site(site).numbers(held.intent.seq.0, 0));
     }
-    if let (StepKind::AddLearner { .. }, Some(learner)) = (p.kind, p.view.learners().next()) {
+    if let (StepKind::Change(AddLearner { .. }), Some(learner)) = (p.kind, p.view.learners().next()) {
         return Err(about(Code::LearnerPresent, learner));
     }
     Ok(())
@@ -111,11 +112,10 @@ pub fn i1_single_flight(p: Proposed<'_>) -> Verdict {
 /// I2: the new quorum must be alive before the change; for an added learner the voters stay as they are.
 pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
     let then = match p.kind {
-        StepKind::Promote { member } => after(p.view, Some(*member), None),
-        StepKind::Remove { member, learner: false } => after(p.view, None, Some(*member)),
-        StepKind::Remove { learner: true, .. } => return Ok(()), // margin-neutral and always allowed
-        StepKind::AddLearner { .. }
-        | StepKind::UpdateUrl { .. }
+        StepKind::Change(Promote { member }) => after(p.view, Some(*member), None),
+        StepKind::Change(Remove { member, learner: false }) => after(p.view, None, Some(*member)),
+        StepKind::Change(Remove { learner: true, .. }) => return Ok(()), // margin-neutral and always allowed
+        StepKind::Change(AddLearner { .. } | UpdateUrl { .. })
         | StepKind::MoveLeader { .. }
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => arithmetic(p.view),
@@ -134,7 +134,7 @@ pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
 /// I3: a voter is removed only (a) with all others alive and fault tolerance left, (b) when it is proven dead, or (c)
 /// as I12's roll-back.
 pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
-    let StepKind::Remove { member, learner: false } = p.kind else {
+    let StepKind::Change(Remove { member, learner: false }) = p.kind else {
         return Ok(());
     };
     let Some(m) = p.view.member(*member) else {
@@ -171,7 +171,7 @@ fn single_voter_wanted(wish: &Wish) -> bool {
 pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
     // A new voter never breaks it: it adds at most one to the heaviest domain, and either the even state may do that,
     // or there is one more to spare.
-    let StepKind::Remove { member, learner: false } = p.kind else {
+    let StepKind::Change(Remove { member, learner: false }) = p.kind else {
         return Ok(());
     };
     // A dead voter counts in no quorum: removing it changes numbers, not the effect of a loss.
@@ -218,18 +218,16 @@ fn wished_concentration(wish: &Wish, zones: bool) -> Option<i64> {
 pub fn i6_no_id_reuse(p: Proposed<'_>) -> Verdict {
     let rest = |url: &PeerUrl| p.view.freed.iter().find(|(freed, age)| freed == url && *age < URL_REST_MS);
     match p.kind {
-        StepKind::AddLearner { slot, peer_url, .. } => match rest(peer_url) {
+        StepKind::Change(AddLearner { slot, peer_url, .. }) => match rest(peer_url) {
             Some((_, age)) => Err(Reason::new(Code::UrlTooFresh).site(&slot.site).numbers(*age, URL_REST_MS)),
             None => Ok(()),
         },
-        StepKind::Promote { member } | StepKind::UpdateUrl { member, .. }
+        StepKind::Change(Promote { member } | UpdateUrl { member, .. })
             if p.view.removed.contains(member) =>
         {
             Err(Reason::new(Code::IdRemoved).member(*member).maybe_site(p.view.site_of(*member)))
         }
-        StepKind::Promote { .. }
-        | StepKind::UpdateUrl { .. }
-        | StepKind::Remove { .. }
+        StepKind::Change(Promote { .. } | UpdateUrl { .. } | Remove { .. })
         | StepKind::MoveLeader { .. }
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => Ok(()),
@@ -252,7 +250,7 @@ pub fn i8_only_the_executor(view: &View) -> Verdict {
 
 /// I9: whether a learner may be promoted. etcd itself promotes learners that are down or have no data.
 pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
-    let StepKind::Promote { member } = p.kind else {
+    let StepKind::Change(Promote { member }) = p.kind else {
         return Ok(());
     };
     let Some(l) = p.view.member(*member).filter(|m| m.learner) else {
@@ -294,7 +292,7 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
 /// No voter where a round trip to another one takes so long that elections do not end. Not an invariant: unmeasured
 /// distances are permitted.
 pub fn within_reach(p: Proposed<'_>) -> Verdict {
-    let StepKind::Promote { member } = p.kind else {
+    let StepKind::Change(Promote { member }) = p.kind else {
         return Ok(());
     };
     match p.view.site_of(*member).and_then(|site| too_far(p.view, site)) {
@@ -317,20 +315,17 @@ pub fn i10_leader_out_of_the_way(p: Proposed<'_>) -> Verdict {
         return Ok(());
     };
     match p.kind {
-        StepKind::Remove { member, learner: false }
+        StepKind::Change(Remove { member, learner: false })
             if *member == leader.id && p.view.voters().count() > 1 =>
         {
             Err(about(Code::LeaderInTheWay, leader))
         }
-        StepKind::Promote { member }
+        StepKind::Change(Promote { member })
             if doubles_leaders_domain(p, *member, leader) || balances_a_move(p, *member, leader) =>
         {
             Err(about(Code::LeaderInTheWay, leader))
         }
-        StepKind::Promote { .. }
-        | StepKind::Remove { .. }
-        | StepKind::AddLearner { .. }
-        | StepKind::UpdateUrl { .. }
+        StepKind::Change(Promote { .. } | Remove { .. } | AddLearner { .. } | UpdateUrl { .. })
         | StepKind::MoveLeader { .. }
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => Ok(()),
@@ -427,13 +422,10 @@ pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
 pub fn i12_bounded_even_state(p: Proposed<'_>) -> Verdict {
     let n = p.view.voters().count();
     match p.kind {
-        StepKind::Promote { member } if n % 2 == 1 => way_out_after_promotion(p, *member),
+        StepKind::Change(Promote { member }) if n % 2 == 1 => way_out_after_promotion(p, *member),
         // A removal from an odd number needs no more than I3 requires: a dead voter is followed by its replacement, a
         // scale-down by the next removal, for which all other voters are alive.
-        StepKind::Promote { .. }
-        | StepKind::Remove { .. }
-        | StepKind::AddLearner { .. }
-        | StepKind::UpdateUrl { .. }
+        StepKind::Change(Promote { .. } | Remove { .. } | AddLearner { .. } | UpdateUrl { .. })
         | StepKind::MoveLeader { .. }
         | StepKind::ActivateSpec { .. }
         | StepKind::Snapshot => Ok(()),
@@ -572,7 +564,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
 /// removal of that voter is the remedy (rules I9 and I12).
 fn settled(p: Proposed<'_>) -> Verdict {
     let goes = match p.kind {
-        StepKind::Remove { member, learner: false } => Some(*member),
+        StepKind::Change(Remove { member, learner: false }) => Some(*member),
         _ => None,
     };
     let named = alarm::corrupt(p.view).map(|m| m.id);
@@ -580,17 +572,15 @@ fn settled(p: Proposed<'_>) -> Verdict {
 }
 
 /// The last membership change, from the local record.
-pub fn last_change(view: &View) -> Option<&Change> {
+pub fn last_change(view: &View) -> Option<&LastChange> {
     view.site(&view.me)?.observation.as_ref()?.record.changed.as_deref()
 }
 
 /// The member of the last change, if that was a promotion.
 pub fn last_promoted(view: &View) -> Option<MemberId> {
     match &last_change(view)?.kind {
-        IntentKind::Promote { member } => Some(*member),
-        IntentKind::AddLearner { .. }
-        | IntentKind::Remove { .. }
-        | IntentKind::UpdateUrl { .. }
+        IntentKind::Change(Promote { member }) => Some(*member),
+        IntentKind::Change(AddLearner { .. } | Remove { .. } | UpdateUrl { .. })
         | IntentKind::Void { .. }
         | IntentKind::ActivateSpec { .. } => None,
     }
@@ -599,7 +589,7 @@ pub fn last_promoted(view: &View) -> Option<MemberId> {
 /// I16: a peer URL changes only for a voter, with all other voters alive and the new URL verified from each of them.
 /// The margin that the rule also requires follows from that.
 pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
-    let StepKind::UpdateUrl { member, peer_url } = p.kind else {
+    let StepKind::Change(UpdateUrl { member, peer_url }) = p.kind else {
         return Ok(());
     };
     let Some(m) = p.view.member(*member) else {
@@ -615,7 +605,8 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
 
 /// I17: a recent verified backup before a voter is removed; off where no backups are made.
 pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
-    let (Some(limit), StepKind::Remove { learner: false, .. }) = (p.wish.max_backup_age_s, p.kind) else {
+    let (Some(limit), StepKind::Change(Remove { learner: false, .. })) = (p.wish.max_backup_age_s, p.kind)
+    else {
         return Ok(());
     };
     match backup::age_s(p.view) {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use crate::federation::change::Change::{Promote, Remove};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{EtcdOptions, IncarnationState, Process};
 use crate::federation::observed::{
@@ -17,7 +18,7 @@ use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot,
     Term, Uid, ZoneName,
 };
-use crate::intent::{Change, IntentKind, Operation, OperationKind};
+use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::membership::{check, placement, plan};
 use crate::reason::{Code, Rule};
@@ -274,13 +275,13 @@ impl Story {
         o.backup_age_s = self.backup.and_then(|(_, age)| age);
         if let Some(member) = self.promoted {
             let operation = Operation { kind: OperationKind::ScaleUp, source: None, new: Some(member) };
-            let kind = IntentKind::Promote { member };
-            Arc::make_mut(&mut o.record).changed = Some(Arc::new(Change { kind, operation }));
+            let kind = IntentKind::Change(Promote { member });
+            Arc::make_mut(&mut o.record).changed = Some(Arc::new(LastChange { kind, operation }));
         }
         if self.removed {
             let operation = Operation { kind: OperationKind::ReplaceLive, source: None, new: None };
-            let kind = IntentKind::Remove { member: MemberId(99), learner: false };
-            Arc::make_mut(&mut o.record).changed = Some(Arc::new(Change { kind, operation }));
+            let kind = IntentKind::Change(Remove { member: MemberId(99), learner: false });
+            Arc::make_mut(&mut o.record).changed = Some(Arc::new(LastChange { kind, operation }));
         }
         o.peers = self
             .sites()

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Digest, Generation, IncarnationId, MemberId, PeerUrl, Slot};
+use crate::federation::change::Change;
+use crate::id::{Digest, Generation, MemberId};
 use crate::intent::{IntentKind, Operation};
 use crate::membership::quorum::Arithmetic;
 use crate::reason::Reason;
@@ -13,34 +14,6 @@ use crate::timing::Timing;
 /// What a step does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepKind {
-    /// Adds a learner.
-    AddLearner {
-        /// The slot.
-        slot: Slot,
-        /// The peer URL.
-        peer_url: PeerUrl,
-        /// The planned incarnation.
-        incarnation: IncarnationId,
-    },
-    /// Makes the learner a voter.
-    Promote {
-        /// The learner.
-        member: MemberId,
-    },
-    /// Removes a voter or a learner.
-    Remove {
-        /// The member.
-        member: MemberId,
-        /// It is a learner.
-        learner: bool,
-    },
-    /// Changes a voter's peer URL.
-    UpdateUrl {
-        /// The voter.
-        member: MemberId,
-        /// The new URL.
-        peer_url: PeerUrl,
-    },
     /// Moves raft leadership; no membership change and no intent, but fenced all the same.
     MoveLeader {
         /// The next leader.
@@ -58,17 +31,18 @@ pub enum StepKind {
     },
     /// Takes a backup, because the next step needs a fresh one (rule I17).
     Snapshot,
+    /// Changes etcd's member list.
+    #[serde(untagged)]
+    Change(Change),
 }
 
 impl StepKind {
     /// The kind's name, a metric label.
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::AddLearner { .. } => "AddLearner",
-            Self::Promote { .. } => "Promote",
-            Self::Remove { learner: true, .. } => "RemoveLearner",
-            Self::Remove { learner: false, .. } => "RemoveVoter",
-            Self::UpdateUrl { .. } => "UpdateUrl",
+            Self::Change(Change::Remove { learner: true, .. }) => "RemoveLearner",
+            Self::Change(Change::Remove { learner: false, .. }) => "RemoveVoter",
+            Self::Change(change) => change.name(),
             Self::MoveLeader { .. } => "MoveLeader",
             Self::ActivateSpec { .. } => "ActivateSpec",
             Self::Snapshot => "Snapshot",
@@ -78,46 +52,29 @@ impl StepKind {
     /// The first word of the step in its text form.
     pub const fn verb(&self) -> &'static str {
         match self {
-            Self::Remove { .. } => "Remove",
-            Self::AddLearner { .. }
-            | Self::Promote { .. }
-            | Self::UpdateUrl { .. }
-            | Self::MoveLeader { .. }
-            | Self::ActivateSpec { .. }
-            | Self::Snapshot => self.name(),
+            Self::Change(change) => change.name(),
+            Self::MoveLeader { .. } | Self::ActivateSpec { .. } | Self::Snapshot => self.name(),
         }
     }
 
     /// Changes etcd's member list (rules I1–I4, I8, I13 and others hold for these only).
     pub const fn changes_membership(&self) -> bool {
-        match self {
-            Self::AddLearner { .. } | Self::Promote { .. } | Self::Remove { .. } | Self::UpdateUrl { .. } => {
-                true
-            }
-            Self::MoveLeader { .. } | Self::ActivateSpec { .. } | Self::Snapshot => false,
-        }
+        matches!(self, Self::Change(_))
     }
 
     /// The listed member that it concerns.
     pub const fn target(&self) -> Option<MemberId> {
         match self {
-            Self::Promote { member } | Self::Remove { member, .. } | Self::UpdateUrl { member, .. } => {
-                Some(*member)
-            }
+            Self::Change(change) => change.target(),
             Self::MoveLeader { to } => Some(*to),
-            Self::AddLearner { .. } | Self::ActivateSpec { .. } | Self::Snapshot => None,
+            Self::ActivateSpec { .. } | Self::Snapshot => None,
         }
     }
 
     /// The intent that carries it; none for steps without one.
     pub fn intent(&self) -> Option<IntentKind> {
         Some(match self.clone() {
-            Self::AddLearner { slot, peer_url, incarnation } => {
-                IntentKind::AddLearner { slot, peer_url, incarnation }
-            }
-            Self::Promote { member } => IntentKind::Promote { member },
-            Self::Remove { member, learner } => IntentKind::Remove { member, learner },
-            Self::UpdateUrl { member, peer_url } => IntentKind::UpdateUrl { member, peer_url },
+            Self::Change(change) => IntentKind::Change(change),
             Self::ActivateSpec { generation, digest, timing } => {
                 IntentKind::ActivateSpec { generation, digest, timing }
             }
@@ -127,15 +84,10 @@ impl StepKind {
 
     /// The step that repeats a pending intent; none for intents without an RPC.
     pub fn again(intent: &IntentKind) -> Option<Self> {
-        Some(match intent.clone() {
-            IntentKind::AddLearner { slot, peer_url, incarnation } => {
-                Self::AddLearner { slot, peer_url, incarnation }
-            }
-            IntentKind::Promote { member } => Self::Promote { member },
-            IntentKind::Remove { member, learner } => Self::Remove { member, learner },
-            IntentKind::UpdateUrl { member, peer_url } => Self::UpdateUrl { member, peer_url },
-            IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => return None,
-        })
+        match intent {
+            IntentKind::Change(change) => Some(Self::Change(change.clone())),
+            IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => None,
+        }
     }
 }
 
@@ -144,14 +96,9 @@ impl fmt::Display for StepKind {
         match self {
             Self::MoveLeader { to } => write!(f, "MoveLeader {to}"),
             Self::Snapshot => f.write_str("Snapshot"),
-            Self::AddLearner { .. }
-            | Self::Promote { .. }
-            | Self::Remove { .. }
-            | Self::UpdateUrl { .. }
-            | Self::ActivateSpec { .. } => match self.intent() {
-                Some(intent) => write!(f, "{intent}"),
-                None => Ok(()),
-            },
+            Self::Change(_) | Self::ActivateSpec { .. } => {
+                self.intent().map_or(Ok(()), |intent| intent.fmt(f))
+            }
         }
     }
 }

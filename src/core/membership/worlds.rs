@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 
+use crate::federation::change::Change::Remove;
 use crate::membership::plan;
 use crate::membership::quorum::quorum;
 use crate::membership::scenario::Story;
@@ -121,7 +122,7 @@ impl Seen {
                 let target = step.kind.target().and_then(|id| view.member(id));
                 let others =
                     || view.voters().filter(|m| Some(m.id) != target.map(|m| m.id)).all(|m| m.life.alive());
-                let healthy = matches!(step.kind, StepKind::Remove { learner: false, .. })
+                let healthy = matches!(step.kind, StepKind::Change(Remove { learner: false, .. }))
                     && !target.is_some_and(|m| m.life.dead())
                     && !others();
                 let margins = step.before.margin() >= 0 && step.after.margin() >= 0;

@@ -6,6 +6,7 @@ use super::faults::{Io, When};
 use super::world::{Event, World};
 use crate::controller::Input;
 use crate::executor::{Call, CallResult};
+use crate::federation::change::Change::AddLearner;
 use crate::id::{IncarnationId, OpId, Slot};
 use crate::intent::{Intent, IntentKind};
 
@@ -104,7 +105,9 @@ impl World {
         match call {
             Call::AddLearner(url) => {
                 let (slot, incarnation) = match intent.map(|i| &i.kind) {
-                    Some(IntentKind::AddLearner { slot, incarnation, .. }) => (Some(slot), *incarnation),
+                    Some(IntentKind::Change(AddLearner { slot, incarnation, .. })) => {
+                        (Some(slot), *incarnation)
+                    }
                     _ => (None, IncarnationId(0)),
                 };
                 let site = slot.and_then(|slot| self.site(&slot.site)).unwrap_or(s);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::world::World;
 use crate::controller::{Input, Question, RequestId};
+use crate::federation::change::Change::Remove;
 use crate::id::{Generation, OpId, Seq, SiteName};
 use crate::intent::retirement::Retired;
 use crate::intent::{Intent, IntentKind, IntentState, Operation, OperationKind, Resolution};
@@ -37,7 +38,7 @@ impl World {
         };
         let Ok(site) = from else { return false };
         let (epoch, seq, op) = (record.epoch, Seq(record.seq().0 + 1_000), OpId(u128::from(draw)));
-        let kind = IntentKind::Remove { member, learner: false };
+        let kind = IntentKind::Change(Remove { member, learner: false });
         let operation = Operation { kind: OperationKind::ReplaceLive, source: None, new: None };
         let intent = Arc::new(Intent::new((uid, epoch), (seq, op), kind, operation, vec![site.clone()]));
         let ask = |question| Input::Request { id: RequestId(0), site: site.clone(), question };

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::world::World;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::{DirFacts, IncarnationState, OutsideMark};
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{IncarnationId, Index, MemberId, Seq, Slot};
@@ -113,13 +114,13 @@ fn step_while_unknown(view: &View) -> Option<Result<(), Reason>> {
 }
 
 fn remove(member: MemberId) -> StepKind {
-    StepKind::Remove { member, learner: false }
+    StepKind::Change(Remove { member, learner: false })
 }
 
 fn add(slot: &Slot) -> StepKind {
     let peer_url =
         crate::id::PeerUrl(format!("https://main-{}-{}.x.test:2380", slot.site, slot.ordinal).into());
-    StepKind::AddLearner { slot: slot.clone(), peer_url, incarnation: IncarnationId(1) }
+    StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation: IncarnationId(1) })
 }
 
 /// A view without problems, so that a refusal can only be due to the one thing that is then made wrong.
@@ -251,7 +252,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
                 return None;
             }
             wish.slots.truncate(v.voters().count());
-            StepKind::Promote { member: learner.id }
+            StepKind::Change(Promote { member: learner.id })
         }
         Rule::I3 => {
             let mut others = v.members.iter_mut().filter(|m| m.id != leader);
@@ -281,7 +282,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
         }
         Rule::I6 => {
             let kind = add(&slot);
-            if let StepKind::AddLearner { peer_url, .. } = &kind {
+            if let StepKind::Change(AddLearner { peer_url, .. }) = &kind {
                 v.freed.push((peer_url.clone(), 300));
             }
             kind
@@ -293,7 +294,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
         Rule::I9 => {
             fit(&mut v, &learner);
             v.checks.clear();
-            StepKind::Promote { member: learner.id }
+            StepKind::Change(Promote { member: learner.id })
         }
         Rule::I10 => {
             if v.voters().count() < 4 {
@@ -317,7 +318,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
         }
         Rule::I16 => {
             v.members.push(learner.clone());
-            StepKind::UpdateUrl { member: learner.id, peer_url: learner.peer_url }
+            StepKind::Change(UpdateUrl { member: learner.id, peer_url: learner.peer_url })
         }
         Rule::I17 => {
             let mut extra = learner.clone();

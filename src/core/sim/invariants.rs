@@ -2,6 +2,7 @@
 
 use super::etcd::{At, Conf};
 use super::world::World;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::IncarnationState;
 use crate::id::{SiteName, Slot};
 use crate::intent::IntentKind;
@@ -147,15 +148,14 @@ fn i6_ids_are_used_once(w: &World) -> Option<String> {
 fn i14_what_is_void_never_happens(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     let learner = |conf: &Conf, id| conf.list.get(id).map(|member| member.learner);
     let happens = |kind: &IntentKind| match kind {
-        IntentKind::Promote { member } => {
+        IntentKind::Change(Promote { member }) => {
             learner(before, *member) == Some(true) && learner(after, *member) == Some(false)
         }
-        IntentKind::Remove { member, .. } => {
+        IntentKind::Change(Remove { member, .. }) => {
             learner(before, *member).is_some() && learner(after, *member).is_none()
         }
         // Any other late step changes no quorum.
-        IntentKind::AddLearner { .. }
-        | IntentKind::UpdateUrl { .. }
+        IntentKind::Change(AddLearner { .. } | UpdateUrl { .. })
         | IntentKind::Void { .. }
         | IntentKind::ActivateSpec { .. } => false,
     };

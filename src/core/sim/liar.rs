@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::rng::Rng;
 use super::world::World;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::RecordSummary;
 use crate::id::{Digest, MemberId, OpId, PeerUrl, SiteName};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind};
@@ -69,13 +70,13 @@ impl World {
         let member = *rng.pick(&listed)?;
         let peer_url = PeerUrl("https://elsewhere:2380".into());
         Some(match rng.below(7) {
-            0 | 1 => IntentKind::Remove { member, learner: rng.chance(30) },
-            2 => IntentKind::Promote { member },
-            3 => IntentKind::UpdateUrl { member, peer_url },
+            0 | 1 => IntentKind::Change(Remove { member, learner: rng.chance(30) }),
+            2 => IntentKind::Change(Promote { member }),
+            3 => IntentKind::Change(UpdateUrl { member, peer_url }),
             4 => {
                 let slot = self.sites[s].volumes.first()?.slot.clone();
                 let incarnation = crate::id::IncarnationId(rng.wide());
-                IntentKind::AddLearner { slot, peer_url, incarnation }
+                IntentKind::Change(AddLearner { slot, peer_url, incarnation })
             }
             5 => {
                 let generation = crate::id::Generation(record.generation.0 + 1);

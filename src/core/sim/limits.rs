@@ -3,6 +3,7 @@
 
 use super::etcd::Node;
 use super::world::World;
+use crate::federation::change::Change::Remove;
 use crate::federation::member::IncarnationState;
 use crate::membership::quorum::quorum;
 
@@ -36,7 +37,7 @@ impl World {
     pub(super) fn being_removed(&self, id: crate::id::MemberId) -> bool {
         let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
         held.filter(|held| held.open()).any(|held| {
-            matches!(held.intent.kind, crate::intent::IntentKind::Remove { member, .. } if member == id)
+            matches!(held.intent.kind, crate::intent::IntentKind::Change(Remove { member, .. }) if member == id)
         })
     }
 

@@ -9,6 +9,7 @@ use super::etcd::Cluster;
 use super::rng::Rng;
 use super::site::{Cr, Site, Store};
 use super::world::{Event, Options, World};
+use crate::federation::change::Change::Remove;
 use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };
@@ -398,7 +399,7 @@ impl World {
         let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
         let open = held.filter(|held| held.open());
         let mut steps = open.flat_map(|held| held.intent.closed.iter().chain([&held.intent]));
-        steps.find(|step| matches!(step.kind, IntentKind::Remove { learner: false, .. })).cloned()
+        steps.find(|step| matches!(step.kind, IntentKind::Change(Remove { learner: false, .. }))).cloned()
     }
 
     /// If another voter has failed since, only the operator can decide about a pending removal of a healthy voter

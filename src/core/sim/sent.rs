@@ -6,6 +6,7 @@ use super::etcd::{At, Cluster, Conf};
 use super::truth::{GRACE_MS, Op};
 use super::world::World;
 use crate::executor::Call;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::spec::BackupSpec;
 use crate::intent::{Intent, IntentKind, OperationKind};
 use crate::membership::quorum::quorum;
@@ -93,7 +94,7 @@ impl World {
                 // One executor may repeat what another one has voided.
                 (op.sent, op.void) = (true, false);
             }
-            if let (Call::AddLearner(_), IntentKind::AddLearner { .. }) = (call, &intent.kind) {
+            if let (Call::AddLearner(_), IntentKind::Change(AddLearner { .. })) = (call, &intent.kind) {
                 self.truth.freed.retain(|(_, at)| at + 60_000 > self.now);
             }
         }
@@ -215,7 +216,7 @@ fn i14_nothing_else_is_unknown(w: &World, sent: &Sent<'_>) -> Option<String> {
     let intent = sent.intent?;
     // A removed id can never be promoted: the removal resolves the promotion.
     let ended = |op: &Op| match (&op.kind, sent.call) {
-        (IntentKind::Promote { member }, Call::Remove(removed)) => member == removed,
+        (IntentKind::Change(Promote { member }), Call::Remove(removed)) => member == removed,
         _ => false,
     };
     let pending = |op: &&Op| {
@@ -230,10 +231,12 @@ fn i14_nothing_else_is_unknown(w: &World, sent: &Sent<'_>) -> Option<String> {
 /// Whether the list shows the effect of an operation, or it can never happen any more.
 fn effective(op: &Op, conf: &Conf) -> bool {
     match &op.kind {
-        IntentKind::AddLearner { .. } | IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => true,
-        IntentKind::Promote { member } => conf.list.get(*member).is_none_or(|m| !m.learner),
-        IntentKind::Remove { member, .. } => conf.list.get(*member).is_none(),
-        IntentKind::UpdateUrl { member, peer_url } => {
+        IntentKind::Change(AddLearner { .. }) | IntentKind::Void { .. } | IntentKind::ActivateSpec { .. } => {
+            true
+        }
+        IntentKind::Change(Promote { member }) => conf.list.get(*member).is_none_or(|m| !m.learner),
+        IntentKind::Change(Remove { member, .. }) => conf.list.get(*member).is_none(),
+        IntentKind::Change(UpdateUrl { member, peer_url }) => {
             conf.list.get(*member).is_none_or(|m| m.peer_url == *peer_url)
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::federation::change::Change::Remove;
 use quorate_core::federation::observed::{LeaderClaim, MemberList, SiteObservation};
 use quorate_core::id::{Digest, Epoch, Generation, Index, MemberId, OpId, Seq, Term, Uid};
 use quorate_core::intent::retirement::Retired;
@@ -31,7 +32,7 @@ async fn one_site_that_lies_ends_no_member_of_another() {
     let (by, at) = (site(&liar.site), &sites.get(&victim.site).handle);
     let member: MemberId = victim.id.parse().unwrap();
 
-    let intent = forged(uid, IntentKind::Remove { member, learner: false }, &liar.site);
+    let intent = forged(uid, IntentKind::Change(Remove { member, learner: false }), &liar.site);
     let Some(Reply::Ack(Err(reason))) = at.ask(&by, Question::Propose(Arc::clone(&intent))).await else {
         panic!("it was acknowledged")
     };

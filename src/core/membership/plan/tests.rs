@@ -1,7 +1,8 @@
 //! Why a plan goes one way and not the other, one condition at a time.
 
 use super::*;
-use crate::intent::Change;
+use crate::federation::change::Change::{Promote, Remove};
+use crate::intent::LastChange;
 use crate::membership::scenario::Story;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ fn told<'a>(view: &'a mut View, site: &str) -> &'a mut SiteObservation {
 fn changed(view: &mut View, kind: IntentKind, operation: OperationKind, new: Option<u64>) {
     let operation = Operation { kind: operation, source: None, new: new.map(MemberId) };
     let me = view.me.to_string();
-    Arc::make_mut(&mut told(view, &me).record).changed = Some(Arc::new(Change { kind, operation }));
+    Arc::make_mut(&mut told(view, &me).record).changed = Some(Arc::new(LastChange { kind, operation }));
 }
 
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
@@ -79,7 +80,7 @@ fn the_dead_wait_for_a_promotion_that_is_possible() {
 fn a_move_that_has_begun_to_remove_ends_before_another_spec_counts() {
     let moving = "member 1 a leader\nmember 2 b\nmember 3 c\nmember 4 d\npending a b c\nremoved";
     let begun = |wish: &str, operation| {
-        let remove = IntentKind::Remove { member: MemberId(99), learner: false };
+        let remove = IntentKind::Change(Remove { member: MemberId(99), learner: false });
         let step = first(&format!("wish {wish}\n{moving}"), |view| changed(view, remove, operation, None));
         step.split(' ').next().unwrap().to_owned()
     };
@@ -149,7 +150,7 @@ fn an_even_state_is_left_backwards_only_for_a_new_voter_that_stays_away() {
     let back = |facts: &str, operation, change: fn(&mut View)| {
         let story = Story::read(facts);
         let (mut view, wish) = (story.view(), story.wish());
-        changed(&mut view, IntentKind::Promote { member: MemberId(4) }, operation, Some(4));
+        changed(&mut view, IntentKind::Change(Promote { member: MemberId(4) }), operation, Some(4));
         change(&mut view);
         roll_back(&view, &wish).map(|(kind, _)| kind.to_string())
     };

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::SiteObservation;
 use crate::membership::scenario::Story;
 
-const PROMOTE: StepKind = StepKind::Promote { member: MemberId(3) };
+const PROMOTE: StepKind = StepKind::Change(Promote { member: MemberId(3) });
 const OPERATION: Operation = Operation { kind: OperationKind::ScaleUp, source: None, new: None };
 
 type Rule = fn(Proposed<'_>) -> Verdict;
@@ -55,7 +56,7 @@ fn nothing_changes_while_something_else_goes_on() {
 
 #[test]
 fn a_voter_of_which_nothing_is_known_is_not_one_of_three_to_give_up() {
-    let remove = StepKind::Remove { member: MemberId(3), learner: false };
+    let remove = StepKind::Change(Remove { member: MemberId(3), learner: false });
     let said = |life| {
         verdict(i3_no_healthy_removal_while_degraded, &remove, |view, _| {
             (third(view).learner, third(view).life) = (false, life);
@@ -68,7 +69,7 @@ fn a_voter_of_which_nothing_is_known_is_not_one_of_three_to_give_up() {
 #[test]
 fn what_came_may_go_again_although_one_voter_is_left() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west";
-    let remove = StepKind::Remove { member: MemberId(2), learner: false };
+    let remove = StepKind::Change(Remove { member: MemberId(2), learner: false });
     let said = |operation| {
         judged(facts, &remove, operation, i3_no_healthy_removal_while_degraded).map_err(|reason| reason.code)
     };
@@ -79,7 +80,7 @@ fn what_came_may_go_again_although_one_voter_is_left() {
 #[test]
 fn a_learner_with_a_wrong_url_is_added_again_and_never_updated() {
     let url = PeerUrl("https://new:2380".into());
-    let update = StepKind::UpdateUrl { member: MemberId(3), peer_url: url.clone() };
+    let update = StepKind::Change(UpdateUrl { member: MemberId(3), peer_url: url.clone() });
     let said = |learner| {
         verdict(i16_updates_are_for_voters, &update, |view, wish| {
             third(view).learner = learner;
@@ -128,7 +129,7 @@ fn an_exception_is_for_one_rule_and_one_operation() {
 #[test]
 fn a_missing_quorum_names_who_is_missing() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north unknown";
-    let remove = StepKind::Remove { member: MemberId(2), learner: false };
+    let remove = StepKind::Change(Remove { member: MemberId(2), learner: false });
     let reason = judged(facts, &remove, OperationKind::ScaleDown, i2_new_quorum_first).unwrap_err();
     assert_eq!((reason.code, reason.member), (Code::NewQuorumNotAlive, Some(MemberId(3))));
     let facts = facts.replace("member 2 west", "member 2 west unknown");
@@ -147,7 +148,11 @@ fn what_a_layout_promises_is_counted_from_three_domains_on() {
 fn only_the_freed_url_has_to_rest() {
     let url = PeerUrl("https://north:2380".into());
     let slot = crate::id::Slot { ordinal: 1, ..Story::read("wish north").wish().slots.remove(0) };
-    let add = StepKind::AddLearner { slot, peer_url: url.clone(), incarnation: crate::id::IncarnationId(1) };
+    let add = StepKind::Change(AddLearner {
+        slot,
+        peer_url: url.clone(),
+        incarnation: crate::id::IncarnationId(1),
+    });
     let said =
         |url: &PeerUrl, age| verdict(i6_no_id_reuse, &add, |view, _| view.freed = vec![(url.clone(), age)]);
     assert_eq!([said(&url, URL_REST_MS - 1), said(&url, URL_REST_MS)], [Err(Code::UrlTooFresh), Ok(())]);
@@ -173,7 +178,7 @@ fn a_learner_that_is_not_promoted_hears_why() {
 
 #[test]
 fn leadership_leaves_the_site_that_is_about_to_have_two_voters() {
-    let promote = StepKind::Promote { member: MemberId(9) };
+    let promote = StepKind::Change(Promote { member: MemberId(9) });
     let said = |voters: &str, learner: &str, operation| {
         let facts = format!("wish a b c\nmember 1 a leader\n{voters}\nmember 9 {learner} learner");
         judged(&facts, &promote, operation, i10_leader_out_of_the_way).map_err(|reason| reason.code)
@@ -185,7 +190,7 @@ fn leadership_leaves_the_site_that_is_about_to_have_two_voters() {
     assert_eq!(said(&format!("{three}\nmember 4 d"), "a-1", live), Ok(()), "the number is odd afterwards");
     assert_eq!(said(three, "b-1", live), Ok(()));
     assert_eq!(said(three, "a-1", OperationKind::ScaleUp), Ok(()));
-    let last = StepKind::Remove { member: MemberId(1), learner: false };
+    let last = StepKind::Change(Remove { member: MemberId(1), learner: false });
     let alone =
         judged("wish a\nmember 1 a leader", &last, OperationKind::ScaleDown, i10_leader_out_of_the_way);
     assert_eq!(alone, Ok(()), "nobody else could lead");
@@ -228,7 +233,7 @@ fn every_voter_was_compared_as_one() {
 #[test]
 fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live() {
     let url = PeerUrl("https://new:2380".into());
-    let update = StepKind::UpdateUrl { member: MemberId(2), peer_url: url.clone() };
+    let update = StepKind::Change(UpdateUrl { member: MemberId(2), peer_url: url.clone() });
     let said = |missing: usize| {
         verdict(i16_updates_are_for_voters, &update, |view, wish| {
             third(view).learner = false;
@@ -243,7 +248,7 @@ fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live
 fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north different";
     let said = |member, operation| {
-        let remove = StepKind::Remove { member: MemberId(member), learner: false };
+        let remove = StepKind::Change(Remove { member: MemberId(member), learner: false });
         judged(facts, &remove, operation, settled).map_err(|reason| reason.code)
     };
     assert_eq!(said(3, OperationKind::RollBack), Ok(()));
@@ -253,7 +258,7 @@ fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
     let story = Story::read(facts);
     let (mut view, wish) = (story.view(), story.wish());
     view.members[2].list = None;
-    let kind = &StepKind::Remove { member: MemberId(3), learner: false };
+    let kind = &StepKind::Change(Remove { member: MemberId(3), learner: false });
     let operation = Operation { kind: OperationKind::RollBack, source: None, new: None };
     let reason = settled(Proposed { view: &view, wish: &wish, kind, operation }).unwrap_err();
     assert_eq!(reason.code, Code::NotSettled);

@@ -1,0 +1,127 @@
+//! The parts of a federation's status. The JSON API and the CRD have the same ones, so their comments are shown to users.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Quorum and fault tolerance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ArithmeticStatus {
+    /// Voters.
+    #[schemars(extend("format" = "int32"))]
+    pub voters: usize,
+    /// Alive voters.
+    #[schemars(extend("format" = "int32"))]
+    pub alive: usize,
+    /// The majority that writes need.
+    #[schemars(extend("format" = "int32"))]
+    pub quorum: usize,
+    /// `alive` minus `quorum`. If it is negative, writes have stopped.
+    pub margin: i64,
+    /// How many more members can fail without stopping writes.
+    #[schemars(extend("format" = "int32"))]
+    pub can_lose_members: usize,
+    /// Zones whose loss now would not stop writes.
+    pub can_lose_zones: Vec<String>,
+    /// Clusters whose loss now would not stop writes.
+    pub can_lose_clusters: Vec<String>,
+}
+
+/// etcd's timers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TimingStatus {
+    /// Heartbeat interval in milliseconds.
+    #[schemars(extend("format" = "int32"))]
+    pub heartbeat_ms: u32,
+    /// Election timeout in milliseconds.
+    #[schemars(extend("format" = "int32"))]
+    pub election_ms: u32,
+    /// The measured round-trip time for which they were chosen, in milliseconds; absent if the spec sets both.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
+    pub rtt_ms: Option<u32>,
+}
+
+/// One member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MemberStatus {
+    /// The name of its slot.
+    pub name: String,
+    /// etcd's id, hexadecimal.
+    pub id: String,
+    /// Its site.
+    pub site: String,
+    /// Its zone.
+    pub zone: String,
+    /// `voter` or `learner`.
+    pub role: String,
+    /// `alive`, `unknown` or `dead`.
+    pub state: String,
+    /// Why it is not alive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Its peer URL, as etcd lists it.
+    #[serde(rename = "peerURL")]
+    pub peer_url: String,
+    /// Size of its database in bytes.
+    #[schemars(extend("format" = "int64"))]
+    pub db_size: u64,
+    /// Its etcd's version.
+    pub version: String,
+    /// Whether it is the raft leader.
+    pub leader: bool,
+}
+
+/// One line of the plan.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PlanLine {
+    /// The step.
+    pub step: String,
+    /// Its operation, as an override names it.
+    pub operation: String,
+    /// Quorum and fault tolerance before the step.
+    pub before: String,
+    /// Quorum and fault tolerance after the step.
+    pub after: String,
+    /// What it waits for.
+    pub waits: Vec<String>,
+    /// Properties of the state after the step: an even number of voters, sites whose loss would stop writes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
+}
+
+/// One site as seen from this cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SiteStatus {
+    /// The name of the site.
+    pub name: String,
+    /// Whether its agent is reachable.
+    pub reachable: bool,
+    /// Digest of the spec that it holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec_digest: Option<String>,
+}
+
+/// Backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupStatus {
+    /// Whether backups are made.
+    pub enabled: bool,
+    /// Each of `sites` has a backup up to this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub revision: Option<u64>,
+    /// When it was made, in seconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub saved_at: Option<u64>,
+    /// The sites that hold it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub sites: Vec<String>,
+}
