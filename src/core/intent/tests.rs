@@ -8,6 +8,7 @@ use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::layout::default_zone;
 use crate::federation::observed::RecordSummary;
 use crate::id::FederationKey;
+use crate::id::{IncarnationId, PeerUrl};
 use crate::intent::record::Record;
 use crate::membership::scenario::Story;
 use crate::reason::Code;

@@ -10,18 +10,13 @@ use super::rng::Rng;
 use super::site::Cr;
 use super::world::{Event, World};
 use crate::controller::births::Births;
-use crate::controller::{
-    Controller, Declared, Failure, Input, Loaded, Names, Settings, Turn, Write, Written,
-};
+use crate::controller::{Controller, Declared, Failure, Input, Names, Settings, Turn, Write, Written};
 use crate::intent::Resolution;
-use crate::intent::record::Record;
 use crate::membership::step::Decision;
 
 /// Outside a run of the executor a simulated agent reconciles no more often than this, ms, with some jitter, and reads
 /// the observations of other sites only then. That is slower than a real one, which the rules have to allow for.
 const TICK_MS: u64 = 1_000;
-/// The setting `placementAfter`.
-const PLACEMENT_AFTER_MS: u64 = 600_000;
 /// More turns than this for one event are an endless loop.
 const TURNS: u32 = 1_000;
 
@@ -91,15 +86,14 @@ impl World {
         let site = &mut self.sites[s];
         let (offset, first) = (site.rng.below(1_000_000), site.rng.below(200));
         let mut ids = Rng::new(site.rng.next(), 9);
-        let loaded = match &site.store.record {
-            Some(record) => Loaded::Found(Box::new(Record::clone(record)), 0),
-            None if site.volumes.iter().any(|volume| volume.supervised) => Loaded::Missing,
-            None => Loaded::Fresh,
-        };
+        let loaded = site.load();
         let names = Names { site: site.name.clone(), federation: self.key.clone() };
         let backups = self.options.backups.then(String::new);
-        let settings =
-            Settings { placement_after_ms: PLACEMENT_AFTER_MS, births: Births::default(), backups };
+        let settings = Settings {
+            placement_after_ms: self.setup.placement_after_ms,
+            births: Births::default(),
+            backups,
+        };
         let controller =
             Controller::new(names, settings, Box::new(move || ids.wide()), loaded, self.now + offset);
         site.agents.push(Box::new(Agent {
@@ -131,7 +125,7 @@ impl World {
         if agent.paused_until > self.now {
             return self.wake(s, agent, (agent.paused_until - self.now).min(TICK_MS));
         }
-        self.drive(s, agent, Input::Tick);
+        self.drive(s, agent, Some(Input::Tick));
         if !agent.dies {
             self.question(s, agent);
         }
@@ -145,10 +139,10 @@ impl World {
     }
 
     /// Gives the controller an input, and does everything that follows without a delay.
-    pub(super) fn drive(&mut self, s: usize, agent: &mut Agent, input: Input) {
+    pub(super) fn drive(&mut self, s: usize, agent: &mut Agent, input: Option<Input>) {
         self.advance_etcd();
         self.notice_ends(s);
-        agent.results.push(input);
+        agent.results.extend(input);
         for _ in 0..TURNS {
             self.notice_news(s, agent);
             let now = agent.clock(self.now);
@@ -157,7 +151,11 @@ impl World {
                 self.gossip(s, agent);
                 let pause = agent.controller.pause_ms(now).max(1);
                 let slow = pause.max(TICK_MS) + self.sites[s].rng.below(200);
-                return self.wake(s, agent, if agent.controller.executing() { pause } else { slow });
+                return self.wake(
+                    s,
+                    agent,
+                    if agent.controller.executing() || self.setup.scripted { pause } else { slow },
+                );
             };
             if let Some(write) = write {
                 let written = self.store(s, agent, write);
@@ -202,8 +200,12 @@ impl World {
     /// As on Kubernetes: an agent overwrites its own write of unknown outcome, and ends if another one has written.
     fn store(&mut self, s: usize, agent: &mut Agent, write: Write) -> Written {
         let failure = || Failure::new("a fault");
-        // No fault deletes a record while its agent runs.
-        let Write::Store { marks, record, .. } = write else { return Written::Restored(Err(failure())) };
+        let (marks, record) = match write {
+            Write::Store { marks, record, .. } => (marks, record),
+            Write::Restore { record, forgets } => {
+                return Written::Restored(self.sites[s].restore(record, forgets));
+            }
+        };
         for (slot, mark) in marks {
             if self.io(s, agent, Io::Persist, When::Before) {
                 return Written::NoMark(failure());
@@ -215,7 +217,8 @@ impl World {
             }
         }
         let Some(next) = record else { return Written::Stored(0) };
-        if self.io(s, agent, Io::Persist, When::Before) {
+        let setup = &self.sites[s].setup;
+        if setup.unwritable || setup.record_gone.is_some() || self.io(s, agent, Io::Persist, When::Before) {
             return Written::NoRecord(failure());
         }
         if self.sites[s].store.version != agent.version {

@@ -8,11 +8,9 @@ use super::world::{Event, World};
 use crate::backup::Copies;
 use crate::controller::{Action, Address, Env, Facts, Failure, Needs};
 use crate::federation::distance::Distance;
-use crate::federation::member::{Mark, Process};
+use crate::federation::member::{Mark, MemberReport, Process};
 use crate::id::{PeerUrl, Slot};
 
-/// The round-trip time between any two sites.
-pub(super) const RTT_US: u32 = 500;
 /// So long after the permission a host evicts a member, and so long that stays away.
 const EVICTS_MS: u64 = 700;
 const AWAY_MS: u64 = 3_000;
@@ -41,7 +39,7 @@ impl Env for Host<'_> {
             let volume = site.volumes.iter().find(|volume| volume.slot == *slot && volume.placed)?;
             Some(Address {
                 slot: slot.clone(),
-                serving: volume.serving(),
+                serving: volume.serving(&site.setup.trusts),
                 strays: listed.as_ref().is_some_and(|listed| volume.strays(listed)),
                 certificates_good: !site.certificates_end,
             })
@@ -49,9 +47,16 @@ impl Env for Host<'_> {
         let followed =
             site.volumes.iter().enumerate().filter(|(v, volume)| volume.supervised && follows >> v & 1 == 1);
         let others = world.names.iter().enumerate().filter(|(other, _)| *other != s);
-        let near = Distance { rtt_us: RTT_US, least_us: RTT_US };
+        let near = Distance { rtt_us: world.setup.rtt_us, least_us: world.setup.rtt_us };
+        let report = |(v, volume): (usize, &Volume)| match &volume.stale {
+            Some((until, report)) if world.now < *until => MemberReport::clone(report),
+            _ => volume.report(world.dir(s, v)),
+        };
         Facts {
-            reports: followed.map(|(v, volume)| volume.report(world.dir(s, v))).collect(),
+            unix_s: world.now / 1_000,
+            reports: followed.map(report).collect(),
+            autoscaled: site.setup.autoscaled,
+            record_gone: site.setup.record_gone.is_some(),
             addresses: needs.iter().filter_map(address).collect(),
             leaving: site
                 .volumes
@@ -121,11 +126,16 @@ impl World {
             Action::Resume => agent.follows = u32::MAX,
             Action::Grant(grant) => {
                 let v = world.volume(s, &grant.slot);
+                if let lag @ 1.. = world.sites[s].setup.lag_ms {
+                    let report = world.sites[s].volumes[v].report(world.dir(s, v));
+                    world.sites[s].volumes[v].stale = Some((world.now + lag, Box::new(report)));
+                }
                 world.granted(s, v, *grant);
             }
-            Action::Archive(slot, id, _) => {
+            Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {
+                    world.note(|| format!("archives a directory: {why}"), Some(s));
                     world.archive(s, v);
                 }
             }
@@ -142,6 +152,7 @@ impl World {
     /// The agent answers a supervisor.
     pub(super) fn vouched(&mut self, s: usize, slot: &Slot, mark: Mark) {
         let v = self.volume(s, slot);
+        self.note(|| format!("vouches for index {}", mark.index), Some(s));
         if self.sites[s].volumes[v].asks.is_some() {
             self.sites[s].volumes[v].seen = Some(mark);
             self.supervise(s, v);
@@ -149,8 +160,11 @@ impl World {
     }
 
     pub(super) fn admit(&mut self, s: usize, agent: &mut Agent, slot: Option<Slot>) -> Result<(), Failure> {
+        if self.sites[s].setup.budgets_refused {
+            return Err(Failure::new("refused by admission"));
+        }
         self.attempt(s, agent, |world, _| {
-            if let Some(slot) = &slot {
+            if let Some(slot) = slot.as_ref().filter(|_| !world.setup.scripted) {
                 let v = world.volume(s, slot);
                 world.schedule(EVICTS_MS, Event::Evict(s, v));
             }

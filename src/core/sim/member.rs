@@ -3,7 +3,9 @@
 use super::etcd::{At, Cluster};
 use super::rng::Rng;
 use super::world::{Event, World};
-use crate::federation::member::{DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, Process};
+use crate::federation::member::{
+    DirFacts, EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, Process,
+};
 use crate::id::{ClusterId, Index, MemberId, Term};
 use crate::identity::{self, Evidence, Start};
 
@@ -217,8 +219,12 @@ impl World {
     pub fn granted(&mut self, s: usize, v: usize, grant: Grant) {
         let volume = &mut self.sites[s].volumes[v];
         let other = volume.process == Process::Running && volume.running.as_ref() != Some(&grant.settings);
-        volume.grant = Some(grant);
+        let EtcdOptions { heartbeat_ms, election_ms, peer_ports, .. } =
+            volume.grant.insert(grant).settings.clone();
         if other {
+            let leads = self.leading(s).is_some_and(|node| self.sites[s].volumes[v].node == Some(node));
+            let who = if leads { " as leader" } else { "" };
+            self.note(|| format!("restarts with {heartbeat_ms} {election_ms} {peer_ports:?}{who}"), Some(s));
             self.interrupt(s, v, RESTART_MS);
         } else {
             self.supervise(s, v);

@@ -22,7 +22,10 @@ mod perform;
 pub mod rng;
 pub mod run;
 pub mod scenario;
+#[cfg(test)]
+mod scripts;
 mod sent;
+pub mod setup;
 pub mod shrink;
 pub mod site;
 mod strike;

@@ -35,6 +35,8 @@ pub(super) struct Mailbox {
     received: [u64; 8],
     /// Who waits for a reply: the site, the start of its agent, and the round.
     askers: Vec<(RequestId, usize, u32, RoundId)>,
+    /// The last reply to a request that no agent has sent.
+    pub(super) stray: Option<Reply>,
 }
 
 impl Mailbox {
@@ -89,7 +91,8 @@ impl Links {
 impl World {
     /// Sends a message, which may be lost, duplicated or late.
     pub fn send(&mut self, from: usize, to: usize, message: Message) {
-        if self.links.is_cut(from, to) || self.links.rng.chance(self.links.loss) {
+        let alone = self.sites[from].setup.agent_cut || self.sites[to].setup.agent_cut;
+        if alone || self.links.is_cut(from, to) || self.links.rng.chance(self.links.loss) {
             return;
         }
         if self.links.rng.chance(self.links.double) {
@@ -127,7 +130,10 @@ impl World {
     }
 
     pub(super) fn reply(&mut self, s: usize, agent: &mut Agent, id: RequestId, reply: Reply) {
-        let Some(at) = agent.mailbox.askers.iter().position(|(asked, ..)| *asked == id) else { return };
+        let Some(at) = agent.mailbox.askers.iter().position(|(asked, ..)| *asked == id) else {
+            agent.mailbox.stray = Some(reply);
+            return;
+        };
         let (_, to, boot, round) = agent.mailbox.askers.remove(at);
         let reply = match reply {
             Reply::Record(record) => {
@@ -183,6 +189,9 @@ impl World {
                 };
                 agent.controller.take(agent.clock(now), input);
             }
+            if let Some(boot) = self.agent(to).map(|agent| agent.boot).filter(|_| self.setup.scripted) {
+                self.with_agent(to, boot, |world, agent| world.drive(to, agent, None));
+            }
             return;
         }
         // While two agents run, the Service may route to either.
@@ -206,7 +215,7 @@ impl World {
                 }
                 Message::Reply(_, round, reply) => Input::Replied { round, site, reply: Ok(reply) },
             };
-            world.drive(to, agent, input);
+            world.drive(to, agent, Some(input));
         });
     }
 }

@@ -1,7 +1,6 @@
 //! What an agent reads from etcd: the state of its local members, and the peer ports of all.
 
 use super::etcd::{At, Node};
-use super::host::RTT_US;
 use super::world::World;
 use crate::controller::{Comparison, DataHash, Hashes, Sampled, Target};
 use crate::federation::observed::{ListedMember, Status, Version};
@@ -53,11 +52,12 @@ impl World {
     fn answering(&self, s: usize, target: &Target) -> Option<&Node> {
         let cluster = self.clusters.iter().find(|cluster| cluster.id == target.cluster)?;
         let node = &cluster.nodes[cluster.find(target.member)?];
-        (node.running && self.links.both(s, node.site)).then_some(node)
+        let open = self.links.both(s, node.site) && !self.setup.unreachable.contains(&target.peer_url);
+        (node.running && open).then_some(node)
     }
 
     pub(super) fn probe(&self, s: usize, target: &Target) -> Option<u32> {
-        self.answering(s, target).map(|_| RTT_US)
+        self.answering(s, target).map(|_| self.setup.rtt_us)
     }
 
     /// Whether a member was started with the port of the URL to which it moves.
@@ -94,8 +94,8 @@ impl World {
             db_size: 1 << 20,
             version: Version { major: 3, minor, patch: 16 },
             learner: node.conf().has(at) && !node.conf().is_voter(at),
-            alarm: cluster.no_space,
-            alarms: Vec::new(),
+            alarm: cluster.no_space || self.setup.alarm.is_some(),
+            alarms: self.setup.alarm.into_iter().collect(),
             faulty: node.leader().is_none(),
             list: cluster.local_list(at).map(crate::federation::observed::MemberList::digest),
             ready: node.leader().is_some(),

@@ -13,6 +13,7 @@ impl World {
     pub(super) fn perform(&mut self, s: usize, agent: &mut Agent, command: Command) {
         let result = match command {
             Command::Sample(slots, adopt) => {
+                self.sites[s].polls += 1;
                 Input::Sampled(Box::new(self.sample(s, slots, adopt.is_some(), agent.clock(self.now))))
             }
             Command::Probe(target, _) => {
@@ -22,8 +23,16 @@ impl World {
                 let rtt_us = self.probe(s, &target).filter(|_| self.listens(&target));
                 Input::Reached { member: target.member, peer_url: target.peer_url, rtt_us }
             }
-            Command::Compare(comparison) => Input::Compared(self.hashes(s, &comparison)),
-            // The model has no history, and no alarm of a member.
+            Command::Compare(comparison) => {
+                let hashes = self.hashes(s, &comparison);
+                if std::mem::take(&mut self.setup.late_write)
+                    && let Some((c, at)) = self.leading(s)
+                {
+                    self.clusters[c].call(at, &Request::Put, 5_000, 0);
+                }
+                Input::Compared(hashes)
+            }
+            // The model has no history, and its alarms stay.
             Command::Compact(_, revision) => Input::Compacted(revision, false),
             Command::Disarm(_, alarm) => Input::Disarmed(alarm, false),
             Command::ProveRole(slot) => {
@@ -43,6 +52,7 @@ impl World {
             }
             Command::StepAside(slot, to, deadline_ms) => {
                 if let Some((c, at)) = self.running(s, &slot) {
+                    self.note(|| format!("sends MoveLeader({to}) to step aside"), Some(s));
                     self.clusters[c].call(at, &Request::MoveLeader(to), deadline_ms, 0);
                 }
                 Input::SteppedAside(CallResult::Unknown)
@@ -53,7 +63,10 @@ impl World {
                 Input::Vouched
             }
             Command::Admit(slot) => Input::Admitted(self.admit(s, agent, slot)),
-            Command::Trust(roots) => Input::Trusted(Ok(roots.is_some())),
+            Command::Trust(roots) => {
+                self.sites[s].trusts_external = roots.is_some();
+                Input::Trusted(Ok(roots.is_some()))
+            }
             // The external CA signs whatever reaches it.
             Command::Certify(_, signer, _) => {
                 let reached = self.site(&signer).is_some_and(|to| self.links.both(s, to));
@@ -78,7 +91,10 @@ impl World {
                 *self.truth.operations.entry(kind).or_default() += 1;
                 self.note(|| format!("{kind}: {text}"), Some(s));
             }
-            Note::Refusal(reason) => self.count(Code::find(reason).and_then(Code::rule)),
+            Note::Refusal(reason) => {
+                self.count(Code::find(reason).and_then(Code::rule));
+                self.note(|| format!("counts {reason}"), Some(s));
+            }
             Note::Rejected(kind, violation) => {
                 self.violate("check", format!("the check refused the planned {kind}: {violation}"));
             }

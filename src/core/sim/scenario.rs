@@ -7,6 +7,7 @@ use smol_str::SmolStr;
 
 use super::etcd::Cluster;
 use super::rng::Rng;
+use super::setup::SiteSetup;
 use super::site::{Cr, Site, Store};
 use super::world::{Event, Options, World};
 use crate::federation::change::Change::Remove;
@@ -186,6 +187,9 @@ impl World {
                 certificates_end: false,
                 lie: None,
                 gone: false,
+                setup: SiteSetup::default(),
+                polls: 0,
+                trusts_external: false,
                 rng: Rng::new(seed, 100 + s as u64),
             });
         }

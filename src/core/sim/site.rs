@@ -6,7 +6,8 @@ use super::agent::Agent;
 use super::etcd::At;
 use super::faults::Armed;
 use super::rng::Rng;
-use crate::controller::Serving;
+use super::setup::SiteSetup;
+use crate::controller::{Failure, Loaded, Serving};
 use crate::federation::layout::Layout;
 use crate::federation::member::{
     DirFacts, EtcdOptions, Grant, Incarnation, Mark, MemberReport, OutsideMark, Process,
@@ -89,6 +90,8 @@ pub struct Volume {
     pub running: Option<EtcdOptions>,
     /// The machine is off until this time.
     pub held_until: u64,
+    /// The agent gets this older report until this time.
+    pub stale: Option<(u64, Box<MemberReport>)>,
 }
 
 impl Volume {
@@ -114,18 +117,19 @@ impl Volume {
             starts: 0,
             running: None,
             held_until: 0,
+            stale: None,
         }
     }
 
     /// Where its member is served.
-    pub fn serving(&self) -> Serving {
+    pub fn serving(&self, trusts: &[SiteName]) -> Serving {
         let both = self.also.iter().flat_map(|also| [&self.listed, also]);
         Serving {
             peer_url: self.listed.clone(),
             also: self.also.iter().cloned().collect(),
             moves_to: self.also.clone(),
             ports: both.filter_map(PeerUrl::port).collect(),
-            trusts: Vec::new(),
+            trusts: trusts.to_vec(),
         }
     }
 
@@ -197,11 +201,37 @@ pub struct Site {
     pub lie: Option<u64>,
     /// The site is permanently lost: agents are not started again.
     pub gone: bool,
+    /// What a scripted test has changed.
+    pub setup: SiteSetup,
+    /// How often its members were polled.
+    pub polls: u64,
+    /// Its members trust the peer CA of an external etcd.
+    pub trusts_external: bool,
     /// Draws of this site's agents.
     pub rng: Rng,
 }
 
 impl Site {
+    /// Reads the record.
+    pub fn load(&mut self) -> Loaded {
+        self.setup.record_gone = None;
+        match &self.store.record {
+            Some(record) => Loaded::Found(Box::new(Record::clone(record)), 0),
+            None if self.volumes.iter().any(|volume| volume.supervised || volume.node.is_some()) => {
+                Loaded::Missing
+            }
+            None => Loaded::Fresh,
+        }
+    }
+
+    /// Writes a record again that another client has deleted.
+    pub fn restore(&mut self, record: Option<Arc<Record>>, forgets: bool) -> Result<Loaded, Failure> {
+        let contested = self.setup.record_gone.clone().transpose()? == Some(true);
+        let forgotten = forgets && self.volumes.iter().all(|volume| volume.node.is_none());
+        self.store.record = record.filter(|_| !contested && !forgotten);
+        Ok(self.load())
+    }
+
     /// A number that changes with what the supervisors and the host report.
     pub fn news(&self) -> u64 {
         self.volumes.iter().fold(0, |news: u64, volume| {

@@ -197,14 +197,7 @@ impl World {
         }
         match fault {
             Fault::Wipe(_) => self.clusters[c].wipe(at),
-            Fault::LoseVolume(_) => {
-                self.clusters[c].wipe(at);
-                let volume = &mut self.sites[s].volumes[v];
-                volume.incarnation = None;
-                volume.grant = None;
-                volume.node = None;
-                volume.process = Process::AwaitingGrant; // another supervisor on an empty volume
-            }
+            Fault::LoseVolume(_) => self.lose_volume(s, v),
             Fault::OldCopy(_, entries) => {
                 // A copy that is newer than every mark looks like the real directory: I5 does not cover that.
                 let node = &self.clusters[c].nodes[at];
@@ -220,6 +213,15 @@ impl World {
         }
         self.etcd_ended(s, v);
         true
+    }
+
+    /// Another supervisor starts on an empty volume.
+    pub(super) fn lose_volume(&mut self, s: usize, v: usize) {
+        let volume = &mut self.sites[s].volumes[v];
+        (volume.incarnation, volume.grant, volume.process) = (None, None, Process::AwaitingGrant);
+        if let Some((c, at)) = volume.node.take() {
+            self.clusters[c].wipe(at);
+        }
     }
 
     pub(super) fn kill(&mut self, s: usize, v: usize, ms: u64) -> bool {

@@ -9,6 +9,7 @@ use super::faults::Fault;
 use super::network::{Links, Message};
 use super::rng::Rng;
 use super::scenario::Scenario;
+use super::setup::Setup;
 use super::site::Site;
 use super::truth::Truth;
 use crate::federation::view::{View, Wish};
@@ -132,6 +133,8 @@ pub struct World {
     pub scenario: Scenario,
     /// The options of this history.
     pub options: Options,
+    /// What a scripted test has changed.
+    pub setup: Setup,
     /// The true state.
     pub truth: Truth,
     /// Broken invariants.
@@ -168,6 +171,7 @@ impl World {
             truth: Truth::new(scenario.names.len()),
             scenario,
             options,
+            setup: Setup::default(),
             violations: Vec::new(),
             refusals: [0; 18],
             faults: 0,
@@ -229,6 +233,13 @@ impl World {
         self.handle(due.event);
         super::invariants::after_event(self);
         true
+    }
+
+    /// Handles all events up to a time.
+    pub fn run_until(&mut self, at: u64) {
+        while self.queue.peek().is_some_and(|Reverse(due)| due.at <= at) && self.step() {}
+        self.now = at;
+        self.advance_etcd();
     }
 
     fn handle(&mut self, event: Event) {

@@ -1,0 +1,95 @@
+//! The bootstrap, and the adoption of an external etcd.
+
+use super::*;
+use crate::id::ClusterId;
+
+#[test]
+fn three_sites_bootstrap_once_and_grow_one_by_one() {
+    let mut play = Play::of(&THREE);
+    play.apply(&THREE, &over(&THREE));
+    play.until(3, |p| p.births() == 1);
+    let took = play.settle(3, 25);
+    assert!(took > 10_000, "the rules ask for five seconds between changes: {took}");
+    assert_eq!((play.births(), play.calls()), (1, vec!["AddLearner", "Promote", "AddLearner", "Promote"]));
+}
+
+#[test]
+fn nothing_is_bootstrapped_while_a_declared_site_is_silent() {
+    let mut play = Play::of(&THREE);
+    play.set("west").setup.agent_cut = true;
+    play.apply(&THREE, &over(&THREE));
+    play.keeps(60, |p| p.births() == 0);
+    let reason = play.status("east").reason.unwrap();
+    assert_eq!((reason.code, reason.site), (Code::WaitingForClusters, Some(site("west"))));
+    play.set("west").setup.agent_cut = false;
+    play.until(70, |p| p.births() == 1);
+}
+
+#[test]
+fn a_vote_that_is_not_durable_is_not_given() {
+    let mut play = Play::of(&THREE);
+    (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (true, true);
+    play.apply(&THREE, &over(&THREE));
+    play.keeps(30, |p| p.births() == 0);
+    assert!(!play.log(Some("west"), "counts RecordNotWritten").is_empty());
+    (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (false, false);
+    play.settle(3, 40);
+}
+
+/// The same observations are not sent again: only the stored ones contain them.
+#[test]
+fn what_was_said_before_the_spec_came_is_heard_afterwards() {
+    let mut play = Play::of(&THREE);
+    play.apply(&["east", "north"], &over(&["east", "north"]));
+    play.wait(10);
+    play.apply(&["east", "north"], &over(&THREE));
+    play.wait(10);
+    play.apply(&["west"], &over(&THREE));
+    play.until(90, |p| p.settled(3) && p.running("west") == 1);
+}
+
+/// A report from before the grant does not prove that the data are lost, however late the next one arrives.
+#[test]
+fn a_report_from_before_the_grant_proves_nothing() {
+    let mut play = Play::of(&THREE);
+    play.0.sites.iter_mut().for_each(|site| site.setup.lag_ms = 4_000);
+    play.apply(&THREE, &over(&THREE));
+    play.settle(3, 90);
+    assert!(!play.calls().contains(&"Remove") && play.log(None, "archives").is_empty(), "{}", play.story());
+}
+
+/// West declares it, although it neither coordinates nor comes first by name.
+fn adopting(cluster: ClusterId) -> Value {
+    let mut spec = over(&THREE);
+    let (endpoints, ca) = (["https://10.0.0.1:2379"], "-----BEGIN CERTIFICATE-----");
+    spec["adopt"] = json!({"cluster": "west", "clusterId": cluster, "endpoints": endpoints, "peerCA": ca});
+    spec
+}
+
+/// No seed, one learner after the other, leadership moves away from the external members before they are removed, and
+/// the external CA is trusted until the spec no longer names it.
+#[test]
+fn an_external_etcd_is_adopted_and_its_members_leave_last() {
+    let one = ["Promote", "MoveLeader", "Remove"].as_slice();
+    for (voters, last) in [(1, one), (3, &["MoveLeader", "Promote", "Remove", "Remove", "Remove"])] {
+        let mut play = Play::beside(&["west", "east", "north"], voters);
+        play.apply(&THREE, &adopting(play.0.clusters[0].id));
+        play.until(120, |p| p.settled(3) && p.listed().iter().all(|m| m.name != "default"));
+        let first = ["AddLearner", "Promote", "AddLearner", "Promote", "AddLearner"].as_slice();
+        assert_eq!((play.births(), play.calls()), (1, [first, last].concat()));
+        assert!(play.0.sites.iter().all(|site| site.trusts_external));
+        play.apply(&THREE, &over(&THREE));
+        play.until(60, |p| p.0.sites.iter().all(|site| !site.trusts_external));
+        assert!(play.settled(3));
+    }
+}
+
+#[test]
+fn another_etcd_than_the_declared_one_is_left_alone() {
+    let mut play = Play::beside(&["west", "east", "north"], 1);
+    play.apply(&THREE, &adopting(ClusterId(1)));
+    play.until(30, |p| p.reason("west") == Some(Code::AdoptOtherCluster));
+    play.keeps(60, |p| p.calls().is_empty());
+    play.apply(&THREE, &adopting(play.0.clusters[0].id));
+    play.settle(3, 120);
+}

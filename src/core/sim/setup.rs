@@ -1,0 +1,57 @@
+//! What a scripted test can change about the world. Seeded histories leave all of it at its default.
+
+use crate::controller::Failure;
+use crate::federation::observed::Alarm;
+use crate::id::{PeerUrl, SiteName};
+
+/// Of the whole world.
+#[derive(Debug)]
+pub struct Setup {
+    /// Agents reconcile as often as real ones, and hosts evict nothing by themselves.
+    pub scripted: bool,
+    /// The setting `placementAfter`.
+    pub placement_after_ms: u64,
+    /// The round-trip time between any two sites.
+    pub rtt_us: u32,
+    /// Peer URLs that no agent reaches.
+    pub unreachable: Vec<PeerUrl>,
+    /// An alarm that all members report.
+    pub alarm: Option<Alarm>,
+    /// A write is applied after the next comparison of data.
+    pub late_write: bool,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        let (placement_after_ms, rtt_us) = (600_000, 500);
+        Self {
+            scripted: false,
+            placement_after_ms,
+            rtt_us,
+            unreachable: Vec::new(),
+            alarm: None,
+            late_write: false,
+        }
+    }
+}
+
+/// Of one site.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is one independent trouble of a site")]
+pub struct SiteSetup {
+    /// Its agent neither sends nor receives; its members do.
+    pub agent_cut: bool,
+    /// Its record cannot be written.
+    pub unwritable: bool,
+    /// Its record was deleted under the running agent: whether another replica may have written a newer one, or why it
+    /// cannot be written again.
+    pub record_gone: Option<Result<bool, Failure>>,
+    /// The sites whose peer roots it has.
+    pub trusts: Vec<SiteName>,
+    /// Its host only starts an eviction that is permitted already.
+    pub autoscaled: bool,
+    /// Its host refuses to change what it may evict.
+    pub budgets_refused: bool,
+    /// A report shows a grant so many ms after the answer to it.
+    pub lag_ms: u64,
+}
