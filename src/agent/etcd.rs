@@ -19,7 +19,7 @@ use quorate_link::pki::{ForeignPeers, Leaf, Pair, Root, SitePki};
 use quorate_link::tls::{EtcdTls, Foreign};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
-use crate::ports::{DataHash, Etcd, Target};
+use crate::ports::{DataHash, Target};
 
 /// An idle connection to a local member is closed after this time if its supervisor reports the member's status. Not
 /// earlier: problems tend to repeat, and on a busy host new connections to all members would make them worse.
@@ -254,8 +254,9 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Etcd for EtcdPorts {
-    async fn status(&self, slot: &Slot) -> Option<Status> {
+impl EtcdPorts {
+    /// Status, local member list and readiness of a local member.
+    pub async fn status(&self, slot: &Slot) -> Option<Status> {
         if slot.is_external() {
             return Self::look_abroad(&self.client(slot).await?).await;
         }
@@ -264,17 +265,20 @@ impl Etcd for EtcdPorts {
         Some(status)
     }
 
-    async fn list(&self, slot: &Slot) -> Option<(MemberList, Term)> {
+    /// The linearizable member list, with the raft term of the response.
+    pub async fn list(&self, slot: &Slot) -> Option<(MemberList, Term)> {
         sampler::list(&self.client(slot).await?).await
     }
 
-    fn told(&self, slot: &Slot, sample: &Sample) {
+    /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
+    pub fn told(&self, slot: &Slot, sample: &Sample) {
         lock(&self.endpoints).learn(&sample.clients, true);
         lock(&self.own)
             .retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);
     }
 
-    async fn call(&self, slot: &Slot, call: &Call, deadline_ms: u64) -> CallResult {
+    /// One membership call to a local member, with a deadline in milliseconds.
+    pub async fn call(&self, slot: &Slot, call: &Call, deadline_ms: u64) -> CallResult {
         let Some(client) = self.client(slot).await else { return CallResult::NotSent };
         let client = client.with_deadline(Duration::from_millis(deadline_ms));
         let result = match call {
@@ -294,13 +298,16 @@ impl Etcd for EtcdPorts {
         }
     }
 
-    async fn hash(&self, slot: &Slot, revision: Revision, limit: Duration) -> Option<DataHash> {
+    /// The hash of a local member's data at a revision. etcd reads all its data for it, and applies no write meanwhile.
+    pub async fn hash(&self, slot: &Slot, revision: Revision, limit: Duration) -> Option<DataHash> {
         let client = self.client(slot).await?.with_deadline(limit);
         let hash = client.hash_kv(revision.0).await.ok()?;
         Some(DataHash { hash: hash.hash, compacted: Revision(hash.compact_revision) })
     }
 
-    async fn remembered(&self, slot: &Slot) -> Option<(Revision, DataHash)> {
+    /// A hash that a local member has in memory, with its revision. For the same revision the other members of the
+    /// cluster return theirs from memory too, or refuse.
+    pub async fn remembered(&self, slot: &Slot) -> Option<(Revision, DataHash)> {
         let client = self.client(slot).await?;
         // One request at a time: a concurrent one would see the same compaction.
         let found = self.compactions.lock().await.hash(&client).await;
@@ -312,19 +319,22 @@ impl Etcd for EtcdPorts {
         Some((Revision(revision), hash))
     }
 
-    async fn disarm(&self, slot: &Slot, alarm: Alarm) -> bool {
+    /// Disarms an alarm at a local member; returns whether that succeeded.
+    pub async fn disarm(&self, slot: &Slot, alarm: Alarm) -> bool {
         let Some(client) = self.client(slot).await else { return false };
         let ended = client.disarm(alarm).await;
         ended.inspect_err(|error| tracing::warn!(%slot, ?alarm, %error, "cannot disarm the alarm")).is_ok()
     }
 
-    async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
+    /// Compacts the history before a revision; also false if that was done already.
+    pub async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
         let Some(client) = self.client(slot).await else { return false };
         let done = client.compact(revision.0).await;
         done.inspect_err(|error| tracing::debug!(%slot, %revision, %error, "compaction failed")).is_ok()
     }
 
-    async fn probe(&self, target: &Target) -> Option<u32> {
+    /// Probes a member's peer port; returns the round-trip time in microseconds if the expected member answers.
+    pub async fn probe(&self, target: &Target) -> Option<u32> {
         let port = self.peer_port(target)?;
         match port.probe().await {
             Ok(found) if ClusterId(found.cluster_id) == target.cluster => {
@@ -350,7 +360,8 @@ impl Etcd for EtcdPorts {
         }
     }
 
-    async fn peer_hash(&self, target: &Target, revision: Revision, limit: Duration) -> Option<DataHash> {
+    /// The hash of any member's data at a revision, from its peer port.
+    pub async fn peer_hash(&self, target: &Target, revision: Revision, limit: Duration) -> Option<DataHash> {
         let port = self.peer_port(target)?;
         match port.hash_kv(revision.0, Some(target.cluster.0), limit).await {
             Ok(hash) => Some(DataHash { hash: hash.hash, compacted: Revision(hash.compact_revision) }),
@@ -361,7 +372,8 @@ impl Etcd for EtcdPorts {
         }
     }
 
-    async fn foreign(&self, site: &SiteName, endpoints: &[String]) -> Vec<(Slot, Status)> {
+    /// The statuses of the external members at these client URLs; from then on the other calls accept their slots.
+    pub async fn foreign(&self, site: &SiteName, endpoints: &[String]) -> Vec<(Slot, Status)> {
         let looks = endpoints.iter().map(|endpoint| async move {
             let client = self.stranger(endpoint).await?;
             let status = Self::look_abroad(&client).await?;
@@ -372,7 +384,8 @@ impl Etcd for EtcdPorts {
         futures::future::join_all(looks).await.into_iter().flatten().collect()
     }
 
-    fn endpoints(&self) -> Vec<(MemberId, String)> {
+    /// The client URLs of all members, as a local member listed them last.
+    pub fn endpoints(&self) -> Vec<(MemberId, String)> {
         lock(&self.endpoints).all.clone()
     }
 }

@@ -17,10 +17,10 @@ use tokio::sync::Semaphore;
 use crate::backup::Backups;
 use crate::backup::vault::Vault;
 use crate::etcd::{Abroad, EtcdPorts, Listens};
-use crate::federation::{Federation, Handle, Names, Settings};
+use crate::federation::{Federation, Handle, Names, Ports, Settings};
 use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
-use crate::ports::{self, Ports, Records, Runtime, World};
+use crate::ports::{Records, Runtime};
 use crate::process::{ProcessAdoption, credentials, foreign_peers};
 use crate::store;
 
@@ -67,19 +67,6 @@ pub trait Host: Send + Sync + 'static {
     fn open<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, Opened>;
 }
 
-/// The real adapters; those for members and records depend on the runtime.
-#[derive(Debug)]
-pub struct Real<T, R>(std::marker::PhantomData<fn() -> (T, R)>);
-
-impl<T: Runtime, R: Records> World for Real<T, R> {
-    type Etcd = EtcdPorts;
-    type Runtime = T;
-    type Adoption = ProcessAdoption;
-    type Peers = FederationPeers;
-    type Records = R;
-    type Clock = SiteClock;
-}
-
 impl Site {
     /// Opens a federation with the adapters of a runtime. `permits` limits which addresses of other sites are probed.
     pub async fn open<T: Runtime, R: Records>(
@@ -96,7 +83,7 @@ impl Site {
         let foreign = foreign_peers(pki, &folder);
         let credentials = credentials(&config.state_dir, federation);
         let abroad = Abroad { peers: foreign.clone(), credentials: credentials.clone() };
-        let ports: Ports<Real<T, R>> = Ports {
+        let ports: Ports<T, R> = Ports {
             etcd: Arc::new(EtcdPorts::new(
                 pki.clone(),
                 folder.join("pki"),
@@ -106,10 +93,10 @@ impl Site {
                 Arc::clone(resting),
             )),
             runtime: Arc::clone(&runtime),
-            adoption: Arc::new(ProcessAdoption::new(foreign, federation.clone(), &folder, credentials)),
-            peers: Arc::new(FederationPeers::new(Arc::clone(mesh), federation.clone())),
-            records: Arc::new(records),
-            clock: Arc::new(SiteClock(*clock)),
+            adoption: ProcessAdoption::new(foreign, federation.clone(), &folder, credentials),
+            peers: FederationPeers::new(Arc::clone(mesh), federation.clone()),
+            records,
+            clock: *clock,
         };
         let names = Names { site: config.site.clone(), federation: federation.clone() };
         let after = config.placement_after.as_millis();
@@ -119,26 +106,16 @@ impl Site {
             vault: Some(vault.clone()),
             ids: Box::new(uuid),
         };
-        let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.as_ref().clone());
+        let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.clone());
         let (task, handle) = Federation::open(names.clone(), settings, ports, Arc::clone(metrics)).await;
         let task = Box::new(task).run(drain.clone());
-        let (of, clock, federation) = (Arc::clone(&runtime), SiteClock(*clock), handle.clone());
+        let (of, clock, federation) = (Arc::clone(&runtime), *clock, handle.clone());
         drain.spawn_until(Backups { names, runtime: of, etcd, peers, vault, clock, federation }.run());
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })
         });
         Opened { task: Box::pin(task), handle, stop }
-    }
-}
-
-/// The clock of the whole agent.
-#[derive(Debug, Clone, Copy)]
-pub struct SiteClock(pub Clock);
-
-impl ports::Clock for SiteClock {
-    fn now_ms(&self) -> u64 {
-        self.0.now_ms()
     }
 }
 

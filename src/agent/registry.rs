@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_api::manifest::Manifest;
 use quorate_core::backup::Work;
+use quorate_core::controller::Declared;
 use quorate_core::id::{FederationKey, Revision};
 use quorate_core::report::{CertificateReport, PeerReport, SiteReport};
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
-use crate::federation::{Handle, Message, Snapshot};
+use crate::federation::{Handle, Input, Snapshot};
 use crate::host::{Host, Opened, Site};
 use crate::metrics::Metrics;
 use crate::peers::Mesh;
@@ -66,22 +67,23 @@ impl Registry {
             self.host.reserve(&manifest.key).await;
         }
         let handle = self.federation(&manifest.key).await;
-        handle.tell(Message::Spec(Some(manifest))).await;
+        let Manifest { spec, digest, paused, .. } = Arc::unwrap_or_clone(manifest);
+        handle.tell(Input::Spec(Some(Declared { spec: Arc::new(spec), digest, paused }))).await;
     }
 
     /// The manifest of a federation was deleted here. Without a task there is nothing to stop.
     pub async fn deleted(&self, key: &FederationKey) {
-        self.tell(key, Message::Deleted).await;
+        self.tell(key, Input::Deleted).await;
     }
 
     /// No manifest describes the federation here any more; it keeps running unchanged.
     pub async fn undeclared(&self, key: &FederationKey) {
-        self.tell(key, Message::Spec(None)).await;
+        self.tell(key, Input::Spec(None)).await;
     }
 
     /// Reconciles a federation now, at an operator's request.
     pub async fn reconcile(&self, key: &FederationKey) {
-        self.tell(key, Message::Reconcile).await;
+        self.tell(key, Input::Reconcile).await;
     }
 
     /// Backs a federation up now, at an operator's request, up to the returned revision; none without backups here.
@@ -93,9 +95,9 @@ impl Registry {
         lock(&self.running).get(key).map(|running| running.handle.clone())
     }
 
-    async fn tell(&self, key: &FederationKey, message: Message) {
+    async fn tell(&self, key: &FederationKey, input: Input) {
         if let Some(handle) = self.handle(key) {
-            handle.tell(message).await;
+            handle.tell(input).await;
         }
     }
 

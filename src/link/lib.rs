@@ -3,6 +3,7 @@
 //! One module per adapter, each with its own `Error`. This crate decides nothing: it has no reconcile loop and no
 //! membership rules. Site names are `&str` and member ids `u64`, as in etcd and in the certificates.
 
+pub mod backoff;
 pub mod backup;
 pub mod causes;
 pub mod clock;

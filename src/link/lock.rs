@@ -1,11 +1,9 @@
 //! One process per folder: an advisory lock that lasts as long as its guard, and no longer than the process.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-
-use rustix::fs::{FlockOperation, flock};
 
 /// Why the folder could not be locked.
 #[derive(Debug, thiserror::Error)]
@@ -50,9 +48,9 @@ impl Lock {
             .mode(0o600)
             .open(&path)
             .map_err(fail)?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+            Err(TryLockError::WouldBlock) => {
                 let mut holder = String::new();
                 // The content is only a hint for the operator.
                 let _ = file.take(200).read_to_string(&mut holder);
@@ -62,7 +60,7 @@ impl Lock {
                 };
                 return Err(Error::Held { path, holder });
             }
-            Err(errno) => return Err(fail(errno.into())),
+            Err(TryLockError::Error(error)) => return Err(fail(error)),
         }
         file.set_len(0)
             .and_then(|()| file.rewind())

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason};
+use quorate_link::backoff::Backoff;
 use quorate_link::transport::Channel;
 
 use super::store::Stock;
 use super::{Backups, Duty};
 use crate::peers::Offer;
-use crate::ports::{Clock as _, Fault, Runtime};
+use crate::ports::{Fault, Runtime};
 
 /// All files are offered again at this interval: a site may have lost its copies.
 const OFFER: Duration = Duration::from_mins(5);
@@ -37,7 +38,8 @@ impl<R: Runtime> Backups<R> {
             Holder::Keeper(pod, _) => (&self.names.site, pod),
             Holder::Store(url, _) => (&self.names.site, url),
         };
-        let (mut news, mut good, mut wait) = (self.vault.news(), self.clock.now_ms(), AGAIN);
+        let (mut news, mut good, mut wait) =
+            (self.vault.news(), self.clock.now_ms(), Backoff::new(AGAIN, AGAIN_MAX));
         loop {
             news.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
@@ -50,7 +52,8 @@ impl<R: Runtime> Backups<R> {
             });
             match brought.await {
                 Ok(()) => {
-                    (good, wait) = (self.clock.now_ms(), AGAIN);
+                    good = self.clock.now_ms();
+                    wait.reset();
                     self.vault.trouble(to, None);
                     // Both lead to the next offer.
                     let _ = tokio::time::timeout(OFFER, news.changed()).await;
@@ -62,8 +65,7 @@ impl<R: Runtime> Backups<R> {
                         let trouble = Reason::new(Code::BackupNotCopied).site(site).place(why);
                         self.vault.trouble(to, Some(trouble));
                     }
-                    tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(AGAIN_MAX);
+                    tokio::time::sleep(wait.pause()).await;
                 }
             }
         }

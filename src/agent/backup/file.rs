@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::vault::{Chain, Unlisted};
 use super::{Backups, Duty, fault};
 use crate::host;
-use crate::ports::{Etcd as _, Interrupted, Runtime};
+use crate::ports::{Interrupted, Runtime};
 
 /// etcd is asked for a hash once per this many files.
 const HASH_EACH: usize = 10;
@@ -28,7 +28,8 @@ impl<R: Runtime> Backups<R> {
         duty: &Duty,
         after: Option<&Chain>,
     ) -> Result<Option<(Entry, Unlisted)>, Interrupted> {
-        let mut parts = self.runtime.segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
+        let mut parts =
+            self.runtime.supervisors().segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
         let (id, federation) = (Uuid::from_u128(host::uuid()).to_string(), duty.uid.to_string());
         let store = self.vault.store()?;

@@ -22,11 +22,11 @@ use futures::{FutureExt as _, future};
 use quorate_core::backup::{Schedule, needs_keepers};
 use quorate_core::federation::observed::Status;
 use quorate_core::id::{Epoch, SiteName, Slot, Uid};
+use quorate_link::clock::Clock;
 use tokio::sync::watch;
 
 use crate::etcd::EtcdPorts;
 use crate::federation::{Handle, Names, Snapshot};
-use crate::host::SiteClock;
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Runtime, Sender};
 use copy::Holder;
@@ -51,7 +51,7 @@ pub struct Backups<R> {
     /// The local backup store.
     pub vault: Vault,
     /// The clock.
-    pub clock: SiteClock,
+    pub clock: Clock,
     /// Provides the state of the federation, with its leader.
     pub federation: Handle,
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future};
 use quorate_core::backup::{self, Past, Work, due};
 use quorate_core::reason::{Code, Reason};
+use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_snapshot::manifest::{Break, Entry, Kind};
 use tokio::sync::Notify;
@@ -23,11 +24,11 @@ impl<R: Runtime> Backups<R> {
     /// Makes every backup that is due. Never returns.
     pub(super) async fn save(&self, duty: &Duty) {
         // Since when the next changes wait, and since when there are changes without a backup, if that is known.
-        let (mut pace, mut safe, mut wait) = (Clock::start(), None, AGAIN);
+        let (mut pace, mut safe, mut wait) = (Clock::start(), None, Backoff::new(AGAIN, AGAIN_MAX));
         // How long they had waited before: the interval continues through a change of leader, agent or spec.
         let mut before_ms = None;
         // Full snapshots because of missing changes become ever less frequent: each reads everything.
-        let mut rest = AGAIN;
+        let mut rest = Backoff::new(AGAIN, AGAIN_MAX);
         // The changes after the last file are not available, or something else may have changed too.
         let mut broken = false;
         loop {
@@ -74,8 +75,11 @@ impl<R: Runtime> Backups<R> {
             };
             match saved {
                 Ok(()) => {
-                    (broken, wait, pace, safe, before_ms) = (false, AGAIN, begun, Some(begun), Some(0));
-                    rest = if work == Work::Changes { AGAIN } else { rest };
+                    (broken, pace, safe, before_ms) = (false, begun, Some(begun), Some(0));
+                    wait.reset();
+                    if work == Work::Changes {
+                        rest.reset();
+                    }
                     self.vault.trouble(self.names.site.as_str(), None);
                 }
                 Err(Interrupted::Gone(why)) => {
@@ -85,14 +89,12 @@ impl<R: Runtime> Backups<R> {
                     let gap = Some(Break { after_rev, reason: "Gap".to_owned() });
                     // For operators: the gap also shows in the files themselves.
                     drop(self.vault.keep(Entry { gap, ..self.entry(duty, Kind::Break) }).await);
-                    tokio::time::sleep(rest).await;
-                    rest = (rest * 2).min(AGAIN_MAX);
+                    tokio::time::sleep(rest.pause()).await;
                 }
                 Err(Interrupted::Fault(fault)) => {
                     let trouble = Reason::new(Code::BackupFailed).site(&self.names.site);
                     self.vault.trouble(self.names.site.as_str(), Some(trouble.place(fault.to_string())));
-                    Box::pin(self.meanwhile(duty, next, tokio::time::sleep(wait))).await;
-                    wait = (wait * 2).min(AGAIN_MAX);
+                    Box::pin(self.meanwhile(duty, next, tokio::time::sleep(wait.pause()))).await;
                 }
             }
         }

@@ -1,21 +1,20 @@
 //! Collects what the adapters know without waiting, for the controller.
 
-use std::sync::Arc;
-
 use quorate_core::backup::Copies;
 use quorate_core::controller::{Address, Env, Facts, Input, Needs, Sampled};
 use quorate_core::id::{PeerUrl, Slot};
+use quorate_link::clock::Clock;
 
-use super::Federation;
+use super::{Federation, Ports};
 use crate::backup::vault::Vault;
-use crate::ports::{Clock as _, Etcd as _, Peers as _, Ports, Records as _, Runtime as _, World};
+use crate::ports::{Records, Runtime};
 
-pub(super) struct Adapters<'a, W: World> {
-    pub(super) ports: &'a Ports<W>,
+pub(super) struct Adapters<'a, T, R> {
+    pub(super) ports: &'a Ports<T, R>,
     pub(super) vault: Option<&'a Vault>,
 }
 
-impl<W: World> Env for Adapters<'_, W> {
+impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
     fn now_ms(&self) -> u64 {
         self.ports.clock.now_ms()
     }
@@ -25,7 +24,7 @@ impl<W: World> Env for Adapters<'_, W> {
     }
 
     fn facts(&self, needs: &Needs) -> Facts {
-        let Ports { runtime, peers, records, clock, .. } = self.ports;
+        let Ports { runtime, peers, records, .. } = self.ports;
         let address = |(slot, listed): &(Slot, Option<PeerUrl>)| {
             Some(Address {
                 serving: runtime.serving(slot)?,
@@ -37,8 +36,8 @@ impl<W: World> Env for Adapters<'_, W> {
         let mut addresses = Vec::with_capacity(needs.len());
         addresses.extend(needs.iter().filter_map(address));
         Facts {
-            unix_s: clock.unix_s(),
-            reports: runtime.reports(),
+            unix_s: Clock::unix_seconds(),
+            reports: runtime.supervisors().reports(),
             addresses,
             leaving: runtime.leaving(),
             autoscaled: runtime.autoscaled(),
@@ -54,15 +53,15 @@ impl<W: World> Env for Adapters<'_, W> {
     }
 }
 
-impl<W: World> Federation<W> {
+impl<T: Runtime, R: Records> Federation<T, R> {
     /// What the supervisors have reported or sent since the last call.
     pub(super) fn news(&mut self) -> Option<Input> {
-        let runtime = Arc::clone(&self.ports.runtime);
-        let before = std::mem::replace(&mut self.seen, runtime.version());
+        let supervisors = self.ports.runtime.supervisors();
+        let before = std::mem::replace(&mut self.seen, supervisors.version());
         if before.reports != self.seen.reports {
             return Some(Input::Reported);
         }
-        let told = |slot: Slot| runtime.sample(&slot).map(|(sample, age)| (slot, sample, age));
+        let told = |slot: Slot| supervisors.sample(&slot).map(|(sample, age)| (slot, sample, age));
         let samples: Vec<_> = self.controller.listens_to()?.into_iter().map(told).collect::<Option<_>>()?;
         let true_at = self.ports.clock.now_ms().saturating_sub(samples.iter().map(|(.., age)| *age).max()?);
         for (slot, sample, _) in &samples {

@@ -2,54 +2,20 @@
 
 use std::sync::Arc;
 
-use quorate_api::manifest::Manifest;
 use quorate_core::backup::Work;
-use quorate_core::controller::{Question, Reply, Snapshot};
-use quorate_core::federation::observed::SiteObservation;
+use quorate_core::controller::{Input, Question, Reply, Snapshot};
 use quorate_core::id::{Revision, SiteName};
-use quorate_core::intent::retirement::Retired;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backup::vault::Vault;
 
 /// A message to the task. Small: each of a thousand inboxes has room for some dozens.
 #[derive(Debug)]
-pub enum Message {
-    /// The local CR changed, or is missing for an unknown reason.
-    Spec(Option<Arc<Manifest>>),
-    /// The local CR was deleted.
-    Deleted,
-    /// An operator requests a reconcile now, which also repairs what was changed outside quorate.
-    Reconcile,
+pub(super) enum Message {
+    /// News for the controller.
+    Input(Box<Input>),
     /// An operator requests a backup now; answered with its last revision, or none if this site keeps no backups.
     Save(Work, oneshot::Sender<Option<Revision>>),
-    /// A peer's observation.
-    View {
-        /// The peer.
-        site: SiteName,
-        /// The observation.
-        observation: Arc<SiteObservation>,
-        /// Its age, ms.
-        age_ms: u64,
-        /// Increases with each observation that arrives here, so that an older one that arrives later is dropped.
-        arrival: u64,
-    },
-    /// The last observation of a peer is still valid.
-    Fresh {
-        /// The peer.
-        site: SiteName,
-        /// The number of that observation; ignored if another one is known.
-        arrival: u64,
-        /// Its age, ms.
-        age_ms: u64,
-    },
-    /// A peer reports that this site was removed from the spec.
-    Retired {
-        /// The peer.
-        site: SiteName,
-        /// The notice.
-        told: Box<Retired>,
-    },
     /// A request of a peer.
     Ask {
         /// The peer.
@@ -83,9 +49,9 @@ impl Handle {
         self.vault.as_ref()
     }
 
-    /// Sends a message, and waits for room; false if the task has ended.
-    pub async fn tell(&self, message: Message) -> bool {
-        self.inbox.send(message).await.is_ok()
+    /// Sends news, and waits for room; false if the task has ended.
+    pub async fn tell(&self, input: Input) -> bool {
+        self.inbox.send(Message::Input(Box::new(input))).await.is_ok()
     }
 
     /// Sends a request of a peer; none if the task has ended.

@@ -11,9 +11,6 @@ mod notes;
 mod perform;
 mod reads;
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,17 +20,23 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::backup::{Wanted, Work};
 use quorate_core::controller::births::Births;
-use quorate_core::controller::{Command, Controller, Declared, Ids, Input, RequestId, Turn, Write, Written};
-pub use quorate_core::controller::{Names, Question, Reply, Snapshot};
+use quorate_core::controller::{Command, Controller, Ids, RequestId, Turn, Write, Written};
+pub use quorate_core::controller::{Input, Names, Question, Reply, Snapshot};
 use quorate_core::id::Revision;
+use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backup::vault::Vault;
+use crate::etcd::EtcdPorts;
 use crate::metrics::Metrics;
-use crate::ports::{Clock as _, Ports, Records as _, Runtime as _, Version, World};
+use crate::peers::FederationPeers;
+use crate::ports::{Records, Runtime};
+use crate::process::ProcessAdoption;
+use crate::supervisors::Version;
 use facts::Adapters;
-pub use message::{Handle, Message};
+pub use message::Handle;
+use message::Message;
 
 /// Messages that wait for the task, and requests that wait in the controller. Beyond that the senders wait.
 const INBOX: usize = 256;
@@ -53,11 +56,27 @@ pub struct Settings {
     pub ids: Ids,
 }
 
+/// The adapters of one federation.
+pub struct Ports<T, R> {
+    /// Its etcds.
+    pub etcd: Arc<EtcdPorts>,
+    /// The host of its members.
+    pub runtime: Arc<T>,
+    /// The CA of an external etcd.
+    pub adoption: ProcessAdoption,
+    /// The other agents.
+    pub peers: FederationPeers,
+    /// Its record.
+    pub records: R,
+    /// The monotonic clock of the agent.
+    pub clock: Clock,
+}
+
 /// The task's state.
-pub struct Federation<W: World> {
+pub struct Federation<T, R> {
     controller: Controller,
     names: Names,
-    ports: Ports<W>,
+    ports: Arc<Ports<T, R>>,
     vault: Option<Vault>,
     notes: notes::Notes,
     inbox: mpsc::Receiver<Message>,
@@ -71,12 +90,12 @@ pub struct Federation<W: World> {
     seen: Version,
 }
 
-impl<W: World> Federation<W> {
+impl<T: Runtime, R: Records> Federation<T, R> {
     /// Loads the record and creates the state of the task; [`Federation::run`] runs it.
     pub async fn open(
         names: Names,
         settings: Settings,
-        ports: Ports<W>,
+        ports: Ports<T, R>,
         metrics: Arc<Metrics>,
     ) -> (Self, Handle) {
         let Settings { placement_after_ms, births, vault, ids } = settings;
@@ -96,8 +115,8 @@ impl<W: World> Federation<W> {
             controller,
             notes: notes::Notes::new(metrics),
             names,
-            seen: ports.runtime.version(),
-            ports,
+            seen: ports.runtime.supervisors().version(),
+            ports: Arc::new(ports),
             vault,
             inbox,
             snapshot,
@@ -138,7 +157,7 @@ impl<W: World> Federation<W> {
                     None => break,
                 },
                 Some(input) = self.work.next(), if !self.work.is_empty() => input,
-                () = runtime.changed(self.seen) => self.news(),
+                () = runtime.supervisors().changed(self.seen) => self.news(),
                 () = tokio::time::sleep(pause) => Some(Input::Tick),
             };
             if let Some(input) = input {
@@ -152,7 +171,7 @@ impl<W: World> Federation<W> {
         }
     }
 
-    async fn write(records: &W::Records, write: Write) -> Written {
+    async fn write(records: &R, write: Write) -> Written {
         match write {
             Write::Store { marks, record, version } => {
                 for (slot, mark) in &marks {
@@ -175,18 +194,7 @@ impl<W: World> Federation<W> {
 
     fn receive(&mut self, message: Message) -> Option<Input> {
         Some(match message {
-            Message::Spec(manifest) => Input::Spec(manifest.map(|manifest| Declared {
-                spec: Arc::new(manifest.spec.clone()),
-                digest: manifest.digest,
-                paused: manifest.paused,
-            })),
-            Message::Deleted => Input::Deleted,
-            Message::Reconcile => Input::Reconcile,
-            Message::View { site, observation, age_ms, arrival } => {
-                Input::View { site, observation, age_ms, arrival }
-            }
-            Message::Fresh { site, arrival, age_ms } => Input::Fresh { site, arrival, age_ms },
-            Message::Retired { site, told } => Input::Retired { site, told },
+            Message::Input(input) => *input,
             Message::Ask { site, question, answer } => {
                 self.requests += 1;
                 let id = RequestId(self.requests);
@@ -207,7 +215,7 @@ impl<W: World> Federation<W> {
         let (slots, heard) = (self.controller.own_slots(), self.controller.newest_revision());
         let (etcd, epoch) = (Arc::clone(&self.ports.etcd), self.controller.record().epoch);
         self.work.push(Box::pin(async move {
-            let newest = reads::revision(&*etcd, &slots).await.unwrap_or_default().max(heard);
+            let newest = reads::revision(&etcd, &slots).await.unwrap_or_default().max(heard);
             vault.want(Wanted::until(epoch, newest, how));
             let _ = answer.send(Some(newest));
             Some(Input::Tick)

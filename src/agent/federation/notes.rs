@@ -72,3 +72,25 @@ impl Notes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::id::{FederationKey, ObjectName, SiteName};
+
+    use super::*;
+
+    #[test]
+    fn refusals_are_counted_and_events_are_kept() {
+        let name = ObjectName::new("main").unwrap();
+        let federation = FederationKey { namespace: name.clone(), name };
+        let names = Names { site: SiteName::new("east").unwrap(), federation };
+        let mut notes = Notes::new(Metrics::shared());
+        for note in
+            [Note::Refusal("NotAMember"), Note::Refusal("NotAMember"), Note::Event("Seeded", String::new())]
+        {
+            notes.take(&names, note);
+        }
+        assert!(notes.metrics.render().contains("quorate_refusals_total{reason=\"NotAMember\"} 2"));
+        assert_eq!(notes.events.list()[0].kind, "Seeded");
+    }
+}

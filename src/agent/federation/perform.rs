@@ -8,8 +8,9 @@ use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply,
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 
-use super::{Federation, reads};
-use crate::ports::{Adoption as _, Clock as _, Etcd as _, Fault, Peers as _, Ports, Runtime, Wanted, World};
+use super::{Federation, Ports, reads};
+use crate::ports::{Fault, Records, Runtime};
+use crate::process::Wanted;
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
 const ACTION: Duration = Duration::from_secs(20);
@@ -19,13 +20,13 @@ async fn within<T>(ms: u64, work: impl Future<Output = Option<T>>) -> Option<T> 
     tokio::time::timeout(Duration::from_millis(ms), work).await.ok().flatten()
 }
 
-impl<W: World> Federation<W> {
+impl<T: Runtime, R: Records> Federation<T, R> {
     /// Starts work beside the task; its result is the next input.
-    fn spawn<F>(&self, work: impl FnOnce(Ports<W>) -> F)
+    fn spawn<F>(&self, work: impl FnOnce(Arc<Ports<T, R>>) -> F)
     where
         F: Future<Output = Input> + Send + 'static,
     {
-        self.work.push(Box::pin(futures::FutureExt::map(work(self.ports.clone()), Some)));
+        self.work.push(Box::pin(futures::FutureExt::map(work(Arc::clone(&self.ports)), Some)));
     }
 
     /// Performs a command, or starts it. Never waits.
@@ -35,7 +36,7 @@ impl<W: World> Federation<W> {
             Command::Sample(slots, adopt) => {
                 let now = self.ports.clock.now_ms();
                 self.spawn(|io| async move {
-                    Input::Sampled(Box::new(reads::sample(&*io.etcd, slots, adopt.as_deref(), now).await))
+                    Input::Sampled(Box::new(reads::sample(&io.etcd, slots, adopt.as_deref(), now).await))
                 });
             }
             Command::Probe(target, ms) => self.spawn(|io| async move {
@@ -46,7 +47,7 @@ impl<W: World> Federation<W> {
                 Input::Reached { member: target.member, peer_url: target.peer_url, rtt_us }
             }),
             Command::Compare(comparison) => {
-                self.spawn(|io| async move { Input::Compared(reads::hashes(&*io.etcd, &comparison).await) });
+                self.spawn(|io| async move { Input::Compared(reads::hashes(&io.etcd, &comparison).await) });
             }
             Command::Compact(slot, revision) => {
                 self.spawn(|io| async move { Input::Compacted(revision, io.etcd.compact(&slot, revision).await) });
@@ -55,10 +56,10 @@ impl<W: World> Federation<W> {
                 self.spawn(|io| async move { Input::Disarmed(alarm, io.etcd.disarm(&slot, alarm).await) });
             }
             Command::ProveRole(slot) => {
-                self.spawn(|io| async move { Input::Role(reads::role(&*io.etcd, &slot).await) });
+                self.spawn(|io| async move { Input::Role(reads::role(&io.etcd, &slot).await) });
             }
             Command::FindLeader(slots, ms) => {
-                self.spawn(|io| async move { Input::Leader(within(ms, reads::leader(&*io.etcd, &slots)).await) });
+                self.spawn(|io| async move { Input::Leader(within(ms, reads::leader(&io.etcd, &slots)).await) });
             }
             Command::Call { slot, call, deadline_ms, not_after_ms } => self.spawn(|io| async move {
                 // Read at the last moment: the task may have waited for a write since the fence.
@@ -76,7 +77,7 @@ impl<W: World> Federation<W> {
                 Input::Acted(result.map_err(Into::into))
             }),
             Command::Vouch(slot, id, mark) => self.spawn(|io| async move {
-                if let Err(error) = io.runtime.vouch(&slot, id, mark).await {
+                if let Err(error) = io.runtime.supervisors().vouch(&slot, id, mark).await {
                     tracing::debug!(%slot, %error, "the supervisor did not accept the mark for its directory");
                 }
                 Input::Vouched
@@ -102,9 +103,9 @@ impl<W: World> Federation<W> {
                 Input::Signed { id, site, chain }
             }),
             Command::Ask { round, site, question, limit_ms } => {
-                let (peers, from) = (Arc::clone(&self.ports.peers), self.controller.sender());
+                let (io, from) = (Arc::clone(&self.ports), self.controller.sender());
                 self.work.push(Box::pin(within(limit_ms, async move {
-                    let reply = peers.ask(&site, from, &question).await;
+                    let reply = io.peers.ask(&site, from, &question).await;
                     Some(Input::Replied { round, site, reply })
                 })));
             }
@@ -128,7 +129,7 @@ impl<W: World> Federation<W> {
             Command::Route => {
                 self.ports.runtime.share(self.controller.sharing());
                 self.ports.runtime.reach(self.controller.other_members());
-                self.ports.runtime.listen(!self.controller.busy());
+                self.ports.runtime.supervisors().listen(!self.controller.busy());
                 if let Some((vault, bytes)) = self.vault.as_ref().zip(self.controller.backup_room()) {
                     vault.limit(bytes);
                 }
@@ -145,15 +146,15 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => runtime.grant(&grant).await,
-        Action::Archive(slot, id, reason) => runtime.stop(&slot, id, Some(reason)).await,
+        Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
     }
 }
 
 /// Has the external CA sign what the local slots need, here or at another site. Returns how many necessary certificates
 /// are still missing, and the last error.
-async fn certify<W: World>(
-    io: &Ports<W>,
+async fn certify<T, R>(
+    io: &Ports<T, R>,
     uid: Uid,
     me: &SiteName,
     signer: Option<(&SiteName, Sender)>,

@@ -9,11 +9,11 @@ use quorate_core::federation::spec::AdoptSpec;
 use quorate_core::id::{Revision, Slot, Term};
 use quorate_link::etcd::sampler::LIST;
 
-use crate::ports::Etcd;
+use crate::etcd::EtcdPorts;
 
 /// The statuses of local and external members, and the linearizable list if one of them is leader.
 pub(super) async fn sample(
-    etcd: &impl Etcd,
+    etcd: &EtcdPorts,
     slots: Vec<Slot>,
     adopt: Option<&AdoptSpec>,
     true_at: u64,
@@ -37,14 +37,14 @@ pub(super) async fn sample(
 }
 
 /// The status of a local member, then its linearizable list.
-pub(super) async fn role(etcd: &impl Etcd, slot: &Slot) -> Option<Box<(Status, MemberList, Term)>> {
+pub(super) async fn role(etcd: &EtcdPorts, slot: &Slot) -> Option<Box<(Status, MemberList, Term)>> {
     let status = etcd.status(slot).await?;
     let (list, term) = etcd.list(slot).await?;
     Some(Box::new((status, list, term)))
 }
 
 /// The leader that the first of these members with one follows, as it is listed.
-pub(super) async fn leader(etcd: &impl Etcd, slots: &[Slot]) -> Option<ListedMember> {
+pub(super) async fn leader(etcd: &EtcdPorts, slots: &[Slot]) -> Option<ListedMember> {
     for slot in slots {
         if let Some(leader) = etcd.status(slot).await.and_then(|status| status.leader)
             && let Some((list, _)) = etcd.list(slot).await
@@ -57,7 +57,7 @@ pub(super) async fn leader(etcd: &impl Etcd, slots: &[Slot]) -> Option<ListedMem
 }
 
 /// The revision of a member that has given a linearizable answer: it has everything that was acknowledged before.
-pub(super) async fn revision(etcd: &impl Etcd, slots: &[Slot]) -> Option<Revision> {
+pub(super) async fn revision(etcd: &EtcdPorts, slots: &[Slot]) -> Option<Revision> {
     for slot in slots {
         if etcd.list(slot).await.is_some()
             && let Some(status) = etcd.status(slot).await
@@ -69,7 +69,7 @@ pub(super) async fn revision(etcd: &impl Etcd, slots: &[Slot]) -> Option<Revisio
 }
 
 /// Both hashes of a comparison.
-pub(super) async fn hashes(etcd: &impl Etcd, comparison: &Comparison) -> Option<Hashes> {
+pub(super) async fn hashes(etcd: &EtcdPorts, comparison: &Comparison) -> Option<Hashes> {
     let Comparison { way, slot, instead, target, revision, limit_ms } = comparison;
     let (revision, limit) = (*revision, Duration::from_millis(*limit_ms));
     match way {

@@ -29,7 +29,7 @@ use crate::etcd::Listen;
 use crate::federation::Handle;
 use crate::host::Site;
 use crate::http::snapshots;
-use crate::ports::{Fault, Interrupted, Others, Parts, Runtime, Serving, Supervised, Variables, Version};
+use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
 use crate::process::foreign_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
@@ -495,6 +495,10 @@ impl Shared {
 }
 
 impl Runtime for KubernetesRuntime {
+    fn supervisors(&self) -> &Supervisors {
+        &self.shared.supervisors
+    }
+
     async fn place(&self, slots: &[Slot]) -> Result<(), Fault> {
         for slot in slots {
             self.shared.served(slot).await?;
@@ -548,28 +552,6 @@ impl Runtime for KubernetesRuntime {
         shared.supervisors.grant(&grant).await
     }
 
-    async fn segment(
-        &self,
-        slot: &Slot,
-        epoch: Epoch,
-        after: Option<Revision>,
-    ) -> Result<Parts, Interrupted> {
-        self.shared.supervisors.segment(slot, epoch, after).await
-    }
-
-    async fn vouch(&self, slot: &Slot, incarnation: IncarnationId, mark: Mark) -> Result<(), Fault> {
-        self.shared.supervisors.vouch(slot, incarnation, mark).await
-    }
-
-    async fn stop(
-        &self,
-        slot: &Slot,
-        incarnation: IncarnationId,
-        archive: Option<&str>,
-    ) -> Result<(), Fault> {
-        self.shared.supervisors.stop(slot, incarnation, archive).await
-    }
-
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         lock(&self.shared.applied).remove(slot);
@@ -592,26 +574,6 @@ impl Runtime for KubernetesRuntime {
             || Fault::new(format!("there is no Secret {name} in the namespace {}", federation.namespace));
         let data = secret.ok_or_else(missing)?.data.unwrap_or_default();
         Ok(data.into_iter().map(|(name, value)| (name.into(), OsString::from_vec(value.0))).collect())
-    }
-
-    fn reports(&self) -> Vec<MemberReport> {
-        self.shared.supervisors.reports()
-    }
-
-    fn listen(&self, wanted: bool) {
-        self.shared.supervisors.listen(wanted);
-    }
-
-    fn sample(&self, slot: &Slot) -> Option<(Arc<Sample>, u64)> {
-        self.shared.supervisors.sample(slot)
-    }
-
-    fn version(&self) -> Version {
-        self.shared.supervisors.version()
-    }
-
-    async fn changed(&self, seen: Version) {
-        self.shared.supervisors.changed(seen).await;
     }
 
     fn leaving(&self) -> Vec<Slot> {

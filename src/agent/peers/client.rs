@@ -10,6 +10,7 @@ use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::sync_message::Message;
 use quorate_api::peer::{Contact, Fresh, HelloRequest, Ping, SyncMessage, ViewUpdate};
 use quorate_core::id::{FederationKey, SiteName};
+use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_link::transport::Channel;
 use tokio::sync::mpsc;
@@ -40,7 +41,7 @@ const SETTLED_MS: u64 = 5_000;
 
 /// Keeps a stream to one peer until dropped.
 pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
-    let mut wait = BACK_OFF;
+    let mut wait = Backoff::new(BACK_OFF, BACK_OFF_MAX);
     let mut told = String::new();
     loop {
         let began = mesh.clock.now_ms();
@@ -55,12 +56,9 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
             told = why;
         }
         if mesh.clock.now_ms().saturating_sub(began) > SETTLED_MS {
-            wait = BACK_OFF;
+            wait.reset();
             told.clear();
         }
-        // Jitter, so that the peers of a site that is reachable again do not all connect at the same time.
-        let spread = u64::from(rand::random::<u8>());
-        let pause = wait.mul_f64(0.75) + wait * u32::try_from(spread).unwrap_or(0) / 512;
         let called = async {
             match mesh.called.get(&peer) {
                 Some(called) => called.notified().await,
@@ -68,8 +66,8 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
             }
         };
         tokio::select! {
-            () = tokio::time::sleep(pause) => wait = (wait * 2).min(BACK_OFF_MAX),
-            () = called => wait = BACK_OFF,
+            () = tokio::time::sleep(wait.pause()) => {}
+            () = called => wait.reset(),
         }
     }
 }

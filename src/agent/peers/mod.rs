@@ -39,9 +39,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 
-use crate::federation::{Handle, Message, Question, Reply};
+use crate::federation::{Handle, Input, Question, Reply};
 use crate::metrics::Metrics;
-use crate::ports::{Parting, Peers, Publication, Sender};
+use crate::ports::{Parting, Publication, Sender};
 pub use copies::Offer;
 pub(crate) use reach::leads_out;
 pub use server::router;
@@ -224,10 +224,10 @@ impl Mesh {
     pub async fn enter(&self, key: &FederationKey, handle: Handle) {
         lock(&self.federations).insert(key.clone(), handle.clone());
         let now = self.clock.now_ms();
-        let told: Vec<Message> = {
+        let told: Vec<Input> = {
             let told = lock(&self.told);
             let here = told.iter().filter(|((_, k), _)| k == key);
-            here.map(|((site, _), told)| Message::View {
+            here.map(|((site, _), told)| Input::View {
                 site: site.clone(),
                 observation: Arc::clone(&told.observation),
                 age_ms: now.saturating_sub(told.true_at),
@@ -235,8 +235,8 @@ impl Mesh {
             })
             .collect()
         };
-        for message in told {
-            handle.tell(message).await;
+        for input in told {
+            handle.tell(input).await;
         }
     }
 
@@ -400,8 +400,9 @@ impl FederationPeers {
     }
 }
 
-impl Peers for FederationPeers {
-    async fn ask(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, Reason> {
+impl FederationPeers {
+    /// Asks the agent of a site; the reply is of the kind of the question.
+    pub async fn ask(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, Reason> {
         let to = (site, from);
         let reply = match question {
             Question::Record => {
@@ -443,11 +444,13 @@ impl Peers for FederationPeers {
         reply.map_err(|error| self.lost(site, &error))
     }
 
-    fn mesh(&self) -> Vec<SiteName> {
+    /// All other agents of the mesh, including those that do not participate in this federation.
+    pub fn mesh(&self) -> Vec<SiteName> {
         self.mesh.peers().cloned().collect()
     }
 
-    fn publish(&self, publication: Publication) {
+    /// Publishes the local observation to the agents of some sites. Does not block.
+    pub fn publish(&self, publication: Publication) {
         let Publication { federation, from, observation, true_at, sites, version, partings } = publication;
         let mut said = lock(&self.mesh.said);
         let old = said.get_mut(&federation);
@@ -480,7 +483,8 @@ impl Peers for FederationPeers {
         self.mesh.wake.send_modify(|count| *count += 1 + u64::from(sites_changed));
     }
 
-    fn round_trip(&self, site: &SiteName) -> Option<Distance> {
+    /// The round-trip time to the agent of a site over the last minute; none without enough recent samples.
+    pub fn round_trip(&self, site: &SiteName) -> Option<Distance> {
         self.mesh.round_trip(site)
     }
 }

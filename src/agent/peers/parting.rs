@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::envelope::{self, Refusal};
 use super::{Mesh, lock};
-use crate::federation::Message;
+use crate::federation::Input;
 use crate::ports::Sender;
 
 /// Interval for sending all notices again, in case one was not processed.
@@ -81,7 +81,7 @@ pub(super) async fn hear(
     };
     // Without a task the federation has nothing here that could be removed.
     if let Some(handle) = mesh.handle(&key) {
-        handle.tell(Message::Retired { site: peer.clone(), told: Box::new(told) }).await;
+        handle.tell(Input::Retired { site: peer.clone(), told: Box::new(told) }).await;
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ use super::envelope::{self, Refusal};
 use super::{Mesh, Offer, TOLD_MAX, Told, copies, lock, parting};
 use crate::backup::keeper::Keeper;
 use crate::backup::vault::Vault;
-use crate::federation::{Handle, Message, Question, Reply};
+use crate::federation::{Handle, Input, Question, Reply};
 use crate::ports::Sender;
 
 /// Larger messages are refused before they are read (docs/design/networking.md).
@@ -349,7 +349,7 @@ async fn viewed(
         if let Some(known) = told.get_mut(&place).filter(same) {
             // Peers repeat everything from time to time: then only the age is new.
             known.true_at = true_at;
-            Message::Fresh { site: site.clone(), arrival: known.arrival, age_ms }
+            Input::Fresh { site: site.clone(), arrival: known.arrival, age_ms }
         } else {
             if !told.contains_key(&place) && told.keys().filter(|(s, _)| s == site).count() >= TOLD_MAX {
                 return Err(Refusal {
@@ -361,7 +361,7 @@ async fn viewed(
             let arrival = mesh.arrivals.fetch_add(1, Ordering::Relaxed);
             let version = view.version;
             told.insert(place, Told { observation: Arc::clone(&observation), version, true_at, arrival });
-            Message::View { site: site.clone(), observation, age_ms, arrival }
+            Input::View { site: site.clone(), observation, age_ms, arrival }
         }
     };
     // After storing it: a task that is registered in between reads the stored view.
@@ -406,7 +406,7 @@ async fn pinged(mesh: &Mesh, site: &SiteName, ping: Ping) {
         };
         if let (Some(arrival), Some(handle)) = (current, mesh.handle(&key)) {
             let age_ms = fresh.sample_age_ms;
-            handle.tell(Message::Fresh { site: site.clone(), arrival, age_ms }).await;
+            handle.tell(Input::Fresh { site: site.clone(), arrival, age_ms }).await;
         }
     }
 }

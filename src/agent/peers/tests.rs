@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use super::{Mesh, Setup, router};
 use crate::metrics::Metrics;
-use crate::ports::{Peers as _, Publication, Sender};
+use crate::ports::{Publication, Sender};
 
 const DOMAIN: &str = "quorate.test";
 

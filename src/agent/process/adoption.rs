@@ -12,12 +12,21 @@ use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::durable;
 use quorate_link::pki::{self, ForeignPeers, Leaf, Pair};
 
-use crate::ports::{Adoption, Fault, Wanted};
+use crate::ports::Fault;
 use crate::supervisors::files::Certificates;
 
 /// The operator's folder for one federation.
 pub fn credentials(state: &Path, federation: &FederationKey) -> PathBuf {
     state.join("adopt").join(format!("{}.{}", federation.namespace, federation.name))
+}
+
+/// A certificate that the peer CA of an external etcd has to sign.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    /// The request.
+    pub request: CertificateRequest,
+    /// No usable certificate exists meanwhile.
+    pub missing: bool,
 }
 
 /// See the module; cheap to clone.
@@ -119,17 +128,20 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Fault::from_error(&error))?
 }
 
-impl Adoption for ProcessAdoption {
-    fn trust(&self, roots: Option<&str>) -> Result<bool, Fault> {
+impl ProcessAdoption {
+    /// Sets the roots (PEM) that are trusted for peers in addition, or none; returns whether that is a change.
+    pub fn trust(&self, roots: Option<&str>) -> Result<bool, Fault> {
         self.peers.trust(roots).map_err(|error| fault(&error))
     }
 
-    async fn requests(&self, uid: Uid, slots: &[(Slot, PeerUrl)]) -> Result<Vec<Wanted>, Fault> {
+    /// The certificates that the local slots and the agent need. Keys are generated here and never leave this site.
+    pub async fn requests(&self, uid: Uid, slots: &[(Slot, PeerUrl)]) -> Result<Vec<Wanted>, Fault> {
         let (this, slots) = (self.clone(), slots.to_vec());
         blocking(move || this.wanted(uid, &slots)).await
     }
 
-    async fn certify(
+    /// Signs a site's request if the CA key is here; else returns the certificate that the operator has signed, if any.
+    pub async fn certify(
         &self,
         site: &SiteName,
         uid: Uid,
@@ -139,7 +151,8 @@ impl Adoption for ProcessAdoption {
         blocking(move || this.certified(&site, uid, &request)).await
     }
 
-    async fn install(&self, uid: Uid, kind: &CertificateKind, chain: &str) -> Result<(), Fault> {
+    /// Installs the certificate chain for a local request.
+    pub async fn install(&self, uid: Uid, kind: &CertificateKind, chain: &str) -> Result<(), Fault> {
         let (this, kind, chain) = (self.clone(), kind.clone(), chain.to_owned());
         blocking(move || {
             this.peers

@@ -24,12 +24,12 @@ use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
 use crate::metrics::Metrics;
-use crate::ports::{Fault, Interrupted, Others, Parts, Runtime, Serving, Supervised, Variables, Version};
+use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{self, Lasting};
 pub use addresses::{Address, Addresses};
-pub use adoption::{ProcessAdoption, credentials};
+pub use adoption::{ProcessAdoption, Wanted, credentials};
 pub use host::ProcessHost;
 
 /// etcd gets ten seconds to hand leadership over, its supervisor a few more.
@@ -175,6 +175,10 @@ pub fn foreign_peers(pki: &SitePki, federation: &Path) -> ForeignPeers {
 }
 
 impl Runtime for ProcessRuntime {
+    fn supervisors(&self) -> &Supervisors {
+        &self.shared.supervisors
+    }
+
     async fn place(&self, slots: &[Slot]) -> Result<(), Fault> {
         let slots = slots.to_vec();
         self.shared.on_disk(move |shared| shared.addresses.place(&shared.federation, &slots)).await
@@ -242,19 +246,6 @@ impl Runtime for ProcessRuntime {
         self.shared.supervisors.grant(grant).await
     }
 
-    async fn vouch(&self, slot: &Slot, incarnation: IncarnationId, mark: Mark) -> Result<(), Fault> {
-        self.shared.supervisors.vouch(slot, incarnation, mark).await
-    }
-
-    async fn stop(
-        &self,
-        slot: &Slot,
-        incarnation: IncarnationId,
-        archive: Option<&str>,
-    ) -> Result<(), Fault> {
-        self.shared.supervisors.stop(slot, incarnation, archive).await
-    }
-
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         let process = self.shared.processes().remove(slot);
@@ -270,35 +261,6 @@ impl Runtime for ProcessRuntime {
             async move { child::stop(&volume, process, STOP_PATIENCE).await }
         });
         futures::future::join_all(stops).await;
-    }
-
-    async fn segment(
-        &self,
-        slot: &Slot,
-        epoch: Epoch,
-        after: Option<Revision>,
-    ) -> Result<Parts, Interrupted> {
-        self.shared.supervisors.segment(slot, epoch, after).await
-    }
-
-    fn reports(&self) -> Vec<MemberReport> {
-        self.shared.supervisors.reports()
-    }
-
-    fn listen(&self, wanted: bool) {
-        self.shared.supervisors.listen(wanted);
-    }
-
-    fn sample(&self, slot: &Slot) -> Option<(Arc<Sample>, u64)> {
-        self.shared.supervisors.sample(slot)
-    }
-
-    fn version(&self) -> Version {
-        self.shared.supervisors.version()
-    }
-
-    async fn changed(&self, seen: Version) {
-        self.shared.supervisors.changed(seen).await;
     }
 
     /// Only the agent itself stops a process.

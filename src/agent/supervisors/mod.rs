@@ -18,6 +18,7 @@ use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, 
 use quorate_core::federation::observed::Sample;
 use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
+use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::identity::Identity;
@@ -28,13 +29,22 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::ports::{Fault, Interrupted, Parts, Supervised, Version};
+use crate::ports::{Fault, Interrupted, Parts, Supervised};
 
 /// Delay before the next connection: a supervisor that was just started does not listen yet.
 const DIAL: Duration = Duration::from_millis(50);
 const DIAL_MAX: Duration = Duration::from_secs(1);
 /// Bytes per message.
 const PART: u64 = 256 << 10;
+
+/// Counts the news from local supervisors.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Version {
+    /// Changes of [`Supervisors::reports`].
+    pub reports: u64,
+    /// New results of [`Supervisors::sample`].
+    pub samples: u64,
+}
 
 /// One supervised slot.
 struct State {
@@ -135,7 +145,7 @@ impl Supervisors {
         states.into_keys().collect()
     }
 
-    /// See [`crate::ports::Runtime::listen`].
+    /// Whether supervisors send samples of their etcds. The agent does not need them while it polls the etcds itself.
     pub fn listen(&self, wanted: bool) {
         self.listens.send_if_modified(|listens| std::mem::replace(listens, wanted) != wanted);
     }
@@ -189,7 +199,7 @@ impl Supervisors {
 
     /// Receives the reports of a slot; ends only if no connection can be created for `address`.
     pub async fn follow(&self, wanted: &Supervised, address: impl Fn() -> Result<String, Fault>) {
-        let mut wait = DIAL;
+        let mut wait = Backoff::new(DIAL, DIAL_MAX);
         loop {
             let Ok(channel) = address().and_then(|address| self.connect(wanted, &address)) else { return };
             // Calls use the same connection: one for each slot, to its current address.
@@ -197,13 +207,12 @@ impl Supervisors {
                 state.channel = channel.clone();
             }
             match self.stream(wanted, channel).await {
-                Ok(()) => wait = DIAL,
+                Ok(()) => wait.reset(),
                 Err(status) => {
-                    tracing::debug!(slot = %wanted.slot, %status, "the supervisor does not answer");
-                    wait = (wait * 2).min(DIAL_MAX);
+                    tracing::debug!(slot = %wanted.slot, %status, "the supervisor does not answer")
                 }
             }
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(wait.pause()).await;
         }
     }
 
@@ -265,21 +274,21 @@ impl Supervisors {
         Ok(MemberClient::new(state.channel.clone()))
     }
 
-    /// See [`crate::ports::Runtime::grant`].
+    /// Sends a grant. A running etcd is restarted if the grant has other settings.
     pub async fn grant(&self, grant: &Grant) -> Result<(), Fault> {
         let body = serde_json::to_vec(grant).map_err(|error| Fault::from_error(&error))?;
         let request = GrantRequest { format: format::GRANT.to_owned(), body };
         self.client(&grant.slot)?.grant(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// See [`crate::ports::Runtime::vouch`].
+    /// Answers a supervisor that asks how far the agents have seen an incarnation (rule I5).
     pub async fn vouch(&self, slot: &Slot, incarnation: IncarnationId, mark: Mark) -> Result<(), Fault> {
         let (term, index) = (mark.term.0, mark.index.0);
         let request = VouchRequest { incarnation: incarnation.to_string(), term, index };
         self.client(slot)?.vouch(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// See [`crate::ports::Runtime::stop`].
+    /// Stops an incarnation; with a reason its directory is archived.
     pub async fn stop(
         &self,
         slot: &Slot,
@@ -291,7 +300,7 @@ impl Supervisors {
         self.client(slot)?.stop(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// See [`crate::ports::Runtime::segment`].
+    /// A backup file of a slot's local member: full, or incremental after a revision; empty without changes.
     pub async fn segment(
         &self,
         slot: &Slot,
@@ -352,24 +361,24 @@ impl Supervisors {
         answered.await.map_err(|status| refused(&status))
     }
 
-    /// See [`crate::ports::Runtime::reports`].
+    /// The last reports of the supervisors. If a supervisor does not answer, the process of its slot is unknown.
     pub fn reports(&self) -> Vec<MemberReport> {
         self.lock().values().map(|state| state.report.clone()).map(settled).collect()
     }
 
-    /// See [`crate::ports::Runtime::sample`].
+    /// The last sample that the supervisor of a slot sent, and its age in milliseconds.
     pub fn sample(&self, slot: &Slot) -> Option<(Arc<Sample>, u64)> {
         let slots = self.lock();
         let (sample, age_ms, known) = slots.get(slot)?.sample.as_ref()?;
         Some((Arc::clone(sample), known.now_ms().saturating_add(*age_ms)))
     }
 
-    /// See [`crate::ports::Runtime::version`].
+    /// Counts the changes of reports and samples.
     pub fn version(&self) -> Version {
         *self.version.borrow()
     }
 
-    /// See [`crate::ports::Runtime::changed`].
+    /// Waits until [`Self::version`] differs from `seen`. Cancel-safe.
     pub async fn changed(&self, seen: Version) {
         let mut version = self.version.subscribe();
         // Never fails: `self` holds the sender.

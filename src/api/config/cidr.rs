@@ -4,44 +4,28 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Serialize, Serializer};
 
 /// A block of addresses such as `10.0.0.0/8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Cidr {
-    network: IpAddr,
-    bits: u8,
-}
+pub struct Cidr(IpNet);
 
 /// Why a text is not a block of addresses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a block of addresses such as 10.0.0.0/8 or fd00::/8, without bits after the prefix")]
 pub struct CidrError(String);
 
-/// An address as a number in the upper bits of 128, and its width in bits.
-fn bits_of(address: IpAddr) -> (u128, u8) {
-    match address {
-        IpAddr::V4(v4) => (u128::from(v4.to_bits()) << 96, 32),
-        IpAddr::V6(v6) => (v6.to_bits(), 128),
-    }
-}
-
-fn mask(bits: u8) -> u128 {
-    u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0)
-}
-
 impl Cidr {
     /// The addresses of a host itself.
     pub const LOOPBACK: [Self; 2] = [
-        Self { network: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), bits: 8 },
-        Self { network: IpAddr::V6(Ipv6Addr::LOCALHOST), bits: 128 },
+        Self(IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8)),
+        Self(IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128)),
     ];
 
     /// Whether the address is in the block. An IPv4 address inside IPv6 counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let (address, width) = bits_of(address.to_canonical());
-        let (network, own) = bits_of(self.network);
-        width == own && address & mask(self.bits) == network
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -49,20 +33,15 @@ impl FromStr for Cidr {
     type Err = CidrError;
 
     fn from_str(text: &str) -> Result<Self, CidrError> {
-        let parse = || {
-            let (network, bits) = text.split_once('/')?;
-            let (network, bits): (IpAddr, u8) = (network.parse().ok()?, bits.parse().ok()?);
-            let (number, width) = bits_of(network);
-            // Bits after the prefix are usually a typing error.
-            (bits <= width && number & mask(bits) == number).then_some(Self { network, bits })
-        };
-        parse().ok_or_else(|| CidrError(text.to_owned()))
+        // Bits after the prefix are usually a typing error.
+        let block = text.parse::<IpNet>().ok().filter(|block| *block == block.trunc());
+        block.map(Self).ok_or_else(|| CidrError(text.to_owned()))
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.bits)
+        self.0.fmt(f)
     }
 }
 

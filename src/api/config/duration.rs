@@ -6,12 +6,11 @@ use serde::Serializer;
 
 const UNITS: [(&str, u64); 3] = [("h", 3_600), ("m", 60), ("s", 1)];
 
-/// Reads a whole number with a unit.
+/// Reads whole seconds.
 pub(super) fn read(text: &str) -> Option<Duration> {
-    let (number, seconds) =
-        UNITS.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, *seconds)))?;
-    let number: u64 = number.parse().ok().filter(|_| number.bytes().all(|b| b.is_ascii_digit()))?;
-    Some(Duration::from_secs(number.checked_mul(seconds)?))
+    let duration =
+        text.parse::<jiff::SignedDuration>().ok().filter(|duration| duration.subsec_nanos() == 0)?;
+    duration.try_into().ok()
 }
 
 /// Writes it in the largest unit that leaves a whole number.
@@ -32,10 +31,8 @@ mod tests {
             let written = write(&read(text).unwrap(), serde_json::value::Serializer).unwrap();
             assert_eq!(written, text);
         }
-        assert_eq!(read("600s"), read("10m"));
-        for bad in
-            ["", "10", "m", "-1s", "+1s", "1.5h", "10 m", "99999999999999999999s", "99999999999999999h"]
-        {
+        assert_eq!(read("5400s"), read("1h30m"));
+        for bad in ["", "10", "m", "-1s", "1.5s", "99999999999999999999s", "99999999999999999h"] {
             assert_eq!(read(bad), None, "{bad}");
         }
     }

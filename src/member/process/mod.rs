@@ -2,7 +2,6 @@
 //!
 //! [`crate::guard`] decides whether it may start; exit codes have no influence on that.
 
-pub mod backoff;
 pub mod child;
 pub mod command;
 pub mod helper;

@@ -18,6 +18,7 @@ use quorate_core::federation::member::{
 use quorate_core::id::{ClusterId, IncarnationId, MemberId};
 use quorate_core::joiner::{self, Joiner};
 use quorate_core::reason::{Code, Reason};
+use quorate_link::backoff::Backoff;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
@@ -36,7 +37,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::guard::{self, How, Verdict};
 use crate::mark::Watermark;
 use crate::options::{HandOver, Options};
-use crate::process::backoff::Backoff;
 use crate::process::child::Child;
 use crate::process::command;
 use crate::process::logs::Logs;
@@ -57,6 +57,12 @@ const WELL_MS: u64 = 5_000;
 const NAMELESS_MS: u64 = 60_000;
 /// How long to wait for the answer of the agents (rule I5): etcd must also start without any agent.
 const ASK_MS: u64 = 2_000;
+/// Before a restart of etcd. The longest pause limits the load on a broken machine, and permits a quick start after a
+/// repair.
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// A process that ran for this long counts as a successful start.
+const GOOD_MS: u64 = 30_000;
 /// Capacity of the queues of requests and observations.
 const QUEUE: usize = 64;
 
@@ -233,7 +239,7 @@ impl Supervisor {
             drain,
             queue,
             seen: mpsc::channel(QUEUE),
-            backoff: Backoff::default(),
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             phase: Phase::Waiting { until_ms: 0 },
             process: Process::Unknown,
             incarnation: None,
@@ -476,6 +482,14 @@ impl Supervisor {
             .ok()
     }
 
+    /// The pause before the next start, after a process that ran for so long.
+    fn pause_ms(&mut self, lived_ms: u64) -> u64 {
+        if lived_ms >= GOOD_MS {
+            self.backoff.reset();
+        }
+        u64::try_from(self.backoff.pause().as_millis()).unwrap_or(u64::MAX)
+    }
+
     /// Schedules another attempt after a failure that may be temporary.
     fn retry(&mut self, trouble: Reason) {
         let trouble = trouble.site(&self.options.slot.site);
@@ -483,7 +497,7 @@ impl Supervisor {
             let (reason, remedy) = (trouble.code.name(), trouble.code.remedy());
             tracing::error!(reason, remedy, "etcd was not started: {trouble}");
         }
-        let until_ms = self.clock.now_ms() + self.backoff.after(0);
+        let until_ms = self.clock.now_ms() + self.pause_ms(0);
         self.last_words = Some(trouble.to_string());
         self.hindered = Some(trouble);
         self.process = Process::Exited;
@@ -497,7 +511,7 @@ impl Supervisor {
             return;
         };
         let now_ms = self.clock.now_ms();
-        let wait = self.backoff.after(now_ms.saturating_sub(running.since_ms));
+        let wait = self.pause_ms(now_ms.saturating_sub(running.since_ms));
         self.logs.poll();
         self.last_words = self.logs.last_words();
         let told = self.logs.of_this_process().join("\n");
