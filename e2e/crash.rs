@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use quorate_cli::demo::mesh::Site;
-use quorate_cli::demo::process::Kind;
+use quorate_demo::mesh::Site;
+use quorate_demo::process::Kind;
 use quorate_link::clock::Clock;
 
 use crate::field::{Field, UP};

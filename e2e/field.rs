@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use quorate_cli::demo::mesh::{Mesh, NAMESPACE, Place, Plan, Site, manifest};
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::verify::{Proof, verify};
-use quorate_cli::demo::watch::{Statuses, Watch, member_ids, settled};
-use quorate_cli::demo::writer::Writer;
+use quorate_demo::mesh::{Mesh, NAMESPACE, Place, Plan, Site, manifest};
+use quorate_demo::process::Kind;
+use quorate_demo::verify::{Proof, verify};
+use quorate_demo::watch::{Statuses, Watch, member_ids, settled};
+use quorate_demo::writer::Writer;
 use quorate_link::backup::journal::Journal;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
@@ -93,7 +93,7 @@ pub async fn binary() -> Result<PathBuf> {
     }
     let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     build
-        .args(["build", "--quiet", "-p", "quorate", "--bin", "quorate"])
+        .args(["build", "--quiet", "-p", "quorate", "-p", "quorate-demo", "--bins"])
         .current_dir(env!("CARGO_MANIFEST_DIR"));
     if !build.status().await?.success() {
         bail!("building quorate failed");
@@ -177,7 +177,7 @@ impl Field {
             };
             let others = (1..).zip(&self.mesh.sites).map(|(number, other)| (other, seen(number, other)));
             site.name_members(others.clone())?;
-            let port = quorate_cli::demo::mesh::MESH_PORT;
+            let port = quorate_demo::mesh::MESH_PORT;
             let peers: Vec<(String, String)> = others
                 .filter(|(other, _)| other.name != site.name)
                 .map(|(other, address)| (other.name.clone(), format!("{address}:{port}")))

@@ -6,9 +6,9 @@ use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_cli::demo::mesh::{NAMESPACE, Site};
-use quorate_cli::demo::process::log_file;
-use quorate_cli::demo::writer::Writer;
+use quorate_demo::mesh::{NAMESPACE, Site};
+use quorate_demo::process::log_file;
+use quorate_demo::writer::Writer;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::{Leaf, Pair, Root, SitePki};

@@ -12,7 +12,7 @@ use quorate_api::peer::sync_message::Message;
 use quorate_api::peer::{
     Document, Envelope, HelloReply, HelloRequest, Ping, ReachRequest, SyncMessage, ViewUpdate,
 };
-use quorate_cli::demo::mesh::{NAMESPACE, Site, TRUST_DOMAIN};
+use quorate_demo::mesh::{NAMESPACE, Site, TRUST_DOMAIN};
 use quorate_link::identity::Identity;
 use quorate_link::pki::Pair;
 use quorate_link::tls::store::{Source, Trust};

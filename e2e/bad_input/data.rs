@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::process::Kind;
 use quorate_e2e::field::FEDERATION;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome};
 

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::NAMESPACE;
-use quorate_cli::demo::process::{Kind, kill};
+use quorate_demo::mesh::NAMESPACE;
+use quorate_demo::process::{Kind, kill};
 use quorate_e2e::field::{FEDERATION, etcd};
 use quorate_e2e::net;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome};

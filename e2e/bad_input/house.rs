@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::{NAMESPACE, Site};
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::socket;
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::writer::Writer;
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::mesh::{NAMESPACE, Site};
+use quorate_demo::process::Kind;
+use quorate_demo::socket;
+use quorate_demo::verify::verify;
+use quorate_demo::writer::Writer;
 use quorate_e2e::field::{FEDERATION, Field, PACE, record_file};
 use quorate_e2e::stranger::Impostor;
 use quorate_e2e::suite::{Minor, Outcome, on_sites};

@@ -1,8 +1,8 @@
 //! Manifests with mistakes, and files that are no manifests.
 
 use anyhow::{Result, ensure};
-use quorate_cli::demo::mesh::NAMESPACE;
-use quorate_cli::demo::socket;
+use quorate_demo::mesh::NAMESPACE;
+use quorate_demo::socket;
 use quorate_e2e::field::FEDERATION;
 use quorate_e2e::suite::{Case, Minor, Outcome};
 

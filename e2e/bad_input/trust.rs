@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::{CLIENT_PORT, TRUST_DOMAIN};
+use quorate_demo::mesh::{CLIENT_PORT, TRUST_DOMAIN};
 use quorate_e2e::stranger::handshake;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome};
 use quorate_link::clock::Clock;

@@ -184,7 +184,7 @@ fn flood(minor: Minor) -> Result<Outcome> {
 
 /// Resident memory of the agent, KiB.
 fn memory(house: &crate::house::House) -> Result<u64> {
-    use quorate_cli::demo::process::Kind;
+    use quorate_demo::process::Kind;
     let agents = house.field.mesh.run.of("east", Kind::Agent);
     let agent = agents.first().context("no agent")?;
     let text = std::fs::read_to_string(format!("/proc/{}/status", agent.pid))?;

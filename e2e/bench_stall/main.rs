@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser as _;
-use quorate_cli::demo::bare::{Bare, Timers};
-use quorate_cli::demo::mesh::{CLIENT_PORT, NAMESPACE};
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::socket;
 use quorate_core::report::FederationReport;
+use quorate_demo::bare::{Bare, Timers};
+use quorate_demo::mesh::{CLIENT_PORT, NAMESPACE};
+use quorate_demo::process::Kind;
+use quorate_demo::socket;
 use quorate_e2e::field::{FEDERATION, Field, UP, etcd};
 use quorate_e2e::suite::Minor;
 use quorate_link::backup::place::created;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_cli::demo::mesh::{Site, wipe};
-use quorate_cli::demo::process::{Kind, Process};
+use quorate_demo::mesh::{Site, wipe};
+use quorate_demo::process::{Kind, Process};
 use quorate_e2e::field::Field;
 use quorate_e2e::net::Traffic;
 use quorate_link::clock::Clock;

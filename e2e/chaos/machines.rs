@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
-use quorate_cli::demo::mesh::Site;
-use quorate_cli::demo::process::log_file;
+use quorate_demo::mesh::Site;
+use quorate_demo::process::log_file;
 use quorate_e2e::field::{Field, binary};
 use quorate_e2e::skew::Skew;
 

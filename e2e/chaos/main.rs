@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser as _;
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::watch::{member_ids, settled};
+use quorate_demo::verify::verify;
+use quorate_demo::watch::{member_ids, settled};
 use quorate_e2e::field::{Field, UP};
 use quorate_e2e::net::{self, Net};
 use quorate_e2e::suite::Minor;

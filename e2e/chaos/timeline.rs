@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_cli::demo::watch::Watch;
-use quorate_cli::demo::writer::Writer;
+use quorate_demo::watch::Watch;
+use quorate_demo::writer::Writer;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use serde::Serialize;

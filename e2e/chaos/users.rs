@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::CLIENT_PORT;
+use quorate_demo::mesh::CLIENT_PORT;
 use quorate_e2e::field::Field;
 use quorate_link::pki::Root;
 use serde::{Deserialize, Serialize};

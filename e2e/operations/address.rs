@@ -1,7 +1,7 @@
 //! A voter's peer URL changes: etcd serves both URLs until every voter reaches the new one and the member list has it.
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::process::Kind;
 use quorate_e2e::field::FEDERATION;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 

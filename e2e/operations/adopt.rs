@@ -6,8 +6,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::{CLIENT_PORT, NAMESPACE, Site};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::mesh::{CLIENT_PORT, NAMESPACE, Site};
+use quorate_demo::process::Kind;
 use quorate_e2e::field::{FEDERATION, Field, UP, binary};
 use quorate_e2e::foreign::{self, Foreign, file, report};
 use quorate_e2e::net::{self, Net};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::wipe;
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::{Statuses, member_ids, settled};
-use quorate_cli::demo::writer::{Gap, Writer};
 use quorate_core::condition::{MemberStatus, Status};
+use quorate_demo::mesh::wipe;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::{Statuses, member_ids, settled};
+use quorate_demo::writer::{Gap, Writer};
 use quorate_e2e::field::{FEDERATION, Field, PACE, Told, UP};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome};
 use quorate_link::clock::Clock;

@@ -1,8 +1,8 @@
 //! The manifest is deleted at every site, and created again.
 
 use anyhow::{Result, ensure};
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::Statuses;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::Statuses;
 use quorate_e2e::field::FEDERATION;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 

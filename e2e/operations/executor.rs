@@ -4,7 +4,7 @@
 //! The next run has only the durable state: the record of each agent, and the member list of etcd.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::process::Kind;
 use quorate_e2e::field::UP;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
@@ -119,7 +119,7 @@ impl Course {
     /// Waits until an agent has died at this moment; returns its site. The other agents will not die there.
     async fn dead_agent(&self, moment: &str) -> Result<String> {
         let clock = Clock::start();
-        let reached = |site: &&quorate_cli::demo::mesh::Site| !site.state().join("crash-point").exists();
+        let reached = |site: &&quorate_demo::mesh::Site| !site.state().join("crash-point").exists();
         let site = loop {
             if let Some(site) = self.field.mesh.sites.iter().find(reached) {
                 break site;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_cli::demo::watch::Statuses;
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::watch::Statuses;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 
 use crate::course::{Course, PATIENCE, case};

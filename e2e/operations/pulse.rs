@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_cli::demo::process::{Kind, Process};
+use quorate_demo::process::{Kind, Process};
 use quorate_e2e::field::Field;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;

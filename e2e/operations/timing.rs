@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::Kind;
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::process::Kind;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 
 use crate::course::{Course, case};

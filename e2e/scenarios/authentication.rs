@@ -72,7 +72,7 @@ fn rescue(minor: Minor) -> Result<Outcome> {
         stage.until("north to serve alone", |now| now.get("north").is_some_and(alone)).await?;
         let client = stage.client("north").await?;
         ensure!(client.auth_enabled().await?, "its users are gone");
-        let found = quorate_cli::demo::verify::verify(&[client], written).await?;
+        let found = quorate_demo::verify::verify(&[client], written).await?;
         ensure!(found.lost == 0, "{} of {written} writes are lost", found.lost);
         Ok(Outcome { acknowledged: written, cluster_ids: 2, voters: 1, ..Outcome::default() })
     })

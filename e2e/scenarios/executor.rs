@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_api::document::format;
-use quorate_cli::demo::process::Kind;
 use quorate_core::intent::HeldIntent;
 use quorate_core::intent::record::Record;
+use quorate_demo::process::Kind;
 use quorate_e2e::field::{FEDERATION, record_file};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::process::Kind;
 use quorate_e2e::net::Traffic;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
@@ -154,7 +154,7 @@ fn s05(minor: Minor) -> Result<Outcome> {
         // The order matters: the old directory is archived before the successor is listed.
         stage
             .until("a new member at the site", |now| {
-                let ids = quorate_cli::demo::watch::member_ids(now, &site);
+                let ids = quorate_demo::watch::member_ids(now, &site);
                 !ids.is_empty() && !ids.contains(&old)
             })
             .await?;
@@ -283,7 +283,7 @@ fn s07(minor: Minor) -> Result<Outcome> {
             ensure!(status.members.len() == 3, "{:?}", status.members);
         }
         stage.witness.untouched_since(&before).await?;
-        quorate_cli::demo::process::kill(stranger.pid);
+        quorate_demo::process::kill(stranger.pid);
         stage.settled(&THREE).await?;
         ensure!(stage.member(&site)? == id, "the member was replaced");
         stage.end_among(&THREE, 0).await

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::{Kind, Process};
+use quorate_demo::process::{Kind, Process};
 use quorate_e2e::field::UP;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::process::log_file;
+use quorate_demo::process::log_file;
 use quorate_e2e::field::UP;
 use quorate_e2e::skew::Skew;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::NAMESPACE;
-use quorate_cli::demo::process::{Kind, Process};
-use quorate_cli::demo::socket;
-use quorate_cli::demo::watch::member_ids;
+use quorate_demo::mesh::NAMESPACE;
+use quorate_demo::process::{Kind, Process};
+use quorate_demo::socket;
+use quorate_demo::watch::member_ids;
 use quorate_e2e::field::FEDERATION;
 use quorate_e2e::net::Traffic;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::TRUST_DOMAIN;
-use quorate_cli::demo::process::{Kind, Run, log_file};
+use quorate_demo::mesh::TRUST_DOMAIN;
+use quorate_demo::process::{Kind, Run, log_file};
 use quorate_e2e::net::{Net, within};
 use quorate_e2e::suite::Minor;
 use quorate_link::clock::Clock;

@@ -1,9 +1,9 @@
 //! E. Recovery from a lost quorum.
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::watch::Statuses;
 use quorate_core::condition::Status;
+use quorate_demo::verify::verify;
+use quorate_demo::watch::Statuses;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::history::Heard;
 

@@ -1,7 +1,7 @@
 //! User settings for etcd.
 
 use anyhow::{Result, ensure};
-use quorate_cli::demo::process::Kind;
+use quorate_demo::process::Kind;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 
 use crate::stage::{Stage, THREE};

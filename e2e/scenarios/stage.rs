@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_cli::demo::mesh::wipe;
-use quorate_cli::demo::process::{Kind, Process};
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::watch::{Statuses, member_ids, settled};
-use quorate_cli::demo::writer::Writer;
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::mesh::wipe;
+use quorate_demo::process::{Kind, Process};
+use quorate_demo::verify::verify;
+use quorate_demo::watch::{Statuses, member_ids, settled};
+use quorate_demo::writer::Writer;
 use quorate_e2e::field::{FEDERATION, Field, UP, backup_folder, binary};
 use quorate_e2e::suite::Outcome;
 use quorate_link::clock::Clock;

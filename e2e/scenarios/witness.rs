@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::process::{Kind, Process};
 use quorate_core::condition::Status;
 use quorate_core::membership::quorum::Arithmetic;
+use quorate_demo::process::{Kind, Process};
 use quorate_e2e::field::Field;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;

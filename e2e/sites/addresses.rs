@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use quorate_cli::demo::mesh::manifest;
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::{Statuses, Watch, settled};
+use quorate_demo::mesh::manifest;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::{Statuses, Watch, settled};
 use quorate_e2e::field::{FEDERATION, Field, SETTLED, UP};
 
 const SECOND: &str = "second";

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_cli::demo::process::{Kind, log_file};
-use quorate_cli::demo::watch::member_ids;
+use quorate_demo::process::{Kind, log_file};
+use quorate_demo::watch::member_ids;
 use quorate_e2e::field::{FEDERATION, Field};
 
 const GONE: Duration = Duration::from_secs(20);
@@ -55,7 +55,7 @@ async fn a_supervisor_without_any_agent_resumes_at_once() -> Result<()> {
     let begun = field.clock.elapsed();
     loop {
         // Linearizable: it is back in the quorum, with its data.
-        let found = client.get(&quorate_cli::demo::writer::key(0), true).await;
+        let found = client.get(&quorate_demo::writer::key(0), true).await;
         if found.is_ok_and(|found| found.is_some()) {
             break;
         }

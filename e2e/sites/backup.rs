@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::watch::{Statuses, condition, settled};
 use quorate_core::condition::{ConditionStatus, ConditionType};
+use quorate_demo::verify::verify;
+use quorate_demo::watch::{Statuses, condition, settled};
 use quorate_e2e::field::{FEDERATION, Field, UP, backup_folder, binary};
 use quorate_e2e::suite::{Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use quorate_cli::demo::mesh::{MESH_PORT, manifest};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::mesh::{MESH_PORT, manifest};
 use quorate_e2e::field::{FEDERATION, Field};
 use quorate_e2e::relay::Relay;
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::Site;
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::Statuses;
+use quorate_demo::mesh::Site;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::Statuses;
 use quorate_e2e::field::{FEDERATION, Field, record_file};
 use quorate_e2e::suite::{Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
@@ -112,7 +112,7 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data() -> Result<()> {
         ensure!(field.members() == members, "{members:?} became {:?}", field.members());
         ensure!(field.watch.cluster_ids().len() == 1, "{:?}", field.watch.cluster_ids());
         let clients = field.clients().await?;
-        let proof = quorate_cli::demo::verify::verify(&clients, acknowledged).await?;
+        let proof = quorate_demo::verify::verify(&clients, acknowledged).await?;
         ensure!(proof.lost == 0, "{} of {acknowledged} keys are lost", proof.lost);
         let writer = field.writer().await?;
         ensure!(writer.acknowledged() > 0, "no write");

@@ -1,9 +1,9 @@
 //! Specs that differ block membership changes and nothing else.
 
 use anyhow::Result;
-use quorate_cli::demo::mesh::manifest;
-use quorate_cli::demo::watch::Statuses;
 use quorate_core::condition::{ConditionStatus, ConditionType};
+use quorate_demo::mesh::manifest;
+use quorate_demo::watch::Statuses;
 use quorate_e2e::field::{FEDERATION, Field};
 
 #[tokio::test(flavor = "multi_thread")]

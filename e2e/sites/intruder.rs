@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_cli::demo::mesh::{CLIENT_PORT, MESH_PORT, NAMESPACE, Site, TRUST_DOMAIN, manifest};
-use quorate_cli::demo::socket;
+use quorate_demo::mesh::{CLIENT_PORT, MESH_PORT, NAMESPACE, Site, TRUST_DOMAIN, manifest};
+use quorate_demo::socket;
 use quorate_e2e::field::{FEDERATION, Field};
 use quorate_e2e::stranger::handshake;
 use quorate_link::clock::Clock;
@@ -22,7 +22,7 @@ async fn small() -> Result<Field> {
     field.site("east")?.apply(FEDERATION, &spec)?;
     field.start().await?;
     field
-        .until("one settled voter", |now| quorate_cli::demo::watch::settled(now, &["east".to_owned()], 1))
+        .until("one settled voter", |now| quorate_demo::watch::settled(now, &["east".to_owned()], 1))
         .await?;
     Ok(field)
 }
@@ -44,8 +44,7 @@ async fn log_says(site: &Site, words: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manifest_with_an_unknown_field_stops_only_itself() -> Result<()> {
     let field = small().await?;
-    let writer =
-        quorate_cli::demo::writer::Writer::start(vec![field.site("east")?.client().await?], field.clock);
+    let writer = quorate_demo::writer::Writer::start(vec![field.site("east")?.client().await?], field.clock);
     field.writes(&writer).await?;
     let etcds = field.etcds();
     let east = field.site("east")?;
@@ -103,7 +102,7 @@ async fn strangers_garbage_and_old_tls_are_refused() -> Result<()> {
     // After all that the agent still works.
     handshake(&mesh, tls13, &agent_roots(east)?, &known).await.context("a site of the mesh, afterwards")?;
     field
-        .until("one settled voter", |now| quorate_cli::demo::watch::settled(now, &["east".to_owned()], 1))
+        .until("one settled voter", |now| quorate_demo::watch::settled(now, &["east".to_owned()], 1))
         .await?;
     Ok(())
 }

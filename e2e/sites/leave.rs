@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_cli::demo::mesh::Site;
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::{Statuses, member_ids};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_demo::mesh::Site;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::{Statuses, member_ids};
 use quorate_e2e::field::{FEDERATION, Field};
 use quorate_e2e::suite::{Minor, on_sites};
 

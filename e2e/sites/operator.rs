@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_cli::demo::mesh::manifest;
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::{Statuses, member_ids};
 use quorate_core::federation::view::HEARD_MS;
+use quorate_demo::mesh::manifest;
+use quorate_demo::process::Kind;
+use quorate_demo::watch::{Statuses, member_ids};
 use quorate_e2e::field::{FEDERATION, Field, etcd};
 use quorate_e2e::net::{self, Net};
 use quorate_e2e::suite::Minor;
@@ -404,7 +404,7 @@ async fn bundle(field: &Arc<Field>) -> Result<()> {
     }
     let secrets = secrets(&field.site("east")?.state())?;
     assert!(secrets.len() > 14, "{}", secrets.len());
-    let key = String::from_utf8_lossy(quorate_cli::demo::writer::key(0).as_ref()).into_owned();
+    let key = String::from_utf8_lossy(quorate_demo::writer::key(0).as_ref()).into_owned();
     let prefix = key.trim_end_matches(|c: char| c.is_ascii_digit()).to_owned();
     assert!(prefix.len() > 2, "{key}");
     for (path, content) in &files {

@@ -3,11 +3,11 @@
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
-use quorate_cli::demo::Figures;
-use quorate_cli::demo::mesh::{CLIENT_PORT, Site};
-use quorate_cli::demo::process::Kind;
-use quorate_cli::demo::watch::Statuses;
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
+use quorate_demo::Figures;
+use quorate_demo::mesh::{CLIENT_PORT, Site};
+use quorate_demo::process::Kind;
+use quorate_demo::watch::Statuses;
 use quorate_e2e::field::{Field, UP, etcd};
 use quorate_e2e::foreign::{self, Foreign};
 use quorate_e2e::net::{self, Net};

@@ -1,8 +1,8 @@
 //! A member that lost its data is replaced, not restarted.
 
 use anyhow::{Context as _, Result};
-use quorate_cli::demo::mesh::wipe;
-use quorate_cli::demo::watch::{member_ids, settled};
+use quorate_demo::mesh::wipe;
+use quorate_demo::watch::{member_ids, settled};
 use quorate_e2e::field::Field;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_cli::demo::bare::{Bare, Timers};
-use quorate_cli::demo::process::Run;
-use quorate_cli::demo::verify::verify;
-use quorate_cli::demo::writer::{Writer, key};
+use quorate_demo::bare::{Bare, Timers};
+use quorate_demo::process::Run;
+use quorate_demo::verify::verify;
+use quorate_demo::writer::{Writer, key};
 use quorate_e2e::field::etcd;
 use quorate_e2e::suite::Minor;
 use quorate_link::clock::Clock;

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# demo.sh ARGS...: builds quorate and runs `quorate demo ARGS...` with a real etcd, of the minor that --etcd names.
-# QUORATE_BIN names an existing quorate.
+# demo.sh ARGS...: builds quorate and the demo, and runs `quorate demo ARGS...` with a real etcd, of the minor that --etcd names.
+# QUORATE_BIN names an existing quorate, with quorate-demo beside it.
 # Only the demo's own output is on stdout, so that a program can read `make demo ARGS="--once -o json"`.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -18,8 +18,7 @@ etcd=$("$stack/etcd.sh" "$minor")
 cd "$root"
 if [[ -z ${QUORATE_BIN:-} ]]; then
   say "demo: building quorate"
-  # The whole workspace, as the tests build it: a part alone would be built again, with other features.
-  cargo build --workspace --all-features --bins >&2
+  cargo build -p quorate -p quorate-demo --bins >&2
   QUORATE_BIN=$(target_dir)/debug/quorate
 fi
 # Flushes the output of the build to the disk first: it would cause fsyncs of a second and more in the demo.

@@ -37,9 +37,10 @@ architectures() {
   done
 }
 
-debian() { # PROGRAM NAME_OF_THE_ARCHITECTURE
+debian() { # PROGRAM NAME_OF_THE_ARCHITECTURE DEMO
   local tree=$work/debian-$2 file=quorate_${version}_$2.deb
   install -D -m 755 "$1" "$tree/usr/bin/quorate"
+  install -m 755 "$3" "$tree/usr/bin/quorate-demo"
   ln -s quorate "$tree/usr/bin/kubectl-quorate"
   install -D -m 644 packaging/quorate-agent.service "$tree/lib/systemd/system/quorate-agent.service"
   install -D -m 644 LICENSE "$tree/usr/share/doc/quorate/copyright"
@@ -60,7 +61,7 @@ Description: one etcd across machines, Kubernetes clusters and zones
 E
   find "$tree" -exec touch --no-dereference --date "@$SOURCE_DATE_EPOCH" {} +
   dpkg-deb --root-owner-group -Zxz --build "$tree" "$work/dist/$file" >&2
-  add "$file" "Debian package for $2: the program, also as \`kubectl quorate\`, and the unit \`quorate-agent\`"
+  add "$file" "Debian package for $2: the program, also as \`kubectl quorate\`, the demo, and the unit \`quorate-agent\`"
 }
 
 names=()
@@ -70,7 +71,10 @@ while read -r architecture; do
   names+=("$name")
   install -m 755 "$program" "$work/dist/quorate-linux-$name"
   add "quorate-linux-$name" "the program for Linux on $name, static: agent, members and command line"
-  debian "$program" "$name"
+  demo=$("$stack/static.sh" "$architecture" quorate-demo)
+  install -m 755 "$demo" "$work/dist/quorate-demo-linux-$name"
+  add "quorate-demo-linux-$name" "what \`quorate demo\` runs; keep it beside the program"
+  debian "$program" "$name" "$demo"
   QUORATE_ARCHITECTURE=$architecture e2e/kubernetes/image.sh "ghcr.io/quorate/quorate:$version" "$work/dist/quorate-image-$name.tar" \
     --user 65532:65532 /quorate "$program=/quorate"
   add "quorate-image-$name.tar" "OCI archive of the image \`ghcr.io/quorate/quorate:$version\`, for \`ctr images import\` or \`skopeo copy\`"

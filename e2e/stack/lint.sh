@@ -5,7 +5,7 @@
 source "$(dirname "$0")/lib.sh"
 cd "$root"
 
-rust_files() { find src e2e -name '*.rs' -not -path '*/target/*'; }
+rust_files() { find src demo e2e -name '*.rs' -not -path '*/target/*'; }
 
 check_fmt() { cargo fmt --all --check; }
 
@@ -27,7 +27,7 @@ check_one_crypto() {
 # The compiler forbids it as well, in each crate that inherits the lints: this checks that each one does.
 check_no_unsafe() {
   local file found=0
-  for file in src/*/Cargo.toml e2e/Cargo.toml e2e/*/Cargo.toml; do
+  for file in src/*/Cargo.toml demo/Cargo.toml e2e/Cargo.toml e2e/*/Cargo.toml; do
     grep -A 1 '^\[lints\]' "$file" | grep -q '^workspace = true' || { echo "$file: no [lints] workspace = true"; found=1; }
   done
   ! rust_files | xargs grep -nE '\bunsafe +(fn|impl|trait|extern)\b|\bunsafe *\{|#!?\[unsafe\(|(allow|warn|expect)\(unsafe_code' || found=1
@@ -131,7 +131,7 @@ check_words() {
   words=$(sed -nE 's/^([^#\t]+)\t.*/\1/p' e2e/stack/words.txt | paste -sd'|')
   except=$(sed -nE 's/^#= //p' e2e/stack/words.txt | paste -sd'|')
   { git grep -niwE "$words" -- '*.md' Makefile charts/quorate/values.yaml 'charts/**/NOTES.txt' charts/quorate/files 'src/cli/**/*.snap'
-    git grep -nE "\"[^\"]*\\b($words)\\b[^\"]*\"|/// [^\"]*\\b($words)\\b" -- src/cli src/core/reason.rs src/core/reason src/core/condition.rs
+    git grep -nE "\"[^\"]*\\b($words)\\b[^\"]*\"|/// [^\"]*\\b($words)\\b" -- demo src/cli src/core/reason.rs src/core/reason src/core/condition.rs
   } | grep -vE "$except" | sed -E 's/^([^:]+:[0-9]+):[[:space:]]*/\1: /' | cut -c 1-160 && found=1
   [[ $found == 0 ]] || echo "use the terms of docs/concepts/glossary.md instead; e2e/stack/words.txt names them"
   return "$found"

@@ -7,6 +7,7 @@ mod ask;
 mod bundle;
 mod completion;
 mod crds;
+pub mod demo;
 mod diff;
 mod doctor;
 mod endpoints;
@@ -35,7 +36,6 @@ use std::time::Duration;
 
 use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::demo;
 use crate::failure::{EXIT_CODES, Exit, Failure};
 
 /// Run one etcd cluster across several Kubernetes clusters, availability zones or machines
@@ -134,7 +134,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Adopt(args) => wait(adopt::run(args)),
         Sub::Agent(args) => agent::run(&args),
         Sub::Member(args) => member::run(&args),
-        Sub::Demo(args) => Ok(runtime(true)?.block_on(demo::run(args))?),
+        Sub::Demo(_) => demo::run(),
         Sub::Crds(args) => crds::run(&args),
         Sub::Install(args) => install::run(&args),
         Sub::Completion(args) => Ok(completion::run(&args)),

@@ -5,18 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_cli::cmd::demo::Output;
 use quorate_link::clock::Clock;
 use serde::Serialize;
-
-/// How the result is printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub enum Output {
-    /// Text on stdout.
-    #[default]
-    Text,
-    /// Text on stderr, and the last line of stdout is a JSON object.
-    Json,
-}
 
 /// Prints the output.
 #[derive(Debug, Clone)]

@@ -20,7 +20,7 @@ use rustix::fs::FlockOperation;
 use super::namespace::Namespace;
 use super::process::{Kind, Run, kill, log_file, random_id};
 use super::socket;
-use crate::output::quote;
+use quorate_cli::output::quote;
 
 /// The trust domain of all of them.
 pub const TRUST_DOMAIN: &str = "quorate.test";

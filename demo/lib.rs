@@ -22,38 +22,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use quorate_cli::cmd::demo::Args;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::flags::Minor;
 use tokio::signal::unix::{SignalKind, signal};
 
 use mesh::{Mesh, Place, Plan};
-pub use story::Output;
 use story::Story;
 pub use tour::Figures;
-
-/// The options of the demo.
-#[derive(Debug, Clone, clap::Args)]
-pub struct Args {
-    /// Run a tour and exit: scale up, lose two data directories, kill sites, move, restore, and verify all data.
-    #[arg(long)]
-    pub once: bool,
-    /// Output format; with `json` the text goes to stderr, and the last line of stdout is a JSON object.
-    #[arg(short, long, value_enum, default_value_t)]
-    pub output: Output,
-    /// New folder for all files, which is kept at the end (default: a temporary folder that is removed).
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// Names of the four sites; the last one is the spare site.
-    #[arg(long, value_delimiter = ',', value_name = "NAMES", default_value = "east,west,north,south")]
-    pub sites: Vec<String>,
-    /// Minor version of etcd: 3.5, 3.6 or 3.7. The bare etcd for comparison has the same version.
-    #[arg(long, value_name = "MINOR", default_value_t = Minor::V3_6)]
-    pub etcd: Minor,
-    /// Use the addresses 127.N.x.1, for example because another demo uses 127.0.x.1.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub network: u8,
-}
 
 /// The federation of the demo.
 const FEDERATION: &str = "main";
@@ -97,8 +74,8 @@ impl Stage {
     }
 }
 
-/// Runs the demo.
-pub async fn run(args: Args) -> Result<ExitCode> {
+/// Runs the demo with this program as quorate.
+pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
     let (etcd, version) = mesh::find_etcd(args.etcd)?;
     let [sites @ .., spare] = args.sites.as_slice() else { bail!("no sites") };
     if sites.len() != 3 {
@@ -118,7 +95,7 @@ pub async fn run(args: Args) -> Result<ExitCode> {
     let mut hangup = signal(SignalKind::hangup())?;
     let plan = Plan {
         sites: Place::on_loopback(&args.sites, args.network),
-        binary: std::env::current_exe().context("cannot determine the path of this program")?,
+        binary: quorate,
         etcd: etcd.clone(),
         folder,
         keep,

@@ -7,10 +7,10 @@ use anyhow::{Context as _, Result, bail};
 use quorate_core::condition::ConditionType;
 
 use super::{CALM, SETTLED, Tour, VOTERS, ms};
-use crate::demo::mesh::{self, Site};
-use crate::demo::process::Kind;
-use crate::demo::watch::settled_as;
-use crate::demo::{FEDERATION, writer};
+use crate::mesh::{self, Site};
+use crate::process::Kind;
+use crate::watch::settled_as;
+use crate::{FEDERATION, writer};
 
 /// Time limit for a removed site to archive its data.
 const LEFT: Duration = Duration::from_secs(30);

@@ -62,7 +62,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
 
 fn suggestions(stage: &Stage) -> Result<String> {
     let Stage { mesh, sites, spare, etcd, .. } = stage;
-    let quorate = std::env::current_exe()?.display().to_string();
+    let quorate = stage.mesh.binary().display().to_string();
     let first = mesh.site(sites.first().context("no sites")?)?;
     let second = mesh.site(sites.get(1).context("no second site")?)?;
     let gone = sites.last().context("no sites")?;
