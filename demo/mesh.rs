@@ -77,6 +77,11 @@ impl Site {
         self.folder.join("agent.log")
     }
 
+    /// A program or link at this path is the `quorate` of this site, instead of that of the mesh.
+    pub fn program(&self) -> PathBuf {
+        self.folder.join("quorate")
+    }
+
     /// The hosts file of its processes.
     pub fn hosts(&self) -> PathBuf {
         self.folder.join("hosts")
@@ -324,8 +329,8 @@ impl Mesh {
 
     /// Runs `quorate` as a process of this site: it can resolve the host names of the members, and ends with the run.
     pub fn command(&self, site: &Site) -> Command {
-        let network = site.network.as_deref();
-        self.namespace.command(&self.run, &site.name, network, &site.hosts(), &self.binary)
+        let program = Some(site.program()).filter(|own| own.exists()).unwrap_or_else(|| self.binary.clone());
+        self.namespace.command(&self.run, &site.name, site.network.as_deref(), &site.hosts(), &program)
     }
 
     /// Waits until no process of these kinds is left at a site, and an agent can be started again.

@@ -3,6 +3,7 @@
 mod address;
 mod adopt;
 mod birth;
+mod compat;
 mod course;
 mod cuts;
 mod delete;
@@ -24,6 +25,9 @@ use anyhow::Result;
 use quorate_e2e::suite::{self, Case};
 
 fn main() -> Result<ExitCode> {
+    if std::env::var_os(compat::RELEASED).is_some() {
+        return suite::main("compat", compat::CASES, &[]);
+    }
     let cases: Vec<Case> = [
         birth::CASES,
         size::CASES,

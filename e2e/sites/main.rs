@@ -13,4 +13,5 @@ mod leave;
 mod operator;
 mod released;
 mod replace;
+mod stored;
 mod yardstick;

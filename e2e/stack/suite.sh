@@ -11,6 +11,12 @@ shift
 tools=$("$stack/setup.sh" build nextest network)
 export PATH="$tools:$PATH"
 cd "$root"
+program=${suite//-/_}
+if [[ $suite == compat ]]; then
+  QUORATE_RELEASED=$("$stack/released.sh")
+  export QUORATE_RELEASED
+  program=operations
+fi
 say "$suite: building"
 # The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
 cargo build --workspace --all-features --bins >&2
@@ -25,7 +31,7 @@ results=$(mktemp -d)
 trap 'rm -rf "$results"' EXIT
 export QUORATE_BIN=$target/debug/quorate QUORATE_SUITE=full QUORATE_RESULTS=$results
 code=0
-cargo nextest run --workspace --all-features --test "${suite//-/_}" --profile suite \
+cargo nextest run --workspace --all-features --test "$program" --profile suite \
   --test-threads "${QUORATE_JOBS:-$(cases_at_once)}" "$@" >&2 || code=1
 "$target/debug/quorate-suite" "$suite" "$results" ${1:+"$*"} || code=1
 exit "$code"

@@ -55,8 +55,9 @@ fn main() -> Result<ExitCode> {
             "lost": lost,
         }),
         "reports" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),
+        "compat" => json!({ "tests": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),
         "bad-input" | "hostile" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed }),
-        other => bail!("no suite {other}: operations, scenarios, reports, bad-input or hostile"),
+        other => bail!("no suite {other}: operations, scenarios, reports, compat, bad-input or hostile"),
     };
     println!("{line}");
     Ok(if failed == 0 && passed > 0 && lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# released.sh: builds the program of the released commit into the cache, once, and prints its path.
+# shellcheck source=e2e/stack/lib.sh
+source "$(dirname "$0")/lib.sh"
+
+commit=6e158b4
+
+build() { # FOLDER
+  local target
+  git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || die "this checkout lacks commit $commit: git fetch --unshallow"
+  say "building quorate of commit $commit, minutes the first time"
+  mkdir "$1/source"
+  git -C "$root" archive "$commit" | tar -x -C "$1/source"
+  # The target folder and the features of the tests, so that the dependencies are not compiled again.
+  target=$(target_dir)
+  (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit cargo build --locked --workspace --all-features --bin quorate >&2)
+  cp "$target/debug/quorate" "$1/quorate"
+  rm -rf "$1/source" "$target/debug/quorate"
+}
+
+"$stack/setup.sh" build >&2
+keep "quorate-$commit" build
+printf '%s\n' "$(cache_dir)/quorate-$commit/quorate"
