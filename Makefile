@@ -55,7 +55,7 @@ test-core: ## Only the decisions: under a minute once built
 	@tools=$$(e2e/stack/setup.sh build nextest) && PATH="$$tools:$$PATH" cargo nextest run -p quorate-core --all-features $(ARGS)
 
 sim: ## N simulated histories with faults: make sim N=20000 ARGS="--seed 42 --trace"
-	@cargo run --release -p quorate-core --features sim --bin quorate-sim -- --histories $(N) $(ARGS)
+	@cargo run --release -p quorate-sim --bin quorate-sim -- --histories $(N) $(ARGS)
 
 mutants: ## Which mistakes in the decisions no test would notice; everything anew: ARGS=--all; the last line is JSON
 	@e2e/stack/proof.sh mutants $(ARGS)
@@ -67,7 +67,7 @@ chaos: ## Five sites with a real etcd under faults: make chaos MIN=20 SEED=42
 	@e2e/stack/chaos.sh --minutes $(MIN) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 bench-plan: ## How long the planner takes for a decision
-	@cargo run --release -p quorate-core --features sim --bin quorate-bench-plan -- $(ARGS)
+	@cargo run --release -p quorate-sim --bin quorate-bench-plan -- $(ARGS)
 
 bench-agent: ## One agent with 1,000 idle federations, a quarter of an hour; short: ARGS="--federations 50 --settle 30 --measure 60"
 	@e2e/bench_agent/run.sh $(ARGS)

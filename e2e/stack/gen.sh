@@ -8,7 +8,7 @@ source "$(dirname "$0")/lib.sh"
 cd "$root"
 # The whole workspace, as the tests build it: a part alone would be built again, with other features.
 cargo build --quiet --workspace --all-features --bins
-generate() { "$(target_dir)/debug/quorate" generate --out "$1"; }
+generate() { "$(target_dir)/debug/quorate-generate" "$1"; }
 
 if [[ ${1:-} != --check ]]; then
   generate .
@@ -23,6 +23,6 @@ while read -r file; do
   count=$((count + 1))
   diff -u --label "$file (in the tree)" --label "$file (generated)" "$file" "$fresh/$file" || stale=$((stale + 1))
 done < <(cd "$fresh" && find . -type f | sed 's|^\./||' | sort)
-[[ $count -gt 0 ]] || die "quorate generate wrote nothing"
+[[ $count -gt 0 ]] || die "quorate-generate wrote nothing"
 [[ $stale -eq 0 ]] || die "$stale of $count generated files are not current: run make gen, and commit the result"
 say "gen: $count generated files are current"

@@ -81,7 +81,8 @@ fn ask(reason: Option<&str>) -> Result<Asked, Failure> {
     Err(Failure::message(Exit::Usage, format!("there is no reason {word:?}")).hint(hint))
 }
 
-fn meaning(code: Code) -> String {
+/// What a reason means, on one line.
+pub fn meaning(code: Code) -> String {
     code.meaning().trim().replace('\n', " ")
 }
 
@@ -113,27 +114,6 @@ fn describe(code: Code) -> String {
     text
 }
 
-/// The section of a reason in the reference.
-pub(super) fn section(code: Code) -> String {
-    let rule = code.rule().map(|rule| format!(" Rule {rule}.")).unwrap_or_default();
-    let mut text = format!("### {}\n\n{}{rule}\n\n", code.name(), sentence(&meaning(code)));
-    let _ = writeln!(text, "* Message: `{}`", placeholders(code.template()));
-    let _ = writeln!(text, "* Remedy: {}", placeholders(code.remedy()).replace('<', "\\<"));
-    if let Some(runbook) = code.runbook() {
-        let _ = writeln!(text, "* Runbook: [{runbook}](../runbooks/{runbook}.md)");
-    }
-    text
-}
-
-/// With a capital in front and a full stop behind.
-fn sentence(text: &str) -> String {
-    let mut letters = text.chars();
-    let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
-    let stop = if text.ends_with('.') { "" } else { "." };
-    // Angle brackets would be taken for HTML.
-    format!("{first}{}{stop}", letters.as_str()).replace('<', "\\<")
-}
-
 fn plain(code: Code) -> Value {
     json!({
         "reason": code.name(),
@@ -148,7 +128,7 @@ fn plain(code: Code) -> Value {
 }
 
 /// The placeholders of a message as a reader sees them.
-fn placeholders(template: &str) -> String {
+pub fn placeholders(template: &str) -> String {
     let text = template.replace("{member}", "<member>").replace("{site}", "<site>");
     text.replace("{have}", "<n>").replace("{need}", "<needed>").replace("{place}", "<place>")
 }
@@ -186,7 +166,6 @@ mod tests {
         insta::assert_snapshot!("reason", explain(Some("lostmemberunconfirmed")).unwrap());
         insta::assert_snapshot!("rule", explain(Some("i12")).unwrap());
         insta::assert_snapshot!("list", explain(None).unwrap());
-        insta::assert_snapshot!("section", section(Code::QuorumLost));
     }
 
     /// The commands that are named can be typed.

@@ -11,9 +11,8 @@ pub mod demo;
 mod diff;
 mod doctor;
 mod endpoints;
-mod explain;
+pub mod explain;
 mod foreign;
-mod generate;
 mod install;
 mod member;
 mod members;
@@ -80,8 +79,6 @@ Examples:
     Ask(ask::Args),
     Completion(completion::Args),
     Version(version::Args),
-    #[command(hide = true)]
-    Generate(generate::Args),
 }
 
 /// The result of a command.
@@ -139,7 +136,6 @@ fn run(command: Sub) -> Outcome {
         Sub::Install(args) => install::run(&args),
         Sub::Completion(args) => Ok(completion::run(&args)),
         Sub::Version(args) => version::run(&args),
-        Sub::Generate(args) => generate::run(&args),
     }
 }
 
@@ -167,7 +163,7 @@ fn wait(work: impl Future<Output = Outcome>) -> Outcome {
 }
 
 /// The command line under the name of the call: `quorate`, or `kubectl quorate` as a plugin of kubectl.
-fn command(program: Option<&Path>) -> Command {
+pub fn command(program: Option<&Path>) -> Command {
     let plugin =
         program.and_then(Path::file_name).is_some_and(|name| name.to_string_lossy().starts_with("kubectl-"));
     let command = Cli::command();

@@ -1,7 +1,8 @@
 //! Plays many histories on several threads, and sums them up.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use serde::Serialize;
 
@@ -72,52 +73,11 @@ impl Summary {
         for (rule, count) in Rule::ALL.iter().zip(report.refusals) {
             *self.refusals.entry(rule.to_string()).or_default() += count;
         }
-        if !report.violations.is_empty() && self.failed.len() < 20 {
+        if !report.violations.is_empty() {
             self.failed.push(report.seed);
+            self.failed.sort_unstable();
+            self.failed.truncate(20);
         }
-    }
-
-    fn join(&mut self, other: Self) {
-        let Self {
-            histories,
-            events,
-            faults,
-            steps,
-            operations,
-            converged,
-            completed,
-            troubled,
-            completed_troubled,
-            writes,
-            scenarios,
-            violations,
-            refusals,
-            failed,
-        } = other;
-        self.histories += histories;
-        self.events += events;
-        self.faults += faults;
-        self.converged += converged;
-        self.completed += completed;
-        self.troubled += troubled;
-        self.completed_troubled += completed_troubled;
-        self.writes += writes;
-        self.violations += violations;
-        for (kind, count) in steps {
-            *self.steps.entry(kind).or_default() += count;
-        }
-        for (kind, count) in operations {
-            *self.operations.entry(kind).or_default() += count;
-        }
-        for (name, count) in scenarios {
-            *self.scenarios.entry(name).or_default() += count;
-        }
-        for (rule, count) in refusals {
-            *self.refusals.entry(rule).or_default() += count;
-        }
-        self.failed.extend(failed);
-        self.failed.sort_unstable();
-        self.failed.truncate(20);
     }
 
     /// Rules that never refused anything: these histories would not reveal if they were missing.
@@ -134,25 +94,14 @@ impl Summary {
 pub fn run(first: u64, histories: u64, threads: usize) -> Summary {
     let mut seeds = kept_seeds();
     seeds.extend(first..first.saturating_add(histories));
-    let next = AtomicU64::new(0);
+    let next = AtomicUsize::new(0);
+    let summary = Mutex::new(Summary::default());
     let work = || {
-        let mut summary = Summary::default();
-        while let Ok(at) = usize::try_from(next.fetch_add(1, Ordering::Relaxed))
-            && let Some(seed) = seeds.get(at)
-        {
-            summary.add(&play(*seed, None, false));
+        while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let report = play(*seed, None, false);
+            summary.lock().unwrap_or_else(PoisonError::into_inner).add(&report);
         }
-        summary
     };
-    let mut all = Summary::default();
-    std::thread::scope(|scope| {
-        let handles: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(work)).collect();
-        for handle in handles {
-            match handle.join() {
-                Ok(summary) => all.join(summary),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
-        }
-    });
-    all
+    std::thread::scope(|scope| (0..threads.max(1)).for_each(|_| drop(scope.spawn(work))));
+    summary.into_inner().unwrap_or_else(PoisonError::into_inner)
 }

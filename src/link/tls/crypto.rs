@@ -66,3 +66,28 @@ pub fn without_resumption(config: &mut ServerConfig) {
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
 }
+
+/// The methods of a verifier that check the signature of a handshake. Verifiers differ only in the certificates that
+/// they accept.
+macro_rules! signature_checks {
+    () => {
+        $crate::tls::crypto::signature_checks!(verify_tls12_signature);
+        $crate::tls::crypto::signature_checks!(verify_tls13_signature);
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::tls::crypto::provider().signature_verification_algorithms.supported_schemes()
+        }
+    };
+    ($check:ident) => {
+        fn $check(
+            &self,
+            message: &[u8],
+            cert: &rustls_pki_types::CertificateDer<'_>,
+            dss: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = $crate::tls::crypto::provider().signature_verification_algorithms;
+            rustls::crypto::$check(message, cert, dss, &algorithms)
+        }
+    };
+}
+pub(crate) use signature_checks;
