@@ -121,7 +121,8 @@ pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
     let succeeded = ended.await?;
     let said = cluster.kubectl(&["logs", "job/drill", "-n", SYSTEM, "--all-containers"]).await?;
     ensure!(succeeded, "the drill failed: {said}");
-    cluster.kubectl(&["delete", "cronjob/etcd-drill", "job/drill", "-n", SYSTEM]).await?;
+    // The Job first: it is collected as soon as its CronJob is gone.
+    cluster.kubectl(&["delete", "job/drill", "cronjob/etcd-drill", "-n", SYSTEM]).await?;
     let begin = said.find('{').context("the drill has printed no result")?;
     Ok(serde_json::from_str(&said[begin..])?)
 }
