@@ -55,13 +55,15 @@ pub struct Links {
     pub double: u64,
     /// Percent that are late by seconds.
     pub late: u64,
+    /// Numbers the observations of all agents.
+    observations: u64,
     rng: Rng,
 }
 
 impl Links {
     /// All links good.
     pub const fn new(rng: Rng) -> Self {
-        Self { cut: [0; 16], loss: 0, double: 0, late: 0, rng }
+        Self { cut: [0; 16], loss: 0, double: 0, late: 0, observations: 0, rng }
     }
 
     /// Cuts or restores one direction.
@@ -153,7 +155,8 @@ impl World {
             Arc::make_mut(&mut observation).record = told;
         }
         let known = agent.mailbox.sent.as_ref().filter(|(sent, _)| Arc::ptr_eq(sent, &observation));
-        let number = known.map_or(self.events, |(_, number)| *number);
+        self.links.observations += 1;
+        let number = known.map_or(self.links.observations, |(_, number)| *number);
         for site in &sites {
             let Some(to) = self.site(site) else { continue };
             self.send(
@@ -179,9 +182,11 @@ impl World {
     pub fn deliver(&mut self, from: usize, to: usize, message: Message) {
         let (site, now) = (self.names[from].clone(), self.now);
         if let Message::Gossip(observation, arrival, at) = message {
+            let mut news = false;
             for agent in self.sites[to].agents.iter_mut().filter(|agent| agent.paused_until <= now) {
                 let (site, observation, age_ms) = (site.clone(), Arc::clone(&observation), now - at);
                 let known = std::mem::replace(&mut agent.mailbox.received[from], arrival) == arrival;
+                news |= !known;
                 let input = if known {
                     Input::Fresh { site, arrival, age_ms }
                 } else {
@@ -189,7 +194,8 @@ impl World {
                 };
                 agent.controller.take(agent.clock(now), input);
             }
-            if let Some(boot) = self.agent(to).map(|agent| agent.boot).filter(|_| self.setup.scripted) {
+            if let Some(boot) = self.agent(to).map(|agent| agent.boot).filter(|_| news && self.setup.scripted)
+            {
                 self.with_agent(to, boot, |world, agent| world.drive(to, agent, None));
             }
             return;

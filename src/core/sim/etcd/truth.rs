@@ -1,6 +1,6 @@
 //! Which acknowledged writes are really lost, and when.
 
-use super::{Answer, At, Cluster, Entry};
+use super::{Answer, At, Cluster};
 
 /// An acknowledged write that no future majority can restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,20 +114,5 @@ impl Cluster {
                     && self.has_quorum(*at)
             })
             .max_by_key(|at| self.nodes.get(*at).map(|n| n.term))
-    }
-
-    /// Membership entries that are in a leader's log and not applied there yet.
-    pub fn pending_changes(&self, at: At) -> usize {
-        let Some(node) = self.nodes.get(at) else { return 0 };
-        let unapplied = node.log.get(node.applied..).unwrap_or_default();
-        let change = |e: &&u32| {
-            self.entries.get(**e as usize).is_some_and(|e| {
-                matches!(
-                    e.entry,
-                    Entry::Add { .. } | Entry::Promote(_) | Entry::Remove(_) | Entry::Update(..)
-                )
-            })
-        };
-        unapplied.iter().filter(change).count()
     }
 }

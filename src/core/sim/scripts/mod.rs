@@ -181,7 +181,7 @@ impl Play {
             if self.0.now >= began + ms {
                 return None;
             }
-            let next = self.0.now + 50;
+            let next = self.0.now + 250;
             self.0.run_until(next);
             assert_eq!(self.0.violations, [], "{}", self.story());
         }
