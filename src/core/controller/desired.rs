@@ -1,5 +1,6 @@
 //! The desired state, the merged view of all sites, and the planner's decision from both.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Controller, Declared};
@@ -29,10 +30,18 @@ pub(super) struct OwnSpec {
 }
 
 /// None if the spec has no valid layout.
-pub(super) fn own(declared: Declared) -> Option<OwnSpec> {
+fn own(declared: Declared) -> Option<OwnSpec> {
     let Declared { spec, digest, paused } = declared;
     let (layout, lost_members) = (Arc::new(spec.layout().ok()?), spec.lost_members().collect());
     Some(OwnSpec { spec, digest, paused, layout, lost_members })
+}
+
+/// What follows from the record, the local CR and the slots of the listed members. Nearly every step needs it.
+#[derive(Debug)]
+pub(super) struct Derived {
+    layout: Option<Layout>,
+    own_slots: Vec<Slot>,
+    pub(super) sites: Vec<SiteName>,
 }
 
 /// The result of the last reconcile.
@@ -82,15 +91,43 @@ impl Controller {
             let decision = self.explained(plan::next(&view, &wish), &view);
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
             self.last.attention = self.wants(&view, &wish);
-            self.last.view = Some(Arc::clone(&view));
+            self.set_view(Some(Arc::clone(&view)));
             self.execute(&view, &wish);
         } else {
-            self.last.view = None;
+            self.set_view(None);
             self.last.attention = !rests;
         }
         if !self.last.attention {
             self.settings.births.leave(&self.names.federation);
         }
+    }
+
+    fn set_view(&mut self, view: Option<Arc<View>>) {
+        let same = |(old, new): (&View, &View)| {
+            let slots = old.members.iter().map(|m| &m.slot).eq(new.members.iter().map(|m| &m.slot));
+            slots && old.list.is_some() == new.list.is_some()
+        };
+        if !self.view().zip(view.as_deref()).is_some_and(same) {
+            self.record.derived.take();
+        }
+        self.last.view = view;
+    }
+
+    /// The local CR has changed, is missing, or was deleted.
+    pub(super) fn declare(&mut self, declared: Option<Declared>, deleted: bool) {
+        (self.own, self.deleted) = (declared.and_then(own), deleted);
+        self.record.derived.take();
+    }
+
+    pub(super) fn derived(&self) -> &Derived {
+        self.record.derived.get_or_init(|| {
+            let seated = |layout: &Layout| Layout { slots: self.seated(&layout.slots), ..layout.clone() };
+            let layout = self.record.layout().map(seated);
+            let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
+            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives);
+            let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
+            Derived { own_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
+        })
     }
 
     /// The view of the last reconcile; none before the bootstrap and after the end.
@@ -118,12 +155,12 @@ impl Controller {
 
     /// The desired state for the planner; none before the bootstrap.
     pub fn wish(&self) -> Option<Wish> {
-        let (effective, layout) = (self.record.effective.as_ref()?, self.record.layout()?);
+        let (effective, layout) = (self.record.effective.as_ref()?, self.layout()?);
         let own = self.own.as_ref();
         let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
         Some(Wish {
             generation: effective.generation,
-            slots: self.seated(&layout.slots),
+            slots: layout.slots.clone(),
             allow_single_voter: layout.allow_single_voter,
             exception: own.and_then(|own| own.spec.exception.clone()),
             pending: self.pending(&lost_members),
@@ -156,12 +193,12 @@ impl Controller {
     /// The effective spec with the timers that are due, if the local CR is that very spec.
     fn retimed(&self) -> Option<Pending> {
         let (timing, effective) = (self.last.retimed?, self.record.effective.as_ref()?);
-        let layout = self.record.layout()?;
+        let layout = self.layout()?;
         self.own.as_ref().filter(|own| own.digest == effective.digest)?;
         Some(Pending {
             digest: effective.digest,
             sites: effective.spec.sites().cloned().collect(),
-            slots: self.seated(&layout.slots),
+            slots: layout.slots.clone(),
             allow_single_voter: layout.allow_single_voter,
             lost_sites: Vec::new(),
             timing: Some(timing),
@@ -216,9 +253,8 @@ impl Controller {
     }
 
     /// The layout that the local members follow.
-    pub(super) fn layout(&self) -> Option<Layout> {
-        let layout = self.record.layout()?;
-        Some(Layout { slots: self.seated(&layout.slots), ..layout.clone() })
+    pub(super) fn layout(&self) -> Option<&Layout> {
+        self.derived().layout.as_ref()
     }
 
     /// The desired slots, with the ordinals that they get beside the existing members.
@@ -230,18 +266,13 @@ impl Controller {
 
     /// The local slots: the desired ones, and those with an incarnation that is not archived.
     pub fn own_slots(&self) -> Vec<Slot> {
-        let mut slots = self.record.layout().map(|layout| self.seated(&layout.slots)).unwrap_or_default();
-        slots.extend(self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone()));
-        slots.retain(|slot| slot.site == self.names.site);
-        slots.sort();
-        slots.dedup();
-        slots
+        self.derived().own_slots.clone()
     }
 
     /// The peer URLs of the local slots that have one.
     pub(super) fn urls(&self) -> Vec<(Slot, PeerUrl)> {
-        let url = |slot: Slot| self.facts.serving(&slot).map(|serving| (slot, serving.peer_url.clone()));
-        self.own_slots().into_iter().filter_map(url).collect()
+        let url = |slot: &Slot| Some((slot.clone(), self.facts.serving(slot)?.peer_url.clone()));
+        self.derived().own_slots.iter().filter_map(url).collect()
     }
 
     /// Whether the federation is active: every agent polls each second then.

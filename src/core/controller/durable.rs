@@ -1,8 +1,9 @@
 //! The record in memory, and the one way to change it: a write, and what depends on its success.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::desired::Derived;
 use super::{Command, Controller, Failure, Loaded, Note, Reply, RequestId, Sender, Turn, Write, Written};
 use crate::federation::layout::Layout;
 use crate::federation::member::{Incarnation, OutsideMark};
@@ -23,6 +24,8 @@ pub(super) struct Stored {
     version: u64,
     summary: Arc<RecordSummary>,
     layout: Option<Layout>,
+    /// Kept here, so that it ends with this record.
+    pub(super) derived: OnceLock<Derived>,
 }
 
 impl Deref for Stored {
@@ -35,7 +38,13 @@ impl Deref for Stored {
 
 impl Stored {
     pub(super) fn new(record: Arc<Record>, version: u64) -> Self {
-        let mut stored = Self { summary: Arc::new(record.summary()), record, version, layout: None };
+        let mut stored = Self {
+            summary: Arc::new(record.summary()),
+            record,
+            version,
+            layout: None,
+            derived: OnceLock::new(),
+        };
         stored.layout = stored.agreed().and_then(|spec| spec.layout().ok());
         stored
     }

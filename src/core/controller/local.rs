@@ -164,7 +164,7 @@ impl Controller {
             me: &self.names.site,
             federation: &self.names.federation,
             record: &self.record,
-            layout: &layout,
+            layout,
             spec,
             list,
             settled: self.settled(),

@@ -248,8 +248,8 @@ impl Controller {
             Input::Replied { round, site, reply } => {
                 return self.rounds.replied(round, site, reply, self.now);
             }
-            Input::Spec(declared) => (self.own, self.deleted) = (declared.and_then(desired::own), false),
-            Input::Deleted => (self.own, self.deleted) = (None, true),
+            Input::Spec(declared) => self.declare(declared, false),
+            Input::Deleted => self.declare(None, true),
             Input::Reconcile => self.reconcile(),
             Input::View { site, observation, age_ms, arrival } => {
                 self.hear(&site, observation, age_ms, arrival);
@@ -292,7 +292,10 @@ impl Controller {
         if self.progress.is_none() {
             match std::mem::take(&mut self.due) {
                 Due::Nothing => return,
-                Due::Polls if self.idle(env) => return self.observe(),
+                // The result of a poll is followed by a reconcile unless the federation is idle.
+                Due::Polls if (self.look.poll_due(self.now) && self.busy()) || self.idle(env) => {
+                    return self.observe();
+                }
                 Due::Polls | Due::Reconcile => self.progress = Some(Progress::default()),
             }
         }

@@ -47,6 +47,10 @@ impl Look {
         self.due = 0;
     }
 
+    pub(super) const fn poll_due(&self, now: u64) -> bool {
+        !self.sampling && now >= self.due
+    }
+
     /// Time until the next poll of the local members; none while one is in progress.
     pub(super) fn wait_ms(&self, now: u64) -> Option<u64> {
         // At least a moment: a poll that is due was just started or cannot start.
@@ -117,7 +121,7 @@ fn lost(i: &Incarnation, listed: &PeerUrl) -> LocalMember {
 impl Controller {
     /// Starts the polls and probes that are due.
     pub(super) fn observe(&mut self) {
-        if !self.look.sampling && self.now >= self.look.due {
+        if self.look.poll_due(self.now) {
             self.look.sampling = true;
             self.look.due = self.now + if self.busy() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
             self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
@@ -189,7 +193,7 @@ impl Controller {
     fn observation(&self) -> SiteObservation {
         let held_up = self.held_up();
         let offers =
-            |layout| node::offers(&self.record, &layout, &self.names.site, &self.facts.reports, &self.urls());
+            |layout| node::offers(&self.record, layout, &self.names.site, &self.facts.reports, &self.urls());
         SiteObservation {
             site: self.names.site.clone(),
             spec: self.own.as_ref().map(|own| own.digest),

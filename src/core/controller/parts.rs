@@ -35,7 +35,7 @@ impl Arrivals {
 }
 
 impl Controller {
-    fn parts(&self) -> Parts<'_> {
+    pub(super) fn parts(&self) -> Parts<'_> {
         let list = self.view().filter(|view| view.list.is_some());
         let site_of = |view: &View| view.members.iter().filter_map(|m| m.site().cloned()).collect();
         Parts {
@@ -49,7 +49,7 @@ impl Controller {
 
     /// All participants, as far as this site knows.
     pub(super) fn sites(&self) -> Vec<SiteName> {
-        self.with_their_peers(self.parts().sites())
+        self.with_their_peers(self.derived().sites.clone())
     }
 
     /// Without a record only the local CR names sites, and it may omit some that still have a voter, even the leader.
@@ -95,7 +95,11 @@ impl Controller {
     /// Accepts only sites of the effective, the pending or the local spec, and hosts of a listed member or of a pending
     /// intent; without a leader also former participants; without a record also those of [`Self::with_their_peers`].
     fn speakers(&self) -> Vec<SiteName> {
-        self.with_their_peers(self.parts().speakers())
+        if self.record.former.is_empty() {
+            self.sites()
+        } else {
+            self.with_their_peers(self.parts().speakers())
+        }
     }
 
     pub(super) fn may_speak(&self, site: &SiteName) -> bool {

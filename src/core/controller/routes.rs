@@ -64,7 +64,7 @@ impl Controller {
         let view = self.last.view.as_ref().filter(|view| view.leader.is_some() && view.open.is_none())?;
         let members = view.members.iter().filter_map(|member| member.slot.clone());
         let own = self.own.as_ref().map(|own| self.seated(&own.layout.slots));
-        let wanted = self.record.layout().map(|layout| self.seated(&layout.slots));
+        let wanted = self.layout().map(|layout| layout.slots.clone());
         let mut all: Vec<Slot> = members.chain(own.into_iter().flatten()).chain(wanted?).collect();
         all.sort();
         all.dedup();
