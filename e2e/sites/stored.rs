@@ -117,7 +117,7 @@ async fn its_flags_and_metrics_exist() -> Result<()> {
     let page = include_str!("../../docs/reference/metrics.md");
     for name in std::fs::read_to_string(format!("{RELEASED}/metrics.txt"))?.lines() {
         let listed = |suffix: &&str| page.contains(&format!("`{name}{suffix}`"));
-        ["", "_total"].iter().find(listed).with_context(|| format!("there is no metric {name}"))?;
+        ["", "_total"].into_iter().find(listed).with_context(|| format!("there is no metric {name}"))?;
     }
     Ok(())
 }

@@ -114,7 +114,7 @@ impl<R: Runtime> Backups<R> {
     /// Begins a new backup set. The previous one grows meanwhile, see [`Self::meanwhile`].
     async fn full(&self, duty: &Duty, size: u64, next: Option<Duration>) -> Result<(), Interrupted> {
         self.vault.room_for(true, size).await?;
-        let Some((full, file)) = self.meanwhile(duty, next, self.file(duty, None)).await? else {
+        let Some((full, file)) = self.meanwhile(duty, next, Box::pin(self.file(duty, None))).await? else {
             return Ok(());
         };
         let previous = self.vault.chain(duty.epoch).await.filter(|_| next.is_some());

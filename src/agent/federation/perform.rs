@@ -40,14 +40,14 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 });
             }
             Command::Probe(target, ms) => self.spawn(|io| async move {
-                Input::Probed { member: target.member, rtt_us: within(ms, io.etcd.probe(&target)).await }
+                Input::Probed { member: target.member, rtt_us: within(ms, Box::pin(io.etcd.probe(&target))).await }
             }),
             Command::Reach(target, ms) => self.spawn(|io| async move {
-                let rtt_us = within(ms, io.etcd.probe(&target)).await;
+                let rtt_us = within(ms, Box::pin(io.etcd.probe(&target))).await;
                 Input::Reached { member: target.member, peer_url: target.peer_url, rtt_us }
             }),
             Command::Compare(comparison) => {
-                self.spawn(|io| async move { Input::Compared(reads::hashes(&io.etcd, &comparison).await) });
+                self.spawn(|io| async move { Input::Compared(Box::pin(reads::hashes(&io.etcd, &comparison)).await) });
             }
             Command::Compact(slot, revision) => {
                 self.spawn(|io| async move { Input::Compacted(revision, io.etcd.compact(&slot, revision).await) });
@@ -59,7 +59,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 self.spawn(|io| async move { Input::Role(reads::role(&io.etcd, &slot).await) });
             }
             Command::FindLeader(slots, ms) => {
-                self.spawn(|io| async move { Input::Leader(within(ms, reads::leader(&io.etcd, &slots)).await) });
+                self.spawn(|io| async move { Input::Leader(within(ms, Box::pin(reads::leader(&io.etcd, &slots))).await) });
             }
             Command::Call { slot, call, deadline_ms, not_after_ms } => self.spawn(|io| async move {
                 // Read at the last moment: the task may have waited for a write since the fence.

@@ -79,7 +79,7 @@ pub(super) async fn hashes(etcd: &EtcdPorts, comparison: &Comparison) -> Option<
         }
         Way::Small => {
             let (ours, theirs) = (etcd.hash(slot, revision, limit), etcd.peer_hash(target, revision, limit));
-            let (ours, theirs) = futures::future::join(ours, theirs).await;
+            let (ours, theirs) = Box::pin(futures::future::join(ours, theirs)).await;
             Some(Hashes { revision, ours: ours?, theirs: theirs? })
         }
         Way::Large => {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
-use quorate_core::federation::member::{Grant, Mark, MemberReport, Origin};
-use quorate_core::federation::observed::{MemberEndpoint, Placed, Sample};
-use quorate_core::id::{Epoch, FederationKey, IncarnationId, PeerUrl, Revision, SiteName, Slot};
+use quorate_core::federation::member::{Grant, Origin};
+use quorate_core::federation::observed::{MemberEndpoint, Placed};
+use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
 use quorate_link::durable;
 use quorate_link::pki::ForeignPeers;
 use quorate_link::repeats::Failing;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
 use quorate_api::text;
-use quorate_core::federation::member::{Grant, Mark, MemberReport};
-use quorate_core::federation::observed::{MemberEndpoint, Sample};
-use quorate_core::id::{Epoch, FederationKey, IncarnationId, PeerUrl, Revision, SiteName, Slot};
+use quorate_core::federation::member::Grant;
+use quorate_core::federation::observed::MemberEndpoint;
+use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::pki::{ForeignPeers, SitePki};

@@ -209,7 +209,7 @@ impl Supervisors {
             match self.stream(wanted, channel).await {
                 Ok(()) => wait.reset(),
                 Err(status) => {
-                    tracing::debug!(slot = %wanted.slot, %status, "the supervisor does not answer")
+                    tracing::debug!(slot = %wanted.slot, %status, "the supervisor does not answer");
                 }
             }
             tokio::time::sleep(wait.pause()).await;
