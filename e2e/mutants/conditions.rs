@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use syn::spanned::Spanned as _;
 use syn::visit::{self, Visit};
-use syn::{Expr, ExprIf};
+use syn::{Arm, Expr, ExprIf, ExprMethodCall};
 
 use crate::Failure;
 
@@ -19,7 +19,8 @@ pub(crate) const FILES: [&str; 6] = [
     "recovery.rs",
 ];
 
-/// The bytes to replace and their replacement: each `if` is made false, and true unless it binds names.
+/// The bytes to replace and their replacement: each `if` is made false, and true unless it binds names; a
+/// `match` arm that refuses permits instead, and a `filter` keeps everything.
 pub(crate) fn mutants(text: &str) -> Result<Vec<(Range<usize>, &'static str)>, Failure> {
     let mut found = Conditions::default();
     found.visit_file(&syn::parse_file(text)?);
@@ -39,6 +40,34 @@ impl<'a> Visit<'a> for Conditions {
         }
         visit::visit_expr_if(self, node);
     }
+
+    fn visit_arm(&mut self, node: &'a Arm) {
+        self.0.extend(refusal(&node.body).map(|call| (call.span().byte_range(), "Ok(())")));
+        visit::visit_arm(self, node);
+    }
+
+    fn visit_expr_method_call(&mut self, node: &'a ExprMethodCall) {
+        if node.method == "filter" {
+            self.0.push((node.args.span().byte_range(), "|_| true"));
+        }
+        visit::visit_expr_method_call(self, node);
+    }
+}
+
+/// The `Err(..)` or `refused(..)` that an expression ends with.
+fn refusal(body: &Expr) -> Option<&Expr> {
+    match body {
+        Expr::Return(value) => refusal(value.expr.as_ref()?),
+        Expr::Block(block) => match block.block.stmts.last()? {
+            syn::Stmt::Expr(last, _) => refusal(last),
+            _ => None,
+        },
+        Expr::Call(call) => {
+            let named = |name: &str| matches!(&*call.func, Expr::Path(path) if path.path.is_ident(name));
+            (named("Err") || named("refused")).then_some(body)
+        }
+        _ => None,
+    }
 }
 
 fn binds(condition: &Expr) -> bool {
@@ -50,14 +79,18 @@ fn binds(condition: &Expr) -> bool {
 
 #[test]
 fn every_condition_is_disabled() -> Result<(), Failure> {
-    let text = "fn é() { if a || b { if c && let Some(d) = e {} } }";
-    let changed =
-        |(place, new): (Range<usize>, &str)| [&text[..place.start], new, &text[place.end..]].concat();
-    let expected = [
-        "fn é() { if false { if c && let Some(d) = e {} } }",
-        "fn é() { if true { if c && let Some(d) = e {} } }",
-        "fn é() { if a || b { if false && c && let Some(d) = e {} } }",
+    let cases: [(&str, &[&str]); 4] = [
+        ("if é || b {}", &["if false {}", "if true {}"]),
+        ("if c && let Some(d) = e {}", &["if false && c && let Some(d) = e {}"]),
+        ("match a { A => { return Err(e); } B => f() }", &["match a { A => { return Ok(()); } B => f() }"]),
+        ("role.filter(same)", &["role.filter(|_| true)"]),
     ];
-    assert_eq!(mutants(text)?.into_iter().map(changed).collect::<Vec<_>>(), expected);
+    for (body, expected) in cases {
+        let text = format!("fn f() {{ {body} }}");
+        let changed = |(at, new): (Range<usize>, &str)| {
+            [&text[9..at.start], new, &text[at.end..text.len() - 2]].concat()
+        };
+        assert_eq!(mutants(&text)?.into_iter().map(changed).collect::<Vec<_>>(), expected);
+    }
     Ok(())
 }

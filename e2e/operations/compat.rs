@@ -99,8 +99,11 @@ async fn backup(course: &mut Course) -> Result<()> {
         ["east", "north"].into_iter().flat_map(|reader| SITES.map(|holder| (reader, holder)))
     {
         let mut verify = course.field.mesh.command(course.field.site(reader)?);
-        let output =
-            verify.args(["snapshot", "verify"]).arg(backup_folder(course.field.site(holder)?)).output()?;
+        let output = verify
+            .stderr(std::process::Stdio::piped())
+            .args(["snapshot", "verify"])
+            .arg(backup_folder(course.field.site(holder)?))
+            .output()?;
         ensure!(
             output.status.success(),
             "{reader} reads {holder}: {}",

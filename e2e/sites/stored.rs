@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use quorate_core::condition::Status;
 use quorate_core::reason::Code;
 use quorate_demo::mesh::Site;
@@ -51,6 +51,18 @@ async fn status(site: &Site, good: impl Fn(&Status) -> bool) -> Result<Status> {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// An agent serves no family without a sample, so its metrics are read from the page that is generated from them.
+fn metrics_exist(site: &Site) -> Result<()> {
+    let page = include_str!("../../docs/reference/metrics.md");
+    let url = format!("http://{}:8081/metrics", site.address);
+    let served = output(Command::new("curl").args(["--silent", "--show-error", "--noproxy", "*", &url]))?;
+    for name in std::fs::read_to_string(format!("{RELEASED}/metrics.txt"))?.lines() {
+        let listed = ["", "_total"].iter().any(|suffix| page.contains(&format!("`{name}{suffix}`")));
+        ensure!(listed || served.contains(&format!("# TYPE {name} ")), "there is no metric {name}");
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -96,11 +108,11 @@ async fn its_sites_start_with_their_members_data_archives_and_backups() -> Resul
         let archive = site.member("main", &format!("main-{}-0", site.name)).join("archive");
         assert_eq!(std::fs::read_dir(archive)?.count(), 1, "the archive of {}", site.name);
     }
-    Ok(())
+    metrics_exist(&voters[1])
 }
 
 #[tokio::test]
-async fn its_flags_and_metrics_exist() -> Result<()> {
+async fn its_flags_exist() -> Result<()> {
     let quorate = binary().await?;
     for line in std::fs::read_to_string(format!("{RELEASED}/flags.txt"))?.lines() {
         let (flags, command): (Vec<&str>, Vec<&str>) =
@@ -112,12 +124,6 @@ async fn its_flags_and_metrics_exist() -> Result<()> {
         for flag in flags {
             ensure!(words.contains(&flag), "quorate {} has no {flag}", command.join(" "));
         }
-    }
-    // The page is generated from the metrics that the programs register.
-    let page = include_str!("../../docs/reference/metrics.md");
-    for name in std::fs::read_to_string(format!("{RELEASED}/metrics.txt"))?.lines() {
-        let listed = |suffix: &&str| page.contains(&format!("`{name}{suffix}`"));
-        ["", "_total"].into_iter().find(listed).with_context(|| format!("there is no metric {name}"))?;
     }
     Ok(())
 }

@@ -11,7 +11,9 @@ build() { # FOLDER
   say "building quorate of commit $commit, minutes the first time"
   mkdir "$1/source"
   git -C "$root" archive "$commit" | tar -x -C "$1/source"
-  # The target folder and the features of the tests, so that the dependencies are not compiled again.
+  sed -i '/^\[profile\./,$d' "$1/source/Cargo.toml"
+  sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$1/source/Cargo.toml"
+  # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
   target=$(target_dir)
   (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit cargo build --locked --workspace --all-features --bin quorate >&2)
   cp "$target/debug/quorate" "$1/quorate"

@@ -13,7 +13,7 @@ fn a_wiped_slot_is_replaced_also_where_the_leader_was() {
         let before = play.listed();
         play.wipe(name);
         play.wait(3);
-        play.settle(3, 25);
+        play.settle(3, 18);
         assert_eq!(play.listed().iter().filter(|member| before.contains(member)).count(), 2, "{name}");
     }
     assert_eq!(play.births(), 1);

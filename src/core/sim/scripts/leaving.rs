@@ -78,7 +78,7 @@ fn a_site_comes_back_while_one_leads_of_which_it_knew_no_member() {
     play.apply(&all, &over(&THREE));
     play.until(20, |p| p.status("north").generation == Generation(4));
     play.set("west").setup.agent_cut = false;
-    play.until(400, |p| only(p, &THREE) && retired(p, "south"));
+    play.until(60, |p| only(p, &THREE) && retired(p, "south"));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use super::*;
 use crate::controller::Failure;
 use crate::reason::Reason;
-use crate::sim::faults::Fault;
 
 /// The agent of west starts again, and finds this record.
 fn restart_with(play: &mut Play, record: Option<Arc<Record>>) {
@@ -78,13 +77,19 @@ fn a_rebuilt_record_attests_no_loss_of_an_etcd_that_starts_again() {
 
 #[test]
 fn a_site_that_forgot_everything_does_not_begin_anew() {
-    let mut play = Play::three(&THREE);
-    assert!(play.0.apply_fault(Fault::LoseVolume(play.number("west"))));
-    (play.volume("west").supervised, play.volume("west").outside) = (false, None);
-    restart_with(&mut play, None);
-    play.until(10, |p| !p.log(Some("west"), "RecordRecovered").is_empty());
-    play.until(60, |p| p.settled(3) && p.running("west") == 1);
-    assert_eq!(play.births(), 1);
+    for member_lives in [true, false] {
+        let mut play = Play::three(&THREE);
+        if !member_lives {
+            play.0.lose_volume(play.number("west"), 0);
+        }
+        // The agent finds neither a record nor a volume.
+        let volumes = std::mem::take(&mut play.set("west").volumes);
+        restart_with(&mut play, None);
+        play.set("west").volumes = volumes;
+        play.until(10, |p| !p.log(Some("west"), "RecordRecovered").is_empty());
+        play.until(60, |p| p.settled(3) && p.running("west") == 1);
+        assert_eq!((play.births(), play.calls().contains(&"Remove")), (1, !member_lives));
+    }
 }
 
 #[test]
