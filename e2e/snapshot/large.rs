@@ -49,7 +49,8 @@ pub(crate) fn transactions(minor: &str) {
     following.kill().unwrap();
     following.wait().unwrap();
     let verified = json(&mut quorate(&["verify", text(&store)]));
-    assert_eq!((&verified["hashKV"], &verified["provenAt"]), (&live.hash.into(), &live.revision.into()));
+    // The last file may have no hash of its own: an etcd of this size is not asked for one.
+    assert_eq!((&verified["hashKV"], &verified["revision"]), (&live.hash.into(), &live.revision.into()));
 }
 
 /// Waits until a process ends. Returns the most memory that it used, in MiB.
