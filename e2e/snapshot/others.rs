@@ -133,7 +133,11 @@ pub(crate) fn slow_uplink() {
         request.uri.query()?.split('&').find_map(|part| part.strip_prefix("partNumber=")?.parse::<u32>().ok())
     });
     parts.sort_unstable();
-    assert_eq!(parts, [1, 2, 3, 4], "each part is sent once");
+    // How many there are depends on how far etcd has grown its file.
+    assert!(
+        parts.len() >= 4 && parts.iter().zip(1..).all(|(part, n)| *part == n),
+        "each is sent once: {parts:?}"
+    );
     whole(&place, &etcd);
 }
 
