@@ -16,6 +16,8 @@ git diff --quiet HEAD 2>/dev/null || commit+=", with changes"
 # Times in packages are that of the last commit.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0)
 export SOURCE_DATE_EPOCH
+# Without it: another value compiles all C libraries again, and everything that uses them.
+static() { env -u SOURCE_DATE_EPOCH "$stack/static.sh" "$@"; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
@@ -66,12 +68,12 @@ E
 
 names=()
 while read -r architecture; do
-  program=$("$stack/static.sh" "$architecture")
+  program=$(static "$architecture")
   case $architecture in x86_64) name=amd64 ;; aarch64) name=arm64 ;; esac
   names+=("$name")
   install -m 755 "$program" "$work/dist/quorate-linux-$name"
   add "quorate-linux-$name" "the program for Linux on $name, static: agent, members and command line"
-  demo=$("$stack/static.sh" "$architecture" quorate-demo)
+  demo=$(static "$architecture" quorate-demo)
   install -m 755 "$demo" "$work/dist/quorate-demo-linux-$name"
   add "quorate-demo-linux-$name" "what \`quorate demo\` runs; keep it beside the program"
   debian "$program" "$name" "$demo"
