@@ -456,9 +456,10 @@ mod tests {
         let source = include_str!("check.rs");
         let product = source.split("#[cfg(test)]").next().unwrap();
         let imports: Vec<&str> = product.lines().filter(|l| l.starts_with("use ")).collect();
-        assert_eq!(imports.len(), 5, "{imports:?}");
+        assert_eq!(imports.len(), 6, "{imports:?}");
         for import in imports {
             let allowed = [
+                "federation::change",
                 "federation::member",
                 "federation::observed",
                 "federation::view::Wish",

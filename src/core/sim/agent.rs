@@ -125,13 +125,13 @@ impl World {
         if agent.paused_until > self.now {
             return self.wake(s, agent, (agent.paused_until - self.now).min(TICK_MS));
         }
-        self.drive(s, agent, Some(Input::Tick));
+        self.drive(s, agent, Input::Tick);
         if !agent.dies {
             self.question(s, agent);
         }
     }
 
-    fn wake(&mut self, s: usize, agent: &mut Agent, ms: u64) {
+    pub(super) fn wake(&mut self, s: usize, agent: &mut Agent, ms: u64) {
         if self.now + ms < agent.wakes_at {
             agent.wakes_at = self.now + ms;
             self.schedule(ms, Event::Tick(s, agent.boot));
@@ -139,10 +139,10 @@ impl World {
     }
 
     /// Gives the controller an input, and does everything that follows without a delay.
-    pub(super) fn drive(&mut self, s: usize, agent: &mut Agent, input: Option<Input>) {
+    pub(super) fn drive(&mut self, s: usize, agent: &mut Agent, input: Input) {
         self.advance_etcd();
         self.notice_ends(s);
-        agent.results.extend(input);
+        agent.results.push(input);
         for _ in 0..TURNS {
             self.notice_news(s, agent);
             let now = agent.clock(self.now);

@@ -77,7 +77,7 @@ impl World {
             }
         };
         if let Some(result) = result.filter(|_| !agent.dies) {
-            self.drive(s, agent, Some(Input::Called(result)));
+            self.drive(s, agent, Input::Called(result));
         }
     }
 

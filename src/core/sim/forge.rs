@@ -54,7 +54,7 @@ impl World {
             }
         };
         self.with_agent(s, boot, |world, agent| {
-            world.drive(s, agent, Some(input));
+            world.drive(s, agent, input);
             let record = agent.controller.record();
             if record.seq() == seq || record.retired == Some(Generation(99)) {
                 world.violate("forgery", format!("site {site} was believed"));

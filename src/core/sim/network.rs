@@ -12,6 +12,9 @@ use crate::id::SiteName;
 use crate::intent::retirement::Retired;
 use crate::reason::{Code, Reason};
 
+/// Real agents send observations no more often; without that the news of one would be the next news of the other.
+const SPACING_MS: u64 = 100;
+
 /// One message.
 #[derive(Debug, Clone)]
 pub enum Message {
@@ -196,7 +199,7 @@ impl World {
             }
             if let Some(boot) = self.agent(to).map(|agent| agent.boot).filter(|_| news && self.setup.scripted)
             {
-                self.with_agent(to, boot, |world, agent| world.drive(to, agent, None));
+                self.with_agent(to, boot, |world, agent| world.wake(to, agent, SPACING_MS));
             }
             return;
         }
@@ -221,7 +224,7 @@ impl World {
                 }
                 Message::Reply(_, round, reply) => Input::Replied { round, site, reply: Ok(reply) },
             };
-            world.drive(to, agent, Some(input));
+            world.drive(to, agent, input);
         });
     }
 }

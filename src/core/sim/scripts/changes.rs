@@ -50,7 +50,8 @@ fn a_learner_that_nobody_reaches_is_dropped() {
     play.0.setup.unreachable.push(url.clone());
     play.apply(&FOUR, &over(&SWAPPED));
     let listed = |p: &Play| p.listed().iter().any(|member| member.peer_url == url);
-    play.until(60, listed);
+    play.until(60, |p| p.running("south") == 1);
+    play.node("south").intake = 0;
     // A new leader compares all members again.
     assert!(play.0.apply_fault(Fault::KillLeader(3_000)));
     play.until(400, |p| !listed(p));

@@ -14,7 +14,8 @@ fn retired(play: &Play, name: &str) -> bool {
 fn only(play: &Play, names: &[&str]) -> bool {
     names.iter().all(|name| {
         let Status { members, sites, plan, .. } = play.status(name);
-        let mut members: Vec<_> = members.iter().map(|member| member.site.as_str()).collect();
+        let voters = members.iter().filter(|member| member.role == "voter");
+        let mut members: Vec<_> = voters.map(|member| member.site.as_str()).collect();
         members.sort_unstable();
         let known = members == names && sites.iter().map(|site| &site.name).eq(names) && plan.is_empty();
         known && play.condition(name, ConditionType::PeersReachable).status == ConditionStatus::True

@@ -132,7 +132,7 @@ impl Play {
     fn tell(&mut self, name: &str, input: Input) {
         let s = self.number(name);
         let boot = self.0.agent(s).unwrap().boot;
-        self.0.with_agent(s, boot, |world, agent| world.drive(s, agent, Some(input)));
+        self.0.with_agent(s, boot, |world, agent| world.drive(s, agent, input));
     }
 
     /// The reply to a request, which has to come at once.
