@@ -116,7 +116,7 @@ fn a_permission_that_a_new_agent_cannot_revoke_blocks_other_evictions() {
 }
 
 #[test]
-fn an_agent_that_stops_ends_the_turn_of_its_member() {
+fn only_the_agent_whose_member_has_the_turn_has_something_to_revoke() {
     let (play, spare, other) = in_a_turn();
     let last = |name| play.at(name).agents[0].controller.spares_member();
     assert!(last(spare) && !last(other));
