@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
-use quorate_api::crd::FederatedEtcdStatus;
+use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_link::clock::Clock;
 use tokio::sync::watch;
 
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// The current status of each federation.
 #[derive(Clone, Default)]
 pub(crate) struct Shown {
-    all: Arc<Mutex<BTreeMap<String, FederatedEtcdStatus>>>,
+    all: Arc<Mutex<BTreeMap<String, Status>>>,
     changes: watch::Sender<u64>,
 }
 
@@ -42,9 +42,9 @@ impl Shown {
     /// Number of idle federations with all voters, and what the first other one waits for.
     pub(crate) fn calm(&self) -> (usize, Option<String>) {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        let calm = |status: &FederatedEtcdStatus| {
-            let good = status.arithmetic.as_ref().is_some_and(|a| a.voters == 3 && a.alive == 3);
-            let ready = status.conditions.iter().any(|c| c.kind == "Ready" && c.status == "True");
+        let calm = |status: &Status| {
+            let good = status.arithmetic.voters == 3 && status.arithmetic.alive == 3;
+            let ready = status.conditions.iter().any(|c| c.kind == ConditionType::Ready && c.status == ConditionStatus::True);
             good && ready && status.plan.is_empty()
         };
         let other = all.iter().find(|(_, status)| !calm(status));

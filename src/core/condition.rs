@@ -1,5 +1,6 @@
 //! Conditions and status of a federation, the same at every site. Pure.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup;
@@ -72,76 +73,106 @@ pub enum ConditionStatus {
     Unknown,
 }
 
-/// One condition; `reason` is a CamelCase word and never empty.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Condition {
-    /// Which.
+/// One condition, as `metav1.Condition`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Condition<Type = ConditionType> {
+    /// Its type.
     #[serde(rename = "type")]
-    pub kind: ConditionType,
-    /// Its status.
+    #[schemars(with = "String")]
+    pub kind: Type,
+    /// True, False or Unknown.
+    #[schemars(with = "String")]
     pub status: ConditionStatus,
-    /// The reason code.
+    /// The reason code, never empty.
     pub reason: String,
     /// The explanation.
     pub message: String,
+    /// The generation of the object that it belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// When `status` last changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub last_transition_time: Option<String>,
 }
 
-/// The status of a federation: a CR's `.status`, and `/v1/federations/<ns>/<name>`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+impl<Type> Condition<Type> {
+    /// A condition without generation and time, which only objects in Kubernetes have.
+    pub fn new(kind: Type, status: ConditionStatus, reason: &str, message: String) -> Self {
+        Self { kind, status, reason: reason.to_owned(), message, observed_generation: None, last_transition_time: None }
+    }
+}
+
+/// The status of a federation: a CR's `.status`, and `/v1/federations/<ns>/<name>`. The comments of its fields are shown
+/// to users.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(default)]
 pub struct Status {
-    /// Namespace.
+    /// Namespace of the federation.
     pub namespace: String,
-    /// Name.
+    /// Name of the federation.
     pub name: String,
     /// The site that reports this status.
     pub observed_from: String,
-    /// The federation's uid.
+    /// The federation's uid, created by the bootstrap ballot.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub uid: Option<Uid>,
-    /// Its epoch.
+    /// The epoch. It increases only with a restore or a forced recovery.
+    #[schemars(with = "u64", extend("format" = "int64"))]
     pub epoch: Epoch,
-    /// The effective generation.
+    /// The number of the effective spec; not metadata.generation, which differs per cluster.
+    #[schemars(with = "u64", extend("format" = "int64"))]
     pub generation: Generation,
     /// Digest of the effective spec.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub digest: Option<Digest>,
     /// etcd's cluster id, hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Conditions, by type.
+    /// Conditions by type.
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
     /// Quorum and fault tolerance.
+    #[schemars(with = "Option<ArithmeticStatus>")]
     pub arithmetic: ArithmeticStatus,
-    /// etcd's timers, the same in every site; none before they are agreed on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// etcd's timers, the same in every site.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub timing: Option<TimingStatus>,
-    /// Members.
+    /// The members of the etcd.
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<MemberStatus>,
     /// The id of the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The site that executes.
+    /// The site whose agent currently changes the membership: the one beside the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub executor: Option<String>,
-    /// The pending or last intent, as text.
+    /// The pending intent, or the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<String>,
     /// The running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
     /// The planned steps.
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub plan: Vec<PlanLine>,
-    /// The current decision: `Done`, a step, or why it waits.
+    /// The current decision, or why quorate waits.
     pub decision: String,
     /// The reason of a wait or refusal, for `quorate explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// Sites.
+    /// The sites as seen from this cluster.
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<SiteStatus>,
     /// Backups.
+    #[schemars(with = "Option<BackupStatus>")]
     pub backup: BackupStatus,
-    /// Client endpoints of the voters; those that will be removed come last. See [`endpoints`].
+    /// Client endpoints of the voters; those that will be removed come last.
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub endpoints: Vec<String>,
 }
 
@@ -154,7 +185,7 @@ impl Status {
 
 fn condition(kind: ConditionType, good: bool, reason: &str, message: String) -> Condition {
     let status = if good { ConditionStatus::True } else { ConditionStatus::False };
-    Condition { kind, status, reason: reason.to_owned(), message }
+    Condition::new(kind, status, reason, message)
 }
 
 fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition {

@@ -349,7 +349,7 @@ fn conditions(status: &Status) -> Vec<Finding> {
     use ConditionType as T;
     let place = format!("{}/{}", status.namespace, status.name);
     let judge = |condition: &Condition| {
-        let Condition { kind, status, reason, message } = condition;
+        let Condition { kind, status, reason, message, .. } = condition;
         let (bad, severity) = match kind {
             T::Quorate | T::DivergentData | T::DataLost | T::EpochConflict => {
                 (if *kind == T::Quorate { ConditionStatus::False } else { ConditionStatus::True }, Severity::Error)

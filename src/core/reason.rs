@@ -7,6 +7,7 @@ mod help;
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -467,25 +468,32 @@ codes! {
 }
 
 /// A wait or a refusal: which rule, which member, which site, which numbers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct Reason {
-    /// The code.
+    /// The reason code, for `quorate explain`.
+    #[schemars(with = "String", default = "String::new")]
     pub code: Code,
-    /// The member it is about.
+    /// The affected member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub member: Option<MemberId>,
-    /// The site it is about.
+    /// The affected site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub site: Option<SiteName>,
-    /// What there is.
+    /// The current number.
     #[serde(default)]
+    #[schemars(extend("format" = "int64"))]
     pub have: u64,
-    /// What would be needed.
+    /// The required number.
     #[serde(default)]
+    #[schemars(extend("format" = "int64"))]
     pub need: u64,
-    /// The place on that site's host: an address, a path, with what is wrong there.
+    /// The affected place on the host of that site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
     pub place: Option<SmolStr>,
 }
 

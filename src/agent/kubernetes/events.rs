@@ -3,7 +3,6 @@
 use kube::api::DynamicObject;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Client, Resource as _};
-use quorate_api::crd::FederatedEtcdStatus;
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
 use quorate_core::reason::Code;
 
@@ -36,19 +35,18 @@ impl Events {
 
 /// The events for conditions that differ from `before`. A changed message alone is no change. An object without a
 /// status gets no events, since all its conditions are new.
-pub(super) fn changes(before: Option<&FederatedEtcdStatus>, now: &[Condition]) -> Vec<Event> {
+pub(super) fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
     let told = |condition: &&Condition| {
-        let (kind, status) = (format!("{:?}", condition.kind), format!("{:?}", condition.status));
-        let old = before.and_then(|before| before.conditions.iter().find(|old| old.kind == kind));
+        let old = before.iter().find(|old| old.kind == condition.kind);
         // `Ready` is derived from the others.
         condition.kind != ConditionType::Ready
-            && old.is_some_and(|old| old.status != status || old.reason != condition.reason)
+            && old.is_some_and(|old| old.status != condition.status || old.reason != condition.reason)
     };
     now.iter().filter(told).map(event).collect()
 }
 
 fn event(condition: &Condition) -> Event {
-    let Condition { kind, status, reason, message } = condition;
+    let Condition { kind, status, reason, message, .. } = condition;
     // A step, or nothing left to do; anything else is a refusal.
     let goes_on = *status == ConditionStatus::True || reason == Code::AsWished.name();
     let well = if *kind == ConditionType::Progressing { goes_on } else { *status == kind.good() };
@@ -66,34 +64,25 @@ mod tests {
     use super::*;
 
     fn condition(kind: ConditionType, status: ConditionStatus, reason: &str) -> Condition {
-        Condition { kind, status, reason: reason.to_owned(), message: "é".repeat(600) }
+        Condition::new(kind, status, reason, "é".repeat(600))
     }
 
     #[test]
     fn each_change_is_told_once_and_only_troubles_warn() {
-        let old = |kind: &str, status: &str, reason: &str| quorate_api::crd::ConditionEntry {
-            kind: kind.to_owned(),
-            status: status.to_owned(),
-            reason: reason.to_owned(),
-            message: "said otherwise".to_owned(),
-            ..Default::default()
-        };
-        let before = FederatedEtcdStatus {
-            conditions: vec![
-                old("Quorate", "True", "Quorate"),
-                old("Frozen", "True", "Frozen"),
-                old("Progressing", "True", "AddLearner"),
-                old("PeersReachable", "True", "Reachable"),
-            ],
-            ..Default::default()
-        };
+        let old = |kind, reason| Condition::new(kind, ConditionStatus::True, reason, "said otherwise".to_owned());
+        let before = [
+            old(ConditionType::Quorate, "Quorate"),
+            old(ConditionType::Frozen, "Frozen"),
+            old(ConditionType::Progressing, "AddLearner"),
+            old(ConditionType::PeersReachable, "Reachable"),
+        ];
         let now = [
             condition(ConditionType::Quorate, ConditionStatus::False, "QuorumLost"),
             condition(ConditionType::Frozen, ConditionStatus::False, "NotFrozen"),
             condition(ConditionType::Progressing, ConditionStatus::False, "QuorumLost"),
             condition(ConditionType::PeersReachable, ConditionStatus::True, "Reachable"),
         ];
-        let told = changes(Some(&before), &now);
+        let told = changes(&before, &now);
         let words: Vec<_> = told.iter().map(|e| (e.action.as_str(), e.type_)).collect();
         assert_eq!(
             words,
@@ -104,6 +93,6 @@ mod tests {
             ]
         );
         assert!(told.iter().all(|event| event.note.as_ref().is_some_and(|note| note.len() <= NOTE)));
-        assert!(changes(None, &now).is_empty());
+        assert!(changes(&[], &now).is_empty());
     }
 }

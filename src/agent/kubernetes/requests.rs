@@ -11,7 +11,8 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::Kubernetes;
-use quorate_api::crd::{self, ConditionEntry, EtcdSnapshot, EtcdSnapshotStatus};
+use quorate_api::crd::{self, EtcdSnapshot, EtcdSnapshotStatus};
+use quorate_core::condition::{Condition, ConditionStatus};
 use quorate_core::id::{FederationKey, ObjectName, Revision};
 use quorate_link::drain::Drain;
 use serde_json::json;
@@ -78,7 +79,7 @@ async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>,
 }
 
 fn saved(object: &EtcdSnapshot) -> bool {
-    object.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.status == "True")
+    object.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.status == ConditionStatus::True)
 }
 
 /// Handles one request until the backup is complete or the object is gone.
@@ -129,17 +130,11 @@ fn answered(
             ("Saved", format!("everything up to revision {revision} lies at {}", sites.join(", ")))
         }
     };
-    let condition = ConditionEntry {
-        kind: "Saved".to_owned(),
-        status: if sites.is_some() { "True" } else { "False" }.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        ..ConditionEntry::default()
-    };
+    let saved = if sites.is_some() { ConditionStatus::True } else { ConditionStatus::False };
     EtcdSnapshotStatus {
         revision: revision.map(|revision| revision.0),
         sites: sites.unwrap_or_default(),
-        conditions: vec![condition],
+        conditions: vec![Condition::new("Saved".to_owned(), saved, reason, message)],
     }
 }
 

@@ -71,7 +71,7 @@ async fn pass(
     // Compare with the last written status first: in most cases nothing changed, and no request is necessary.
     if let Some(last) = written.as_ref() {
         let next =
-            FederatedEtcdStatus::from_core(&snapshot.status, last.observed_generation, Some(last), &now);
+            FederatedEtcdStatus::new(&snapshot.status, last.observed_generation, Some(last), &now);
         if next == *last {
             return Ok(());
         }
@@ -84,7 +84,7 @@ async fn pass(
     let previous: Option<FederatedEtcdStatus> =
         written.take().or_else(|| serde_json::from_value(object.data.get("status")?.clone()).ok());
     let generation = object.metadata.generation;
-    let status = FederatedEtcdStatus::from_core(&snapshot.status, generation, previous.as_ref(), &now);
+    let status = FederatedEtcdStatus::new(&snapshot.status, generation, previous.as_ref(), &now);
     let patch = json!({
         "apiVersion": crd::API_VERSION, "kind": crd::KIND,
         "metadata": {"name": key.name, "namespace": key.namespace},
@@ -93,7 +93,8 @@ async fn pass(
     let parameters = PatchParams::apply(names::MANAGER).force();
     api.patch_status(key.name.as_str(), &parameters, &Patch::Apply(patch)).await?;
     *written = Some(status);
-    events.tell(&object, events::changes(previous.as_ref(), &snapshot.status.conditions)).await;
+    let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
+    events.tell(&object, events::changes(&before, &snapshot.status.conditions)).await;
     Ok(())
 }
 

@@ -2,17 +2,11 @@
 
 use std::str::FromStr;
 
-use quorate_core::federation::spec::{
-    AdoptSpec, BackupSpec, BootstrapSpec, ClusterSpec, CompactionMode, EtcdSettings, Override, RestoreMode,
-    RestoreSpec, Spec, SpecError, Survive,
-};
+use quorate_core::federation::spec::{AdoptSpec, BootstrapSpec, ClusterSpec, Override, RestoreSpec, Spec, SpecError};
 use quorate_core::id::{FederationKey, MemberId, ObjectName};
 use quorate_core::reason::Rule;
 
-use super::{
-    AdoptSection, BackupSection, BootstrapSection, Cluster, CompactionChoice, EtcdSection, FederatedEtcd,
-    FederatedEtcdSpec, OverrideSection, RestoreChoice, RestoreSection, SurviveChoice,
-};
+use super::{AdoptSection, BootstrapSection, Cluster, FederatedEtcd, FederatedEtcdSpec, OverrideSection, RestoreSection};
 use crate::workload::Workloads;
 
 #[derive(Default)]
@@ -105,39 +99,9 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
     let spec = Spec {
         members: *members,
         clusters: clusters.iter().enumerate().filter_map(|(i, c)| cluster(i, c, &mut errors)).collect(),
-        survive: survive.map(|survive| match survive {
-            SurviveChoice::Member => Survive::Member,
-            SurviveChoice::Zone => Survive::Zone,
-            SurviveChoice::Cluster => Survive::Cluster,
-        }),
+        survive: *survive,
         version: version.clone(),
-        etcd: etcd.as_ref().map(|section| {
-            let EtcdSection {
-                quota_bytes,
-                heartbeat_ms,
-                election_ms,
-                auto_compaction_mode,
-                auto_compaction_retention,
-                max_request_bytes,
-                max_txn_ops,
-                snapshot_count,
-                flags,
-            } = section.clone();
-            EtcdSettings {
-                quota_bytes,
-                heartbeat_ms,
-                election_ms,
-                auto_compaction_mode: auto_compaction_mode.map(|mode| match mode {
-                    CompactionChoice::Periodic => CompactionMode::Periodic,
-                    CompactionChoice::Revision => CompactionMode::Revision,
-                }),
-                auto_compaction_retention,
-                max_request_bytes,
-                max_txn_ops,
-                snapshot_count,
-                flags,
-            }
-        }),
+        etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {
             let BootstrapSection { skip_clusters } = section;
@@ -146,22 +110,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
             }
         }),
         adopt: adopt.as_ref().and_then(|section| adopt_of(section, &mut errors)),
-        backup: backup.as_ref().map(|section| {
-            let BackupSection {
-                store,
-                credentials,
-                max_age_seconds,
-                full_interval_seconds,
-                changes_interval_seconds,
-            } = section.clone();
-            BackupSpec {
-                store,
-                credentials,
-                max_age_seconds,
-                full_interval_seconds,
-                changes_interval_seconds,
-            }
-        }),
+        backup: backup.clone(),
         restore: restore.as_ref().and_then(|section| restore_of(section, &mut errors)),
         exception: exception.as_ref().and_then(|section| exception_of(section, &mut errors)),
     };
@@ -198,12 +147,7 @@ fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSp
     let RestoreSection { mode, confirm, lost_sites } = section;
     let lost_sites = errors.list("spec.restore.lostSites", lost_sites.as_ref());
     let confirm = errors.parse("spec.restore.confirm", confirm)?;
-    let mode = match mode {
-        RestoreChoice::Snapshot => RestoreMode::Snapshot,
-        RestoreChoice::Survivors => RestoreMode::Survivors,
-        RestoreChoice::Empty => RestoreMode::Empty,
-    };
-    Some(RestoreSpec { mode, confirm, lost_sites })
+    Some(RestoreSpec { mode: *mode, confirm, lost_sites })
 }
 
 fn exception_of(section: &OverrideSection, errors: &mut Errors) -> Option<Override> {

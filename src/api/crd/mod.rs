@@ -1,5 +1,6 @@
 //! `FederatedEtcd`, version v1alpha1, for Kubernetes and for manifest files. Doc comments become the descriptions that
-//! `kubectl explain` shows.
+//! `kubectl explain` shows. Sections without names or ids are those of `core`; the others hold text here, so that
+//! [`from_cr`] can report all their mistakes at once.
 //!
 //! The schema has no defaults: the digest of a spec is taken before defaulting, and defaults live in `quorate-core`
 //! (docs/design/agreement.md). The CEL rules check what CEL can express, with the messages of `core`; `core` repeats
@@ -10,12 +11,11 @@ mod rules;
 mod snapshot;
 mod status;
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::{CustomResource, CustomResourceExt as _};
+use quorate_core::federation::spec::{BackupSpec, EtcdSettings, RestoreMode, Survive};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ use crate::workload::Workload;
 
 pub use convert::{from_cr, spec_from_cr, workloads};
 pub use snapshot::{EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus};
-pub use status::{ConditionEntry, FederatedEtcdStatus, Summary};
+pub use status::{FederatedEtcdStatus, Summary};
 
 /// The API group.
 pub const GROUP: &str = "quorate.dev";
@@ -73,14 +73,15 @@ pub struct FederatedEtcdSpec {
     pub clusters: Vec<Cluster>,
     /// The failure that must not stop writes. Absent: the best that the number of clusters and zones allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub survive: Option<SurviveChoice>,
+    pub survive: Option<Survive>,
     /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = rules::version()))]
     pub version: Option<String>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub etcd: Option<EtcdSection>,
+    #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]
+    pub etcd: Option<EtcdSettings>,
     /// Permits a single voter, which has no fault tolerance, and scaling down to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_single_voter: Option<bool>,
@@ -93,7 +94,8 @@ pub struct FederatedEtcdSpec {
     pub adopt: Option<AdoptSection>,
     /// Intervals of backups, and an additional store. The clusters keep copies in any case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupSection>,
+    #[schemars(extend("x-kubernetes-validations" = rules::intervals()), transform = rules::of_backup)]
+    pub backup: Option<BackupSpec>,
     /// Disaster recovery: restores the federation from the data of a surviving member or from the newest backup.
     /// `quorate recover` shows what would be lost and writes this section. It must be the same in every cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,82 +148,6 @@ pub struct Cluster {
     pub kubernetes: Option<Workload>,
 }
 
-/// The failure that must not stop writes: the loss of any one member, zone or cluster. A spec that cannot guarantee
-/// this is refused. Absent: the best that the number of clusters and zones allows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum SurviveChoice {
-    /// Any one member.
-    Member,
-    /// Any one zone.
-    Zone,
-    /// Any one cluster.
-    Cluster,
-}
-
-/// Settings of etcd itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = rules::timers()))]
-pub struct EtcdSection {
-    /// Maximum size of the database in bytes. Absent: 2 GiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int64"))]
-    pub quota_bytes: Option<u64>,
-    /// Heartbeat interval in milliseconds. Absent: 100 to 500, depending on the measured round-trip times.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int32"))]
-    pub heartbeat_ms: Option<u32>,
-    /// Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: 1000 to 10000, depending on
-    /// the measured round-trip times.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int32"))]
-    pub election_ms: Option<u32>,
-    /// How etcd compacts old revisions, together with autoCompactionRetention.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auto_compaction_mode: Option<CompactionChoice>,
-    /// The history to keep: a duration such as 30m, or a number of hours, with mode periodic; a number of revisions
-    /// with mode revision. 0: everything.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 32))]
-    pub auto_compaction_retention: Option<String>,
-    /// Maximum size of a request in bytes, at most 100 MiB. Absent: 1.5 MiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 104_857_600), extend("format" = "int32"))]
-    pub max_request_bytes: Option<u32>,
-    /// Maximum number of operations in a transaction. Absent: 128.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 100_000), extend("format" = "int32"))]
-    pub max_txn_ops: Option<u32>,
-    /// Number of raft entries between two raft snapshots, at least 1000. Absent: the default of etcd, 100000 in 3.5 and
-    /// 10000 later.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1_000, max = 10_000_000), extend("format" = "int32"))]
-    pub snapshot_count: Option<u32>,
-    /// Additional flags of etcd, without `--`, with their names in 3.6 and later: auth-token, auth-token-ttl,
-    /// backend-batch-interval, backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost,
-    /// bootstrap-defrag-threshold-megabytes, compaction-batch-limit, compaction-sleep-interval, cors,
-    /// distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
-    /// distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval,
-    /// grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots,
-    /// max-wals, memory-mlock, raft-read-timeout, raft-write-timeout, socket-reuse-address, socket-reuse-port,
-    /// warning-apply-duration, watch-progress-notify-interval. quorate sets all other flags itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("maxProperties" = 32, "x-kubernetes-validations" = rules::flags()))]
-    pub flags: Option<BTreeMap<String, String>>,
-}
-
-/// How etcd compacts old revisions: by time (periodic) or by their number (revision), together with
-/// autoCompactionRetention. Absent: the clients compact, as Kubernetes does every five minutes. If no client does,
-/// quorate removes revisions older than an hour once the database is half full.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum CompactionChoice {
-    /// Time.
-    Periodic,
-    /// Revisions.
-    Revision,
-}
-
 /// The first start of a federation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -257,45 +183,13 @@ pub struct AdoptSection {
     pub peer_ca: String,
 }
 
-/// Backups beside the copies in the clusters.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = rules::intervals()))]
-pub struct BackupSection {
-    /// The URL of an additional bucket or folder for backups: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
-    /// only the clusters keep copies.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 512), extend("x-kubernetes-validations" = rules::store()))]
-    pub store: Option<String>,
-    /// The name of the Secret with the credentials for this store, as environment variables such as AWS_ACCESS_KEY_ID.
-    /// It must exist in the namespace of this object, in every cluster. On machines it is the file
-    /// `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure. Absent: the credentials of
-    /// the agents.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 253), extend("x-kubernetes-validations" = rules::secret()))]
-    pub credentials: Option<String>,
-    /// Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.
-    /// Absent: 900.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "int32"))]
-    pub max_age_seconds: Option<u32>,
-    /// Seconds between two full backups, at least 600. Absent: 43200, twice a day.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 600), extend("format" = "int32"))]
-    pub full_interval_seconds: Option<u32>,
-    /// Seconds between two incremental backups, at least 10. Absent: 60.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 10), extend("format" = "int32"))]
-    pub changes_interval_seconds: Option<u32>,
-}
-
 /// The operator's decision after a disaster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSection {
     /// The source of the data. `Snapshot`: the newest backup. `Survivors`: the most recent data on the remaining disks,
     /// as a rule without any loss. `Empty`: none, all data are given up.
-    pub mode: RestoreChoice,
+    pub mode: RestoreMode,
     /// The uid of the federation and the new epoch, `<uid>/<epoch>`, as a confirmation.
     #[schemars(length(max = 64), extend("x-kubernetes-validations" = rules::confirmed()))]
     pub confirm: String,
@@ -304,17 +198,6 @@ pub struct RestoreSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)), extend("x-kubernetes-list-type" = "set"))]
     pub lost_sites: Option<Vec<String>>,
-}
-
-/// The initial data of a restored federation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum RestoreChoice {
-    /// The newest backup.
-    Snapshot,
-    /// The most recent data of the members whose disks are left: as a rule nothing is lost.
-    Survivors,
-    /// None: all data are given up.
-    Empty,
 }
 
 /// An exception by the operator: only I3, I13 and I17 can be overridden, for one operation.

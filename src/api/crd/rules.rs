@@ -1,5 +1,6 @@
 //! The CEL rules of the CRD. Their messages match those of `core/federation/layout.rs`.
 
+use schemars::Schema;
 use serde_json::{Value, json};
 
 /// A rule whose message contains a value. It must not be a number: the API server cannot estimate the length of
@@ -7,6 +8,13 @@ use serde_json::{Value, json};
 fn rule(rule: &str, message_expression: &str) -> Value {
     // An API server shows `message` if the expression fails; without it the user would see only the rule itself.
     json!({"rule": rule, "messageExpression": message_expression, "message": "is not valid; see `quorate validate`"})
+}
+
+/// Adds rules to a field of a section that `core` declares.
+fn attach(section: &mut Schema, field: &str, rules: Value) {
+    if let Some(field) = section.get_mut("properties").and_then(|fields| fields.get_mut(field)) {
+        field["x-kubernetes-validations"] = rules;
+    }
 }
 
 const LABEL: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
@@ -54,20 +62,15 @@ pub(super) fn confirmed() -> Value {
     )])
 }
 
-/// The store of backups.
-pub(super) fn store() -> Value {
-    json!([rule(
+/// The store of backups, and the Secret with its credentials.
+pub(super) fn of_backup(section: &mut Schema) {
+    let store = rule(
         "self.matches('^(s3|gs|az)://') || self.startsWith('file:///')",
         "'\"' + self + '\" must begin with s3://, gs://, az:// or file:///'",
-    )])
-}
-
-/// The Secret with credentials for a store.
-pub(super) fn secret() -> Value {
-    json!([rule(
-        "self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
-        "'\"' + self + '\" is no name of a Secret'",
-    )])
+    );
+    let secret = rule("self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')", "'\"' + self + '\" is no name of a Secret'");
+    attach(section, "store", json!([store]));
+    attach(section, "credentials", json!([secret]));
 }
 
 /// Intervals between backups, and their maximum age.
@@ -128,13 +131,14 @@ pub(super) fn timers() -> Value {
 }
 
 /// Additional flags of etcd.
-pub(super) fn flags() -> Value {
+pub(super) fn of_etcd(section: &mut Schema) {
     let names: Vec<String> =
         quorate_core::federation::flags::names().map(|name| format!("'{name}'")).collect();
-    json!([{
+    let rules = json!([{
         "rule": format!("self.all(flag, flag in [{}])", names.join(", ")),
         "message": "holds a flag that quorate sets itself, or that not every version of etcd has",
-    }])
+    }]);
+    attach(section, "flags", rules);
 }
 
 /// The override.

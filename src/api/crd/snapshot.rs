@@ -1,10 +1,9 @@
 //! `EtcdSnapshot`: an on-demand backup, whose status shows when it is complete.
 
 use kube::CustomResource;
+use quorate_core::condition::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use super::ConditionEntry;
 
 /// Requests a backup of everything that an etcd holds at this moment. Apply it in one cluster; copies are kept in
 /// several. It can be deleted at any time: the copies are pruned when they are old.
@@ -47,5 +46,5 @@ pub struct EtcdSnapshotStatus {
     pub sites: Vec<String>,
     /// `Saved` is True once enough sites hold it.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
-    pub conditions: Vec<ConditionEntry>,
+    pub conditions: Vec<Condition<String>>,
 }

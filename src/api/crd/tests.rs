@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use quorate_core::condition::Status;
+use quorate_core::condition::{ConditionStatus, Status};
 use quorate_core::federation::spec::Spec;
 use serde_json::{Value, json};
 
@@ -89,7 +89,7 @@ fn a_spec_comes_through_unchanged() {
 fn the_status_of_core_fits_the_schema() {
     let status: Status = serde_json::from_str(include_str!("../testdata/status.json")).unwrap();
     let now = "2026-11-30T12:00:00Z";
-    let mut ours = FederatedEtcdStatus::from_core(&status, Some(4), None, now);
+    let mut ours = FederatedEtcdStatus::new(&status, Some(4), None, now);
     let json = serde_json::to_value(&ours).unwrap();
     let node = &crate::yaml::documents(&json.to_string()).unwrap()[0];
     let mut problems: Vec<Problem> = Vec::new();
@@ -98,18 +98,12 @@ fn the_status_of_core_fits_the_schema() {
         Some(&json),
         "{problems:?}"
     );
-    let mut theirs = BTreeSet::new();
-    names(&serde_json::to_value(&status).unwrap(), "", &mut theirs);
-    let mut found = BTreeSet::new();
-    names(&json, "", &mut found);
-    let missing: Vec<_> = theirs.difference(&found).collect();
-    assert!(missing.is_empty(), "{missing:?}");
+    assert_eq!(serde_json::from_value::<FederatedEtcdStatus>(json).unwrap(), ours);
 
     // Times of conditions change only with their status.
-    let flipped = &mut ours.conditions[0];
-    flipped.status = if flipped.status == "True" { "False".to_owned() } else { "True".to_owned() };
-    let later = FederatedEtcdStatus::from_core(&status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
-    let times: Vec<_> = later.conditions.iter().map(|c| c.last_transition_time.as_deref().unwrap()).collect();
+    ours.federation.conditions[0].status = ConditionStatus::Unknown;
+    let later = FederatedEtcdStatus::new(&status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
+    let times: Vec<_> = later.federation.conditions.iter().map(|c| c.last_transition_time.as_deref().unwrap()).collect();
     assert_eq!(times[0], "2027-01-01T00:00:00Z");
     assert!(times[1..].iter().all(|time| *time == now));
 }

@@ -66,11 +66,11 @@ pub(super) fn unborn(
         }
     };
     let (reason, message) = match waits {
-        Some(reason) => (reason.code.name().to_owned(), reason.to_string()),
-        None => ("Bootstrapping".to_owned(), "the first member is being started".to_owned()),
+        Some(reason) => (reason.code.name(), reason.to_string()),
+        None => ("Bootstrapping", "the first member is being started".to_owned()),
     };
     let condition =
-        |kind, status| Condition { kind, status, reason: reason.clone(), message: message.clone() };
+        |kind, status| Condition::new(kind, status, reason, message.clone());
     Status {
         conditions: vec![
             condition(ConditionType::Ready, ConditionStatus::False),
@@ -103,10 +103,7 @@ pub(super) fn deleted(names: &Names, record: &Record) -> Status {
 /// No member runs here, and none should.
 fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
     let reason = Reason::new(code).site(&names.site);
-    let condition = |kind, status| {
-        let (reason, message) = (reason.code.name().to_owned(), reason.to_string());
-        Condition { kind, status, reason, message }
-    };
+    let condition = |kind, status| Condition::new(kind, status, reason.code.name(), reason.to_string());
     Status {
         conditions: vec![
             condition(ConditionType::Ready, ConditionStatus::False),
@@ -188,32 +185,22 @@ pub(super) fn unrestored(status: Status, reason: &Reason) -> Status {
 }
 
 fn held_up(status: Status, reason: &Reason, message: String) -> Status {
-    let condition = Condition {
-        kind: ConditionType::Ready,
-        status: ConditionStatus::False,
-        reason: reason.code.name().to_owned(),
-        message,
-    };
-    let mut conditions: Vec<_> =
-        status.conditions.into_iter().filter(|c| c.kind != ConditionType::Ready).collect();
-    conditions.push(condition);
-    conditions.sort_by_key(|c| c.kind);
-    Status { conditions, decision: reason.to_string(), reason: Some(reason.clone()), ..status }
+    let status = failing(status, ConditionType::Ready, reason, message);
+    Status { decision: reason.to_string(), reason: Some(reason.clone()), ..status }
 }
 
 /// Adds that the spec names a site that the configuration of this agent does not contain.
 pub(super) fn without_peer(status: Status, site: &SiteName) -> Status {
     let reason = Reason::new(Code::NoPeer).site(site);
-    let condition = Condition {
-        kind: ConditionType::PeersReachable,
-        status: ConditionStatus::False,
-        reason: Code::NoPeer.name().to_owned(),
-        message: reason.to_string(),
-    };
-    let others = status.conditions.into_iter().filter(|c| c.kind != ConditionType::PeersReachable);
-    let mut conditions: Vec<_> = others.chain([condition]).collect();
-    conditions.sort_by_key(|c| c.kind);
-    Status { conditions, ..status }
+    failing(status, ConditionType::PeersReachable, &reason, reason.to_string())
+}
+
+/// Replaces a condition with one that is false.
+fn failing(mut status: Status, kind: ConditionType, reason: &Reason, message: String) -> Status {
+    status.conditions.retain(|c| c.kind != kind);
+    status.conditions.push(Condition::new(kind, ConditionStatus::False, reason.code.name(), message));
+    status.conditions.sort_by_key(|c| c.kind);
+    status
 }
 
 /// A member whose agent attests that its data are lost: a listed one, or any if the member list is unavailable.

@@ -1,7 +1,9 @@
-//! The `spec` of a `FederatedEtcd`: the desired state, identical at every site.
+//! The `spec` of a `FederatedEtcd`: the desired state, identical at every site. The CRD has the same types
+//! where they have a `JsonSchema`, so their comments are shown to users.
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::federation::layout::{self, Layout};
@@ -71,52 +73,74 @@ pub struct ClusterSpec {
     pub lost_members: Option<Vec<MemberId>>,
 }
 
-/// The failure that must not stop writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The failure that must not stop writes: the loss of any one member, zone or cluster. A spec that cannot guarantee
+/// this is refused. Absent: the best that the number of clusters and zones allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum Survive {
-    /// The loss of any one member.
+    /// Any one member.
     Member,
-    /// The loss of any one zone.
+    /// Any one zone.
     Zone,
-    /// The loss of any one site.
+    /// Any one cluster.
     Cluster,
 }
 
 /// Settings of etcd itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct EtcdSettings {
-    /// Maximum size of the database in bytes. Default: 2 GiB.
+    /// Maximum size of the database in bytes. Absent: 2 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
     pub quota_bytes: Option<u64>,
-    /// Heartbeat interval in milliseconds. Default: derived from the measured round-trip times.
+    /// Heartbeat interval in milliseconds. Absent: 100 to 500, depending on the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
     pub heartbeat_ms: Option<u32>,
-    /// Election timeout in milliseconds, at least five heartbeats. Default: derived from the measured round-trip times.
+    /// Election timeout in milliseconds: at least five heartbeats, at most 50000. Absent: 1000 to 10000, depending on
+    /// the measured round-trip times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
     pub election_ms: Option<u32>,
-    /// How etcd compacts automatically. Default: it does not, and quorate compacts a database that grows too large.
+    /// How etcd compacts old revisions, together with autoCompactionRetention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<CompactionMode>,
-    /// How much history etcd keeps: a time such as `30m`, or a number of revisions, depending on the mode.
+    /// The history to keep: a duration such as 30m, or a number of hours, with mode periodic; a number of revisions
+    /// with mode revision. 0: everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
     pub auto_compaction_retention: Option<String>,
-    /// Largest request in bytes. Default: 1.5 MiB.
+    /// Maximum size of a request in bytes, at most 100 MiB. Absent: 1.5 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 104_857_600), extend("format" = "int32"))]
     pub max_request_bytes: Option<u32>,
-    /// Maximum number of operations in one transaction. Default: 128.
+    /// Maximum number of operations in a transaction. Absent: 128.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100_000), extend("format" = "int32"))]
     pub max_txn_ops: Option<u32>,
-    /// Number of raft entries between two snapshots. Default: etcd's own.
+    /// Number of raft entries between two raft snapshots, at least 1000. Absent: the default of etcd, 100000 in 3.5 and
+    /// 10000 later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1_000, max = 10_000_000), extend("format" = "int32"))]
     pub snapshot_count: Option<u32>,
-    /// Further etcd flags by name, without `--`; see [`crate::federation::flags`].
+    /// Additional flags of etcd, without `--`, with their names in 3.6 and later: auth-token, auth-token-ttl,
+    /// backend-batch-interval, backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost,
+    /// bootstrap-defrag-threshold-megabytes, compaction-batch-limit, compaction-sleep-interval, cors,
+    /// distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
+    /// distributed-tracing-service-name, enable-distributed-tracing, enable-pprof, grpc-keepalive-interval,
+    /// grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist, max-concurrent-streams, max-snapshots,
+    /// max-wals, memory-mlock, raft-read-timeout, raft-write-timeout, socket-reuse-address, socket-reuse-port,
+    /// warning-apply-duration, watch-progress-notify-interval. quorate sets all other flags itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("maxProperties" = 32))]
     pub flags: Option<BTreeMap<String, String>>,
 }
 
-/// What etcd's automatic compaction counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// How etcd compacts old revisions: by time (periodic) or by their number (revision), together with
+/// autoCompactionRetention. Absent: the clients compact, as Kubernetes does every five minutes. If no client does,
+/// quorate removes revisions older than an hour once the database is half full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CompactionMode {
     /// Time.
@@ -160,25 +184,35 @@ pub struct AdoptSpec {
     pub peer_ca: String,
 }
 
-/// Where backups are stored in addition to the copies at the sites, and how often they run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Backups beside the copies in the clusters.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct BackupSpec {
-    /// URL of a bucket or folder. Default: only the sites keep copies.
+    /// The URL of an additional bucket or folder for backups: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
+    /// only the clusters keep copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
     pub store: Option<String>,
-    /// Name of the credentials for the store: a Secret on Kubernetes, else a file. Default: those of the agents.
+    /// The name of the Secret with the credentials for this store, as environment variables such as AWS_ACCESS_KEY_ID.
+    /// It must exist in the namespace of this object, in every cluster. On machines it is the file
+    /// `<stateDir>/credentials/<namespace>.<name>.env`. It is read again after each failure. Absent: the credentials of
+    /// the agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
     pub credentials: Option<String>,
-    /// No voter is removed while there are writes older than this, in seconds, without a verified backup (I17).
-    /// Default: 900.
+    /// Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.
+    /// Absent: 900.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
     pub max_age_seconds: Option<u32>,
-    /// Seconds between two full snapshots. Default: 43200, which is twice a day.
+    /// Seconds between two full backups, at least 600. Absent: 43200, twice a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 600), extend("format" = "int32"))]
     pub full_interval_seconds: Option<u32>,
-    /// Seconds between two incremental backups. Default: 60.
+    /// Seconds between two incremental backups, at least 10. Absent: 60.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 10), extend("format" = "int32"))]
     pub changes_interval_seconds: Option<u32>,
 }
 
@@ -207,14 +241,14 @@ pub struct RestoreSpec {
     pub lost_sites: Option<Vec<SiteName>>,
 }
 
-/// The data with which a restored etcd cluster starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The initial data of a restored federation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RestoreMode {
     /// The newest backup.
     Snapshot,
-    /// The most recent data that a member still has.
+    /// The most recent data of the members whose disks are left: as a rule nothing is lost.
     Survivors,
-    /// None: the etcd cluster starts empty, and all data are given up.
+    /// None: all data are given up.
     Empty,
 }
 

@@ -134,12 +134,8 @@ fn one_federation_in_every_state() {
     leaderless.sites.iter_mut().for_each(|site| site.reachable = true);
     insta::assert_snapshot!("stopped_for_sure", detail(&leaderless, false));
     let divergent = fixture(|status| {
-        let same = quorate_core::condition::Condition {
-            kind: ConditionType::DivergentData,
-            status: ConditionStatus::True,
-            reason: "DivergentData".to_owned(),
-            message: "DivergentData: data of member 91bc3c398fb3c146 at site west differ from the others at one revision".to_owned(),
-        };
+        let message = "DivergentData: data of member 91bc3c398fb3c146 at site west differ from the others at one revision";
+        let same = quorate_core::condition::Condition::new(ConditionType::DivergentData, ConditionStatus::True, "DivergentData", message.to_owned());
         status.conditions.push(same);
     });
     insta::assert_snapshot!("divergent", detail(&divergent, false));
