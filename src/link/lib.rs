@@ -1,4 +1,5 @@
-//! What agent and member share: identity, mTLS, transport, the etcd client, stores for backups and telemetry.
+//! What agent and member share: identity, mTLS, transport, the etcd client, stores for backups and telemetry,
+//! and the options file of a supervisor.
 //!
 //! One module per adapter, each with its own `Error`. This crate decides nothing: it has no reconcile loop and no
 //! membership rules. Site names are `&str` and member ids `u64`, as in etcd and in the certificates.
@@ -15,6 +16,7 @@ pub mod http;
 pub mod identity;
 pub mod lock;
 pub mod metrics;
+pub mod options;
 pub mod pki;
 pub mod repeats;
 pub mod store;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use quorate_link::options::Options;
 use quorate_api::document::format;
 use quorate_api::member::member_server::{Member, MemberServer};
 use quorate_api::member::{
@@ -22,7 +23,6 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request as Call, Response, Status, Streaming};
 
 use crate::guard::Vouched;
-use crate::options::Options;
 use crate::process::logs;
 use crate::remote::Release;
 use crate::supervise::{Answer, Refusal, Request};

@@ -3,11 +3,11 @@
 //! A grant is valid for one incarnation and is used once. The record is written before the grant, so a grant without
 //! its record shows that files of the volume are missing.
 
+use quorate_link::options::Options;
 use quorate_core::federation::member::{DirFacts, Grant, GrantKind, Incarnation, IncarnationState};
 use quorate_core::id::IncarnationId;
 
 use crate::guard;
-use crate::options::Options;
 
 /// Why a grant is refused; nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

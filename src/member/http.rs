@@ -15,12 +15,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use quorate_link::options::Options;
 use quorate_core::federation::member::{MemberReport, Process};
 use quorate_link::drain::Drain;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::options::Options;
 use crate::process::{command, probe};
 
 #[derive(Clone)]

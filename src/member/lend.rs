@@ -10,6 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use futures::stream::{BoxStream, StreamExt as _};
+use quorate_link::options::Options;
 use quorate_api::member::{Question, Reply};
 use quorate_link::drain::Drain;
 use quorate_link::transport::clients;
@@ -18,7 +19,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::options::Options;
 
 /// Requests that the agent has not received yet.
 const QUEUE: usize = 16;

@@ -13,8 +13,6 @@ pub mod guard;
 mod http;
 mod itself;
 mod lend;
-mod mark;
-pub mod options;
 pub mod process;
 mod remote;
 mod rescue;
@@ -25,6 +23,5 @@ pub mod segment;
 mod supervise;
 pub mod volume;
 
-pub use options::{HandOver, Options};
 pub use process::helper::exec_etcd;
-pub use supervise::{Error, Service};
+pub use supervise::{Error, HandOver, Service};

@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use quorate_link::options::Options;
 use quorate_link::causes::chain;
 use quorate_link::durable;
 use quorate_link::pki::{self, ETCD_ROOT, Leaf, Pair, Root, SitePki};
 
-use crate::options::Options;
 
 fn folder(options: &Options) -> PathBuf {
     options.volume.join("root")

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
+use quorate_link::options::Options;
 use quorate_api::document::format;
 use quorate_api::member::Report;
 use quorate_core::federation::member::{MemberReport, Process};
@@ -19,7 +20,6 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tonic::Status;
 
 use crate::api::document;
-use crate::options::Options;
 use crate::process::command;
 use crate::root;
 

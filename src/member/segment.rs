@@ -8,6 +8,7 @@ use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
+use quorate_link::options::Options;
 use quorate_api::member::SegmentPart;
 use quorate_link::backup::Error;
 use quorate_link::backup::changes::{Leases, since};
@@ -21,7 +22,6 @@ use tokio::process::{Child, ChildStdout};
 use tonic::Status;
 
 use crate::itself;
-use crate::options::Options;
 use crate::sample;
 use crate::volume::Volume;
 

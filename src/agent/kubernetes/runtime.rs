@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorate_link::options::{self, Certificates, Options};
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::{Grant, Origin};
 use quorate_core::federation::observed::{MemberEndpoint, Placed};
@@ -33,7 +34,7 @@ use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
 use crate::process::foreign_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
-use crate::supervisors::files::{self, Certificates, Lasting, Member, Subject};
+use crate::supervisors::files::{Lasting, Subject};
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW: Duration = Duration::from_mins(30);
@@ -382,11 +383,11 @@ impl Shared {
     }
 
     /// The content of `member.json`, the configuration of the supervisor in the pod.
-    fn member(&self, wanted: &Supervised, address: IpAddr) -> Member {
+    fn member(&self, wanted: &Supervised, address: IpAddr) -> Options {
         let slot_name = self.slot_name(&wanted.slot);
         let host = names::host(&self.federation, &slot_name);
-        Member {
-            format: files::FORMAT.to_owned(),
+        Options {
+            format: options::FORMAT.to_owned(),
             federation: self.federation.clone(),
             uid: wanted.uid,
             slot: wanted.slot.clone(),
@@ -418,12 +419,12 @@ impl Shared {
             ClientScope::Local => Some(Vec::new()),
         };
         let subject = self.subject(wanted, address, further);
-        let sites = certificates.ensure(&self.site.pki, &self.foreign, &subject, shared.as_deref())?;
+        let sites = subject.ensure(&certificates, &self.site.pki, &self.foreign, shared.as_deref())?;
         *lock(&self.trusts) = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
         let member = self.member(wanted, address);
         let mut text = serde_json::to_vec_pretty(&member).map_err(|error| Fault::from_error(&error))?;
         text.push(b'\n');
-        durable::write_file(&folder.join(files::FILE), &text, durable::PRIVATE)
+        durable::write_file(&folder.join(options::FILE), &text, durable::PRIVATE)
             .map_err(|error| Fault::from_error(&error))?;
         folder::read(&folder)
     }
@@ -454,7 +455,7 @@ impl Shared {
     /// After an agent restart the files of a member are read from its Secret, so that its keys stay the same.
     async fn restored(&self, slot: &Slot) -> Result<(), Fault> {
         let folder = self.volume(slot);
-        if folder.join(files::FILE).exists() {
+        if folder.join(options::FILE).exists() {
             return Ok(());
         }
         match self.cluster.secret(&self.federation, &names::member(&self.slot_name(slot))).await? {
@@ -650,9 +651,9 @@ impl KubernetesRuntime {
         let folder =
             shared.folder.join("members").join(name.ok_or_else(|| Fault::new("a Secret without a slot"))?);
         folder::write(&folder, secret)?;
-        let path = folder.join(files::FILE);
+        let path = folder.join(options::FILE);
         let member =
-            files::read(&path).ok_or_else(|| Fault::new(format!("{} cannot be read", path.display())))?;
+            Options::load(&path).map_err(|error| Fault::from_error(&error))?;
         let wanted = Supervised { uid: member.uid, slot: member.slot };
         if shared.supervisors.has(&wanted.slot) {
             return Ok(());

@@ -10,13 +10,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_link::options::{self, Options};
 use quorate_api::config::{MemberPorts, SiteConfig};
 use quorate_core::id::{FederationKey, PeerUrl, Slot};
 use quorate_link::durable;
 use serde::{Deserialize, Serialize};
 
 use crate::store;
-use crate::supervisors::files;
 
 const FORMAT: &str = "quorate.addresses/1";
 const FILE: &str = "addresses.json";
@@ -327,9 +327,9 @@ fn found(members: &Path) -> Plan {
     for volume in entries.flatten().map(|entry| entry.path()) {
         // A supervisor that never received a grant has no member: its slot gets free ports now.
         if volume.join("incarnation.json").exists()
-            && let Some(member) = files::read(&volume.join(files::FILE))
+            && let Ok(member) = Options::load(&volume.join(options::FILE))
         {
-            let files::Member { slot, bind, ports, peer_url, .. } = member;
+            let Options { slot, bind, ports, peer_url, .. } = member;
             plan.members.push(Address { ordinal: slot.ordinal, bind, ports, peer_url, also: Vec::new() });
         }
     }
@@ -456,8 +456,8 @@ mod tests {
             let slot_name = slot(ordinal).name(&key(name).name);
             let volume = store::folder(state.path(), &key(name)).join("members").join(slot_name.as_str());
             fs::create_dir_all(&volume).unwrap();
-            let member = files::Member {
-                format: files::FORMAT.to_owned(),
+            let member = Options {
+                format: options::FORMAT.to_owned(),
                 federation: key(name),
                 uid: Uid(7),
                 slot: slot(ordinal),
@@ -466,14 +466,14 @@ mod tests {
                 ports,
                 peer_url: site.peer_url(&slot_name, ports.peer),
                 client_urls: Vec::new(),
-                certificates: files::Certificates::in_folder(&volume),
+                certificates: options::Certificates::in_folder(&volume),
                 foreign_peers: false,
                 trust_domain: "t.test".to_owned(),
                 outside_mark: volume.join("mark"),
                 log_level: "info".to_owned(),
                 volume: volume.clone(),
             };
-            fs::write(volume.join(files::FILE), serde_json::to_vec(&member).unwrap()).unwrap();
+            fs::write(volume.join(options::FILE), serde_json::to_vec(&member).unwrap()).unwrap();
             if started {
                 fs::write(volume.join("incarnation.json"), "{}").unwrap();
             }
@@ -482,6 +482,8 @@ mod tests {
         member("main", 1, true);
         // This one never started: its ports belong to the first federation.
         member("other", 0, false);
+        let found = crate::supervisors::files::found(&store::folder(state.path(), &key("other")).join("members"));
+        assert_eq!(found, [crate::ports::Supervised { uid: Uid(7), slot: slot(0) }]);
         let addresses = Addresses::load(Arc::clone(&site), &[key("main"), key("other")]);
         assert_eq!(peer_port(&addresses, "main", 1), Some(2390));
         addresses.place(&key("other"), &[slot(0)]).unwrap();

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use quorate_core::adopt::{CertificateKind, CertificateRequest};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::durable;
+use quorate_link::options::Certificates;
 use quorate_link::pki::{self, ForeignPeers, Leaf, Pair};
 
 use crate::ports::Fault;
-use crate::supervisors::files::Certificates;
 
 /// The operator's folder for one federation.
 pub fn credentials(state: &Path, federation: &FederationKey) -> PathBuf {

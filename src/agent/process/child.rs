@@ -110,7 +110,7 @@ pub(super) fn start(executable: &Path, volume: &Path) -> io::Result<Running> {
     let child = Command::new(executable)
         .arg("member")
         .arg("--config")
-        .arg(volume.join(crate::supervisors::files::FILE))
+        .arg(volume.join(quorate_link::options::FILE))
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

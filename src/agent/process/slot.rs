@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_link::options::{self, Certificates, Options};
 use quorate_core::id::Slot;
 use quorate_link::{durable, host};
 
 use super::{Address, Shared, child};
 use crate::ports::{Fault, Supervised};
-use crate::supervisors::files::{self, Certificates, Member, Subject};
+use crate::supervisors::files::Subject;
 
 /// Delays before a supervisor is started again: short at first, since it may have been killed by mistake.
 const RESTART: [Duration; 5] = [
@@ -46,12 +47,12 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         client_hosts: Vec::new(),
         client_addresses: vec![address.bind],
     };
-    shared.trusting(&files.ensure(&shared.pki, &shared.foreign, &subject, shared.shared().as_deref())?);
+    shared.trusting(&subject.ensure(&files, &shared.pki, &shared.foreign, shared.shared().as_deref())?);
     let Address { ordinal: _, bind, ports, peer_url, also: _ } = address;
     let site = &shared.site;
     let slot_name = wanted.slot.name(&shared.federation.name);
-    let member = Member {
-        format: files::FORMAT.to_owned(),
+    let member = Options {
+        format: options::FORMAT.to_owned(),
         federation: shared.federation.clone(),
         uid: wanted.uid,
         slot: wanted.slot.clone(),
@@ -69,7 +70,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     };
     let mut text = serde_json::to_vec_pretty(&member).map_err(|error| Fault::from_error(&error))?;
     text.push(b'\n');
-    let path = volume.join(files::FILE);
+    let path = volume.join(options::FILE);
     durable::write_file(&path, &text, durable::PRIVATE).map_err(|error| Fault::from_error(&error))?;
     let process = shared.processes().get(&wanted.slot).copied();
     match process.filter(|process| process.lives()) {

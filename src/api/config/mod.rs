@@ -18,7 +18,8 @@ use serde::Serialize;
 pub use cidr::Cidr;
 pub use file::Key;
 pub use kubernetes::{ClientScope, Exposure, ExposureMode, Kubernetes, PullPolicy, Storage, TrafficPolicy};
-pub use ports::{MemberPorts, Ports};
+pub use ports::Ports;
+pub use quorate_core::federation::member::MemberPorts;
 
 use crate::problem::{Problem, joined};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::federation::layout::MAX_VOTERS;
-use serde::{Deserialize, Serialize};
+use quorate_core::federation::member::MemberPorts;
+use serde::Serialize;
 
 /// The distance between the ports of two members of one federation.
 const MEMBER_STEP: u16 = 10;
@@ -30,30 +31,6 @@ pub struct Ports {
 impl Default for Ports {
     fn default() -> Self {
         Self { agent: 8443, member: 8444, http: 8080, client: 2379, peer: 2380, metrics: 2381 }
-    }
-}
-
-/// The ports of one member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MemberPorts {
-    /// Member API of its supervisor.
-    pub member: u16,
-    /// `/livez`, `/readyz`, `/metrics` of its supervisor.
-    pub http: u16,
-    /// etcd's clients.
-    pub client: u16,
-    /// etcd's peers.
-    pub peer: u16,
-    /// etcd's metrics and health.
-    pub metrics: u16,
-}
-
-impl MemberPorts {
-    /// The ports with their names.
-    pub fn named(&self) -> [(&'static str, u16); 5] {
-        let Self { member, http, client, peer, metrics } = *self;
-        [("member", member), ("http", http), ("client", client), ("peer", peer), ("metrics", metrics)]
     }
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_link::drain::Drain;
 use quorate_link::telemetry::{self, Format};
-use quorate_member::{HandOver, Options, Service};
+use quorate_link::options::Options;
+use quorate_member::{HandOver, Service};
 
 use super::Outcome;
 use crate::failure::{Exit, Failure};

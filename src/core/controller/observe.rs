@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::compare::Comparisons;
 use super::links::Links;
-use super::watermark::Watermark;
 use super::{Address, Command, Controller, Due, Sampled};
 use crate::compaction::History;
 use crate::federation::member::{Incarnation, IncarnationState, Left, Process};
@@ -14,6 +13,7 @@ use crate::federation::observed::{
 };
 use crate::federation::spec::RestoreMode;
 use crate::federation::view::HEARD_MS;
+use crate::federation::watermark::Watermark;
 use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::reason::{Code, Reason};
 use crate::{node, recovery};

@@ -314,3 +314,27 @@ impl MemberReport {
         }
     }
 }
+
+/// The ports of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberPorts {
+    /// Member API of its supervisor.
+    pub member: u16,
+    /// `/livez`, `/readyz`, `/metrics` of its supervisor.
+    pub http: u16,
+    /// etcd's clients.
+    pub client: u16,
+    /// etcd's peers.
+    pub peer: u16,
+    /// etcd's metrics and health.
+    pub metrics: u16,
+}
+
+impl MemberPorts {
+    /// The ports with their names.
+    pub fn named(&self) -> [(&'static str, u16); 5] {
+        let Self { member, http, client, peer, metrics } = *self;
+        [("member", member), ("http", http), ("client", client), ("peer", peer), ("metrics", metrics)]
+    }
+}

@@ -14,3 +14,4 @@ pub mod spec;
 pub mod status;
 pub mod track;
 pub mod view;
+pub mod watermark;

@@ -1,5 +1,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
+use quorate_link::options::{Certificates, FORMAT};
+use quorate_core::federation::member::MemberPorts;
 use quorate_core::federation::member::{EtcdOptions, Mark};
 use quorate_core::id::{
     ClusterId, Epoch, FederationKey, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot, Term, Uid,
@@ -7,7 +9,6 @@ use quorate_core::id::{
 };
 
 use super::*;
-use crate::options::{Certificates, FORMAT, Ports};
 
 fn options() -> Options {
     Options {
@@ -21,7 +22,7 @@ fn options() -> Options {
         volume: "/volume".into(),
         etcd_dir: "/etcd".into(),
         bind: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        ports: Ports { member: 8444, http: 8081, client: 2379, peer: 2380, metrics: 2381 },
+        ports: MemberPorts { member: 8444, http: 8081, client: 2379, peer: 2380, metrics: 2381 },
         peer_url: PeerUrl("https://main-east-0.east.quorate.test:2380".into()),
         client_urls: vec![],
         certificates: Certificates::in_folder("/volume/pki".as_ref()),
@@ -193,7 +194,7 @@ fn options_are_read_back_and_other_formats_are_named() {
     std::fs::write(&path, &text).unwrap();
     assert_eq!(Options::load(&path).unwrap(), options());
     std::fs::write(&path, text.replace("\"bind\"", "\"bnid\"")).unwrap();
-    assert!(matches!(Options::load(&path), Err(crate::options::Error::Parse { .. })));
+    assert!(matches!(Options::load(&path), Err(quorate_link::options::Error::Parse { .. })));
     std::fs::write(&path, text.replace(FORMAT, "quorate.member/2")).unwrap();
     assert!(Options::load(&path).unwrap_err().to_string().contains("quorate.member/2"));
     assert!(Options::load(&folder.path().join("none")).is_err());

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use quorate_link::options::Options;
 use quorate_core::comparison;
 use quorate_core::federation::{self, member::EtcdOptions};
 use quorate_core::reason::{Code, Reason};
@@ -13,7 +14,6 @@ use quorate_link::pki::peer_common_name;
 use tokio::process::Command;
 
 use crate::guard::{How, Permit};
-use crate::options::Options;
 use crate::root;
 use crate::volume::Volume;
 
@@ -173,7 +173,7 @@ pub fn arguments(
         token: grant.token(),
         peer_url: grant.peer_url.to_string(),
         listen_peer: peer_ports(options, permit).into_iter().map(url).collect(),
-        client_urls: options.client_urls.iter().map(ToString::to_string).collect(),
+        client_urls: options.client_urls.clone(),
         listen_client: vec![client],
         listen_metrics: Some(format!("http://{}", metrics(options))),
         peer_tls: PeerTls {

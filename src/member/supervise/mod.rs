@@ -12,9 +12,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_link::options::Options;
 use quorate_core::federation::member::{
     DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Origin, Process,
 };
+use quorate_core::federation::watermark::Watermark;
 use quorate_core::id::{ClusterId, IncarnationId, MemberId};
 use quorate_core::joiner::{self, Joiner};
 use quorate_core::reason::{Code, Reason};
@@ -35,8 +37,6 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::guard::{self, How, Verdict};
-use crate::mark::Watermark;
-use crate::options::{HandOver, Options};
 use crate::process::child::Child;
 use crate::process::command;
 use crate::process::logs::Logs;
@@ -90,6 +90,17 @@ pub enum Error {
     /// etcd's parent-death signal would be bound to a thread that may end.
     #[error("the supervisor needs a current-thread runtime on the main thread")]
     Runtime,
+}
+
+/// How clients of a member move to another one. These options are flags on the command line of the pod, so they always
+/// match the version of the program.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HandOver {
+    /// The port for applications of other sites; none = they cannot connect.
+    pub remote_clients: Option<u16>,
+    /// How long etcd keeps running after its stop was requested, while `/readyz` already fails. Load balancers and
+    /// Services need this time to direct clients to other members.
+    pub after: Duration,
 }
 
 /// `quorate member`.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_link::options::{FILE, Options};
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Left, MemberReport, Process};
 use quorate_core::id::{IncarnationId, Index, MemberId, Term};
 use quorate_link::durable;
@@ -10,7 +11,6 @@ use tokio::sync::oneshot;
 
 use super::{Phase, Supervisor};
 use crate::grant::{self, Present};
-use crate::options::{FILE, Options};
 use crate::volume::Fenced;
 use crate::{archive, guard};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_link::etcd::EtcdClient;
 use quorate_link::tls::EtcdTls;
-use quorate_member::{Options, options};
+use quorate_link::options::{self, Options};
 
 use super::Known;
 use super::credentials::Credentials;

@@ -526,7 +526,7 @@ async fn told() {
     let Sample { status: says, clients, leading } = serde_json::from_slice(&next().await.body).unwrap();
     let status = member.etcd().await.status().await.unwrap();
     assert_eq!((says.member.0, says.leader), (status.header.member_id, Some(says.member)));
-    assert_eq!(clients, [(says.member, member.options.client_urls[0].to_string())]);
+    assert_eq!(clients, [(says.member, member.options.client_urls[0].clone())]);
     assert!(says.ready && says.list == leading.as_ref().map(MemberList::digest), "{says:?}");
     while !next().await.body.is_empty() {} // shortly after its start etcd still writes
 

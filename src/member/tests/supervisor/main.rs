@@ -15,7 +15,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_link::drain::Drain;
-use quorate_member::{HandOver, Options, Service, exec_etcd};
+use quorate_link::options::Options;
+use quorate_member::{HandOver, Service, exec_etcd};
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

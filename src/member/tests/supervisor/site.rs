@@ -10,7 +10,7 @@ use quorate_api::document::format;
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{FenceRequest, GrantRequest, HelloRequest, Report, StopRequest, VouchRequest};
 use quorate_core::federation::member::{
-    EtcdOptions, Grant, GrantKind, IncarnationState, Mark, MemberReport, OutsideMark, Process,
+    EtcdOptions, Grant, GrantKind, IncarnationState, Mark, MemberPorts, MemberReport, OutsideMark, Process,
 };
 use quorate_core::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, ObjectName, PeerUrl, SiteName, Slot, Uid,
@@ -22,7 +22,7 @@ use quorate_link::identity::Identity;
 use quorate_link::pki::{Leaf, Pair, Root, SitePki};
 use quorate_link::tls::{EtcdTls, Source, TlsStore, Trust};
 use quorate_link::transport::{self, Channel};
-use quorate_member::options::{Certificates, FORMAT, Options, Ports};
+use quorate_link::options::{Certificates, FORMAT, Options};
 use quorate_member::volume::{GRANT, OUTSIDE_MARK};
 use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
@@ -95,7 +95,7 @@ impl Member {
         let folder = site.state.path().join("federations/etcd.main");
         let volume = folder.join("members").join(&slot_name);
         let certificates = Certificates::in_folder(&volume.join("pki"));
-        let ports = Ports {
+        let ports = MemberPorts {
             member: crate::port::free_port(),
             http: crate::port::free_port(),
             client: crate::port::free_port(),
@@ -134,7 +134,7 @@ impl Member {
             bind: HOST,
             ports,
             peer_url: PeerUrl(format!("https://localhost:{}", ports.peer).into()),
-            client_urls: vec![format!("https://localhost:{}", ports.client).into()],
+            client_urls: vec![format!("https://localhost:{}", ports.client)],
             certificates,
             foreign_peers: false,
             trust_domain: DOMAIN.into(),
@@ -257,7 +257,7 @@ impl Member {
     }
 
     fn grant_of(&self, kind: GrantKind, id: IncarnationId) -> Grant {
-        let name: smol_str::SmolStr = format!("{}-{}", self.options.slot_name(), id.short()).into();
+        let name = format!("{}-{}", self.options.slot_name(), id.short());
         let url = self.options.peer_url.clone();
         Grant {
             federation: self.options.federation.clone(),

@@ -1,6 +1,7 @@
-//! The high-water mark in `incarnation.json`: which mark is written, and when (docs/design/agreement.md).
+//! Which high-water mark is written, and when, by a supervisor and by its agent
+//! (docs/design/agreement.md).
 
-use quorate_core::federation::member::Mark;
+use crate::federation::member::Mark;
 
 /// Shortest interval between two writes while the term stays the same.
 const PERIOD_MS: u64 = 10 * 60 * 1000;
@@ -8,7 +9,7 @@ const PERIOD_MS: u64 = 10 * 60 * 1000;
 /// The mark of a running etcd. An index counts only after a higher one was read, since etcd may report an index before
 /// its own fsync of it. The term is confirmed together with the index.
 #[derive(Debug)]
-pub(crate) struct Watermark {
+pub struct Watermark {
     written: Mark,
     written_ms: u64,
     unproven: Option<Mark>,
@@ -16,18 +17,18 @@ pub(crate) struct Watermark {
 
 impl Watermark {
     /// Starts from the mark in the record.
-    pub(crate) fn new(written: Mark, now_ms: u64) -> Self {
+    pub fn new(written: Mark, now_ms: u64) -> Self {
         Self { written, written_ms: now_ms, unproven: None }
     }
 
-    /// Whether reading the log could lead to a write.
-    pub(crate) fn due(&self, now_ms: u64) -> bool {
+    /// Whether another reading could lead to a write.
+    pub fn due(&self, now_ms: u64) -> bool {
         self.unproven.is_none_or(|mark| mark.term > self.written.term)
             || now_ms.saturating_sub(self.written_ms) >= PERIOD_MS
     }
 
-    /// Processes a mark that was read from the log. Returns the mark to write, if one is due.
-    pub(crate) fn observe(&mut self, seen: Mark, now_ms: u64) -> Option<Mark> {
+    /// Takes a mark that was read from the log or from a status. Returns the mark to write, if one is due.
+    pub fn observe(&mut self, seen: Mark, now_ms: u64) -> Option<Mark> {
         let proven = match self.unproven {
             None => {
                 self.unproven = Some(seen);
@@ -51,7 +52,7 @@ impl Watermark {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::id::{Index, Term};
+    use crate::id::{Index, Term};
 
     use super::*;
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use quorate_core::federation::member::MemberPorts;
 use quorate_core::id::{FederationKey, PeerUrl, Slot, Uid};
-use quorate_link::pki::Pair;
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
+
+use crate::pki::Pair;
 
 /// The format that this version reads and writes.
 pub const FORMAT: &str = "quorate.member/1";
@@ -45,22 +45,6 @@ pub enum Error {
         /// The format in the file.
         found: String,
     },
-}
-
-/// The ports of one member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Ports {
-    /// The member API (mTLS, local agent only).
-    pub member: u16,
-    /// `/livez`, `/readyz` and `/metrics` of the supervisor.
-    pub http: u16,
-    /// etcd's client port.
-    pub client: u16,
-    /// etcd's peer port.
-    pub peer: u16,
-    /// etcd's health and metrics (plain, this host or pod only).
-    pub metrics: u16,
 }
 
 /// The certificates of one member. Most are created after the ballot, so they may appear after the supervisor has
@@ -151,11 +135,11 @@ pub struct Options {
     /// The address on which all ports listen.
     pub bind: IpAddr,
     /// The ports.
-    pub ports: Ports,
+    pub ports: MemberPorts,
     /// The one peer URL of the slot.
     pub peer_url: PeerUrl,
     /// The client URLs that etcd advertises.
-    pub client_urls: Vec<SmolStr>,
+    pub client_urls: Vec<String>,
     /// The certificates.
     pub certificates: Certificates,
     /// Whether to accept peers of an external etcd, whose certificates have other common names than those of quorate.
@@ -167,17 +151,6 @@ pub struct Options {
     pub outside_mark: PathBuf,
     /// The level of the log.
     pub log_level: String,
-}
-
-/// How clients of a member move to another one. These options are flags on the command line of the pod, so they always
-/// match the version of the program.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HandOver {
-    /// The port for applications of other sites; none = they cannot connect.
-    pub remote_clients: Option<u16>,
-    /// How long etcd keeps running after its stop was requested, while `/readyz` already fails. Load balancers and
-    /// Services need this time to direct clients to other members.
-    pub after: Duration,
 }
 
 impl Options {
@@ -195,8 +168,8 @@ impl Options {
     }
 
     /// The slot's name, as in the peer URL and the certificates.
-    pub fn slot_name(&self) -> SmolStr {
-        self.slot.name(&self.federation.name)
+    pub fn slot_name(&self) -> String {
+        self.slot.name(&self.federation.name).into()
     }
 
     /// A port of this member, with the address on which it listens.
