@@ -44,7 +44,10 @@ impl Shown {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         let calm = |status: &Status| {
             let good = status.arithmetic.voters == 3 && status.arithmetic.alive == 3;
-            let ready = status.conditions.iter().any(|c| c.kind == ConditionType::Ready && c.status == ConditionStatus::True);
+            let ready = status
+                .conditions
+                .iter()
+                .any(|c| c.kind == ConditionType::Ready && c.status == ConditionStatus::True);
             good && ready && status.plan.is_empty()
         };
         let other = all.iter().find(|(_, status)| !calm(status));

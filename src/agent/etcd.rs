@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::observed::{Alarm, MemberList, Sample, Status};
 use quorate_core::id::{ClusterId, MemberId, PeerUrl, Revision, SiteName, Slot, Term, Uid};
@@ -130,7 +131,7 @@ impl EtcdPorts {
 
     async fn client(&self, slot: &Slot) -> Option<EtcdClient> {
         if slot.is_external() {
-            return lock(&self.foreign).get(slot).cloned(); // none: it has not answered on any declared URL yet
+            return self.foreign.lock().get(slot).cloned(); // none: it has not answered on any declared URL yet
         }
         Some(self.sampler(slot).await?.client().clone())
     }
@@ -139,7 +140,7 @@ impl EtcdPorts {
         let Listen { address, client, metrics } = (self.listens)(slot)?;
         let endpoint = format!("https://{}", SocketAddr::new(address, client));
         // A recreated Service has another address.
-        if let Some(known) = lock(&self.own).get_mut(slot)
+        if let Some(known) = self.own.lock().get_mut(slot)
             && known.sampler.client().endpoint() == endpoint
         {
             known.asked = Clock::start();
@@ -159,7 +160,7 @@ impl EtcdPorts {
                 let sampler = Arc::new(Sampler::new(client, SocketAddr::new(address, metrics)));
                 let rest = Arc::clone(&self.resting).try_acquire_owned().ok();
                 let own = Own { sampler: Arc::clone(&sampler), asked: Clock::start(), rest };
-                lock(&self.own).insert(slot.clone(), own);
+                self.own.lock().insert(slot.clone(), own);
                 Some(sampler)
             }
             Err(error) => {
@@ -172,7 +173,7 @@ impl EtcdPorts {
     fn peer_port(&self, target: &Target) -> Option<Arc<PeerPort>> {
         let foreign = self.abroad.peers.active();
         let key = (target.peer_url.clone(), foreign);
-        if let Some(port) = lock(&self.peer_ports).get(&key) {
+        if let Some(port) = self.peer_ports.lock().get(&key) {
             return Some(Arc::clone(port));
         }
         let port = self.open(target.uid, &target.site, &target.peer_url, foreign);
@@ -183,7 +184,7 @@ impl EtcdPorts {
         match port {
             Ok(port) => {
                 let port = Arc::new(port);
-                lock(&self.peer_ports).insert(key, Arc::clone(&port));
+                self.peer_ports.lock().insert(key, Arc::clone(&port));
                 Some(port)
             }
             Err(error) => {
@@ -213,7 +214,7 @@ impl EtcdPorts {
 
     /// A client of the external member behind a URL.
     async fn stranger(&self, endpoint: &str) -> Option<EtcdClient> {
-        if let Some(client) = lock(&self.strangers).get(endpoint) {
+        if let Some(client) = self.strangers.lock().get(endpoint) {
             return Some(client.clone());
         }
         let folder = &self.abroad.credentials;
@@ -225,7 +226,7 @@ impl EtcdPorts {
         };
         match connected {
             Ok(client) => {
-                lock(&self.strangers).insert(endpoint.to_owned(), client.clone());
+                self.strangers.lock().insert(endpoint.to_owned(), client.clone());
                 Some(client)
             }
             Err(error) => {
@@ -244,16 +245,6 @@ impl EtcdPorts {
     }
 }
 
-impl std::fmt::Debug for EtcdPorts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EtcdPorts").field("folder", &self.folder).finish_non_exhaustive()
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl EtcdPorts {
     /// Status, local member list and readiness of a local member.
     pub async fn status(&self, slot: &Slot) -> Option<Status> {
@@ -261,7 +252,7 @@ impl EtcdPorts {
             return Self::look_abroad(&self.client(slot).await?).await;
         }
         let (status, clients) = self.sampler(slot).await?.status().await?;
-        lock(&self.endpoints).learn(&clients, true);
+        self.endpoints.lock().learn(&clients, true);
         Some(status)
     }
 
@@ -272,8 +263,9 @@ impl EtcdPorts {
 
     /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
     pub fn told(&self, slot: &Slot, sample: &Sample) {
-        lock(&self.endpoints).learn(&sample.clients, true);
-        lock(&self.own)
+        self.endpoints.lock().learn(&sample.clients, true);
+        self.own
+            .lock()
             .retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);
     }
 
@@ -341,7 +333,7 @@ impl EtcdPorts {
                 let serving =
                     found.members.iter().filter_map(|m| Some((MemberId(m.id), m.client_urls.first()?)));
                 let serving: Vec<_> = serving.map(|(id, url)| (id, url.clone())).collect();
-                lock(&self.endpoints).learn(&serving, false);
+                self.endpoints.lock().learn(&serving, false);
                 let listed = found.members.iter().any(|m| MemberId(m.id) == target.member);
                 listed.then(|| u32::try_from(found.rtt.as_micros()).unwrap_or(u32::MAX).max(1))
             }
@@ -378,7 +370,7 @@ impl EtcdPorts {
             let client = self.stranger(endpoint).await?;
             let status = Self::look_abroad(&client).await?;
             let slot = Slot::external(site, status.member);
-            lock(&self.foreign).insert(slot.clone(), client);
+            self.foreign.lock().insert(slot.clone(), client);
             Some((slot, status))
         });
         futures::future::join_all(looks).await.into_iter().flatten().collect()
@@ -386,7 +378,7 @@ impl EtcdPorts {
 
     /// The client URLs of all members, as a local member listed them last.
     pub fn endpoints(&self) -> Vec<(MemberId, String)> {
-        lock(&self.endpoints).all.clone()
+        self.endpoints.lock().all.clone()
     }
 }
 

@@ -25,7 +25,7 @@ use crate::process::{ProcessAdoption, credentials, foreign_peers};
 use crate::store;
 
 /// What all federations of a site share, whatever the runtime.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Site {
     /// The site's configuration.
     pub config: Arc<SiteConfig>,

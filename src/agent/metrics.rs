@@ -1,9 +1,9 @@
 //! Metrics of the agent, prefix `quorate_`. Labels are sites, kinds and reasons, never keys stored in etcd.
 
-use std::sync::PoisonError;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -205,7 +205,7 @@ impl Metrics {
     /// All metrics in the Prometheus text format.
     pub fn render(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         match prometheus_client::encoding::text::encode(&mut text, &registry) {
             Ok(()) => text,
             // Writing to a String does not fail. If it did, the text would end in the middle of a line.

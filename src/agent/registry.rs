@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_api::manifest::Manifest;
 use quorate_core::backup::Work;
 use quorate_core::controller::Declared;
@@ -34,16 +35,6 @@ pub struct Registry {
     problems: Mutex<Vec<String>>,
     /// The file of each federation.
     files: Mutex<BTreeMap<FederationKey, PathBuf>>,
-}
-
-impl std::fmt::Debug for Registry {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Registry").field("site", &self.site.config.site).finish_non_exhaustive()
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Registry {
@@ -92,7 +83,7 @@ impl Registry {
     }
 
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
-        lock(&self.running).get(key).map(|running| running.handle.clone())
+        self.running.lock().get(key).map(|running| running.handle.clone())
     }
 
     async fn tell(&self, key: &FederationKey, input: Input) {
@@ -108,7 +99,7 @@ impl Registry {
         }
         let Opened { task, handle, stop } = self.host.open(key).await;
         {
-            let mut running = lock(&self.running);
+            let mut running = self.running.lock();
             // One task per federation: a concurrent call may have been faster.
             if let Some(other) = running.get(key) {
                 return other.handle.clone();
@@ -122,38 +113,38 @@ impl Registry {
 
     /// Stops all supervisors and their etcds, unless they are pods.
     pub async fn stop_members(&self) {
-        let stops: Vec<_> = lock(&self.running).values().map(|running| Arc::clone(&running.stop)).collect();
+        let stops: Vec<_> = self.running.lock().values().map(|running| Arc::clone(&running.stop)).collect();
         futures::future::join_all(stops.iter().map(|stop| stop())).await;
     }
 
     /// Marks a part of the start-up as complete.
     pub fn done(&self, what: &str) {
-        lock(&self.awaited).retain(|awaited| awaited != what);
+        self.awaited.lock().retain(|awaited| awaited != what);
     }
 
     /// The parts of the start-up that are not complete. Peers and quorum do not belong to them.
     pub fn awaited(&self) -> Vec<String> {
-        lock(&self.awaited).clone()
+        self.awaited.lock().clone()
     }
 
     /// Sets the problems with manifests and certificates.
     pub fn set_problems(&self, problems: Vec<String>) {
-        *lock(&self.problems) = problems;
+        *self.problems.lock() = problems;
     }
 
     /// See [`Registry::set_problems`].
     pub fn problems(&self) -> Vec<String> {
-        lock(&self.problems).clone()
+        self.problems.lock().clone()
     }
 
     /// Sets the file of each federation.
     pub fn set_files(&self, files: BTreeMap<FederationKey, PathBuf>) {
-        *lock(&self.files) = files;
+        *self.files.lock() = files;
     }
 
     /// The file that describes a federation here.
     pub fn file(&self, key: &FederationKey) -> Option<PathBuf> {
-        lock(&self.files).get(key).cloned()
+        self.files.lock().get(key).cloned()
     }
 
     /// The last snapshot of a federation.
@@ -163,7 +154,7 @@ impl Registry {
 
     /// The last snapshots of all federations.
     pub fn snapshots(&self) -> Vec<Arc<Snapshot>> {
-        lock(&self.running).values().map(|running| running.handle.snapshot()).collect()
+        self.running.lock().values().map(|running| running.handle.snapshot()).collect()
     }
 
     /// The mesh.

@@ -100,7 +100,14 @@ pub struct Condition<Type = ConditionType> {
 impl<Type> Condition<Type> {
     /// A condition without generation and time, which only objects in Kubernetes have.
     pub fn new(kind: Type, status: ConditionStatus, reason: &str, message: String) -> Self {
-        Self { kind, status, reason: reason.to_owned(), message, observed_generation: None, last_transition_time: None }
+        Self {
+            kind,
+            status,
+            reason: reason.to_owned(),
+            message,
+            observed_generation: None,
+            last_transition_time: None,
+        }
     }
 }
 

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use ::http::{StatusCode, header};
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::drain::Drain;
@@ -37,12 +38,12 @@ impl Readiness {
 
     /// The tasks that are not ready yet, sorted.
     pub fn awaited(&self) -> Vec<String> {
-        let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let tasks = self.tasks.lock();
         tasks.iter().filter(|(_, ready)| !**ready).map(|(name, _)| name.clone()).collect()
     }
 
     fn report(&self) -> (bool, String) {
-        let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let tasks = self.tasks.lock();
         let mut text = String::new();
         for (name, ready) in tasks.iter() {
             // Writing into a string does not fail.
@@ -81,7 +82,7 @@ impl Task {
 
     /// Returns the previous state.
     fn set(&self, ready: bool) -> bool {
-        let mut tasks = self.readiness.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.readiness.tasks.lock();
         tasks.insert(self.name.clone(), ready).unwrap_or(false)
     }
 }

@@ -3,10 +3,11 @@
 //! Labels are bounded: sites, outcomes, reasons; never names of users' objects.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -36,7 +37,7 @@ impl Metrics {
 
     /// Registers metrics, at start.
     pub fn register<T>(&self, register: impl FnOnce(&mut Registry) -> T) -> T {
-        register(&mut self.registry.write().unwrap_or_else(PoisonError::into_inner))
+        register(&mut self.registry.write())
     }
 
     /// Registers when each certificate of a store expires, and how many of its files are unusable.
@@ -52,7 +53,7 @@ impl Metrics {
     /// Renders all metrics as text.
     pub fn render(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.read().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.read();
         if prometheus_client::encoding::text::encode(&mut text, &registry).is_err() {
             // An incomplete text would look complete.
             text.clear();

@@ -2,8 +2,9 @@
 //! as it likes.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::Clock;
 
@@ -29,7 +30,7 @@ impl Repeats {
     /// Whether this message is to be logged. If so, it counts as logged now.
     pub fn is_new(&self, what: String) -> bool {
         let now = self.clock.elapsed();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         last.retain(|_, at| now.saturating_sub(*at) < AGAIN);
         if last.contains_key(&what) || last.len() >= MOST {
             return false;
@@ -45,13 +46,9 @@ impl Repeats {
 pub struct Failing(Mutex<Option<(String, Clock)>>);
 
 impl Failing {
-    fn lock(&self) -> MutexGuard<'_, Option<(String, Clock)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether this failure is to be logged. It counts as logged now.
     pub fn is_new(&self, why: &str) -> bool {
-        let mut last = self.lock();
+        let mut last = self.0.lock();
         let known = last.as_ref().is_some_and(|(text, at)| text == why && at.elapsed() < AGAIN);
         if !known {
             *last = Some((why.to_owned(), Clock::start()));
@@ -61,7 +58,7 @@ impl Failing {
 
     /// The operation has succeeded. Returns whether to log that, because a failure was logged before.
     pub fn is_over(&self) -> bool {
-        self.lock().take().is_some()
+        self.0.lock().take().is_some()
     }
 }
 

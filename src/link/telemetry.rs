@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use tracing::Subscriber;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -112,11 +113,11 @@ struct Kept {
 impl Recent {
     /// The lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).lines.iter().cloned().collect()
+        self.lines.lock().lines.iter().cloned().collect()
     }
 
     fn push(&self, line: &str) {
-        let mut kept = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.lines.lock();
         kept.bytes += line.len();
         kept.lines.push_back(line.to_owned());
         while kept.lines.len() > KEPT.0 || kept.bytes > KEPT.1 {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use axum::Router;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use quorate_link::options::Options;
 use quorate_api::document::format;
 use quorate_api::member::member_server::{Member, MemberServer};
 use quorate_api::member::{
@@ -17,6 +16,7 @@ use quorate_api::member::{
 use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
 use quorate_link::drain::Drain;
+use quorate_link::options::Options;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::WatchStream;

@@ -3,9 +3,9 @@
 //! A grant is valid for one incarnation and is used once. The record is written before the grant, so a grant without
 //! its record shows that files of the volume are missing.
 
-use quorate_link::options::Options;
 use quorate_core::federation::member::{DirFacts, Grant, GrantKind, Incarnation, IncarnationState};
 use quorate_core::id::IncarnationId;
+use quorate_link::options::Options;
 
 use crate::guard;
 

@@ -15,9 +15,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use quorate_link::options::Options;
 use quorate_core::federation::member::{MemberReport, Process};
 use quorate_link::drain::Drain;
+use quorate_link::options::Options;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

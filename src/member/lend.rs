@@ -2,7 +2,7 @@
 //! the backups, so the member forwards the requests to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
@@ -10,15 +10,15 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use futures::stream::{BoxStream, StreamExt as _};
-use quorate_link::options::Options;
+use parking_lot::Mutex;
 use quorate_api::member::{Question, Reply};
 use quorate_link::drain::Drain;
+use quorate_link::options::Options;
 use quorate_link::transport::clients;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-
 
 /// Requests that the agent has not received yet.
 const QUEUE: usize = 16;
@@ -37,7 +37,7 @@ struct Open {
 
 impl Counter {
     fn open<T>(&self, change: impl FnOnce(&mut Open) -> T) -> T {
-        change(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.open.lock())
     }
 
     async fn ask(&self, path: String) -> Option<Reply> {

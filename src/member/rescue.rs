@@ -6,10 +6,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use quorate_link::options::Options;
 use quorate_core::reason::{Code, Reason};
 use quorate_link::causes::chain;
 use quorate_link::host;
+use quorate_link::options::Options;
 use quorate_snapshot::{seal, wal};
 
 use crate::guard::Permit;

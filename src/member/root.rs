@@ -4,11 +4,10 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use quorate_link::options::Options;
 use quorate_link::causes::chain;
 use quorate_link::durable;
+use quorate_link::options::Options;
 use quorate_link::pki::{self, ETCD_ROOT, Leaf, Pair, Root, SitePki};
-
 
 fn folder(options: &Options) -> PathBuf {
     options.volume.join("root")

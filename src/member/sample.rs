@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
-use quorate_link::options::Options;
 use quorate_api::document::format;
 use quorate_api::member::Report;
 use quorate_core::federation::member::{MemberReport, Process};
@@ -14,6 +13,7 @@ use quorate_core::federation::observed::Sample;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::{EtcdClient, Sampler};
+use quorate_link::options::Options;
 use quorate_link::tls::EtcdTls;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};

@@ -8,13 +8,13 @@ use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
-use quorate_link::options::Options;
 use quorate_api::member::SegmentPart;
 use quorate_link::backup::Error;
 use quorate_link::backup::changes::{Leases, since};
 use quorate_link::backup::full::{Identity, segment};
 use quorate_link::causes::chain;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::options::Options;
 use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

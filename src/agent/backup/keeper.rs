@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_core::id::{FederationKey, Uid};
 use quorate_link::drain::Drain;
@@ -29,7 +30,7 @@ impl Keeper {
     /// The backup store of a federation.
     pub(crate) async fn vault(&self, federation: &FederationKey, uid: Uid) -> Vault {
         let vault = {
-            let mut vaults = self.vaults.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut vaults = self.vaults.lock();
             let new = || {
                 let vault = Vault::of(&self.config, federation, self.program.clone());
                 let tended = vault.clone();

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, pin_mut};
+use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_core::backup::{Copies, Wanted, Work};
 use quorate_core::id::{Epoch, FederationKey, Revision, SiteName, Uid};
@@ -133,10 +134,6 @@ fn unread() -> Fault {
     Fault::new("the backups here are not read yet")
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl State {
     /// Adds the entry of an existing file.
     fn note(&mut self, entry: &Entry, segment: &Segment) {
@@ -229,7 +226,7 @@ impl Vault {
     /// For how many seconds at most there have been changes that no verified backup contains, in whole minutes (rule
     /// I17); none if another site makes the backups.
     pub fn age_s(&self) -> Option<u64> {
-        let covered = *lock(&self.0.covered);
+        let covered = *self.0.covered.lock();
         covered.map(|since| since.elapsed().as_secs() / 60 * 60)
     }
 
@@ -238,7 +235,7 @@ impl Vault {
     pub(super) async fn cover(&self, chain: &str, since: Clock) {
         let state = self.0.state.lock().await;
         if state.as_ref().is_some_and(|state| state.verified.as_deref() == Some(chain)) {
-            let mut covered = lock(&self.0.covered);
+            let mut covered = self.0.covered.lock();
             *covered = covered.iter().copied().chain([since]).min_by_key(Clock::elapsed);
         }
     }
@@ -312,10 +309,10 @@ impl Vault {
 
     fn tell(&self, state: Option<&State>) {
         let trouble = {
-            let troubles = lock(&self.0.troubles);
+            let troubles = self.0.troubles.lock();
             troubles.values().next().cloned()
         };
-        let keepers = lock(&self.0.keepers).len().try_into().unwrap_or(u8::MAX);
+        let keepers = self.0.keepers.lock().len().try_into().unwrap_or(u8::MAX);
         self.0.held.send_if_modified(|held| {
             let mut next = Copies { trouble, keepers, ..held.clone() };
             if let Some(chain) = state.and_then(State::newest) {
@@ -332,7 +329,7 @@ impl Vault {
     /// Sets what blocks a site or a store, or that nothing does any more.
     pub(super) fn trouble(&self, of: &str, trouble: Option<Reason>) {
         {
-            let mut troubles = lock(&self.0.troubles);
+            let mut troubles = self.0.troubles.lock();
             match trouble {
                 Some(trouble) => {
                     if troubles.insert(of.to_owned(), trouble.clone()).as_ref() != Some(&trouble) {
@@ -347,7 +344,7 @@ impl Vault {
 
     /// A standby replica of this site holds the newest backups.
     pub(super) fn kept_by(&self, pod: &str) {
-        if lock(&self.0.keepers).insert(pod.to_owned()) {
+        if self.0.keepers.lock().insert(pod.to_owned()) {
             self.tell(None);
         }
     }
@@ -355,17 +352,17 @@ impl Vault {
     /// Forgets what is known about these pods.
     pub(super) fn left<'a>(&self, pods: impl Iterator<Item = &'a String>) {
         for pod in pods {
-            lock(&self.0.keepers).remove(pod);
-            lock(&self.0.troubles).remove(pod);
+            self.0.keepers.lock().remove(pod);
+            self.0.troubles.lock().remove(pod);
         }
         self.tell(None);
     }
 
     /// Another site makes the backups now, and reports what blocks them.
     pub(super) fn resign(&self) {
-        lock(&self.0.keepers).clear();
-        lock(&self.0.troubles).clear();
-        *lock(&self.0.covered) = None;
+        self.0.keepers.lock().clear();
+        self.0.troubles.lock().clear();
+        *self.0.covered.lock() = None;
         self.tell(None);
     }
 

@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn each_change_is_told_once_and_only_troubles_warn() {
-        let old = |kind, reason| Condition::new(kind, ConditionStatus::True, reason, "said otherwise".to_owned());
+        let old =
+            |kind, reason| Condition::new(kind, ConditionStatus::True, reason, "said otherwise".to_owned());
         let before = [
             old(ConditionType::Quorate, "Quorate"),
             old(ConditionType::Frozen, "Frozen"),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use k8s_openapi::api::core::v1::{
@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Resource, ResourceExt as _};
+use parking_lot::Mutex;
 use quorate_core::id::FederationKey;
 use quorate_link::repeats::Failing;
 use serde::de::DeserializeOwned;
@@ -37,13 +38,13 @@ impl Changes {
     /// Counts the changes of objects that belong to a federation, and of those that belong to none.
     pub(super) fn of(&self, federation: &FederationKey) -> watch::Receiver<u64> {
         let place = (federation.namespace.to_string(), federation.name.to_string());
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.entry(place).or_default().subscribe()
     }
 
     /// Notifies the federations that an object can belong to by its name alone.
     pub(super) fn tell_owner(&self, namespace: &str, object: &str) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let from = (namespace.to_owned(), String::new());
         let here = all.range(from..).take_while(|((of, _), _)| of == namespace);
         let named =
@@ -55,7 +56,7 @@ impl Changes {
 
     /// Notifies the federation that an object belongs to, or all.
     fn tell(&self, federation: Option<&Place>) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let wake = |changes: &watch::Sender<u64>| changes.send_modify(|count| *count += 1);
         match federation {
             Some(place) => all.get(place).into_iter().for_each(wake),
@@ -169,13 +170,13 @@ where
         let concerned = federation(&object);
         keep(&mut object);
         let place = place(&object);
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner).insert(place, Arc::new(object));
+        self.objects.lock().insert(place, Arc::new(object));
         self.changes.tell(concerned.as_ref());
     }
 
     /// The objects of a namespace.
     pub(super) fn of(&self, namespace: &str) -> Vec<Arc<K>> {
-        let objects = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.objects.lock();
         let from = (namespace.to_owned(), String::new());
         objects
             .range(from..)
@@ -186,7 +187,7 @@ where
 
     /// One object.
     pub(super) fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
-        let objects = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.objects.lock();
         objects.get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
@@ -219,14 +220,14 @@ where
                 Ok(Some(watcher::Event::InitDone)) => {
                     // Objects missing from the new list were deleted while the watch was interrupted.
                     let ours = |of: &str| namespace.as_deref().is_none_or(|namespace| namespace == of);
-                    let mut all = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut all = self.objects.lock();
                     all.retain(|place, _| !ours(&place.0) || named.contains(place));
                     drop(all);
                     self.changes.tell(None);
                 }
                 Ok(Some(watcher::Event::Apply(object))) => self.put(object),
                 Ok(Some(watcher::Event::Delete(object))) => {
-                    self.objects.lock().unwrap_or_else(PoisonError::into_inner).remove(&place(&object));
+                    self.objects.lock().remove(&place(&object));
                     self.changes.tell(federation(&object).as_ref());
                 }
                 Ok(None) => return,

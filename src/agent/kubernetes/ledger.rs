@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
+use parking_lot::Mutex;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::Digest;
 use quorate_link::repeats::Failing;
@@ -65,14 +66,10 @@ fn uid(secret: &Secret) -> Option<Box<str>> {
 }
 
 impl Ledger {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Place, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Processes a new or changed Secret. After a `gap` in the watch earlier versions are unknown. Returns whether
     /// another Secret of this name was deleted meanwhile.
     pub(super) fn applied(&self, secret: &Secret, gap: bool) -> bool {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let entry = entries.entry(place(secret)).or_default();
         let now = uid(secret);
         let before = entry.text.filter(|_| !gap || entry.uid == now);
@@ -92,7 +89,7 @@ impl Ledger {
 
     /// Processes a deletion; `secret` is the last state.
     pub(super) fn deleted(&self, secret: &Secret) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let entry = entries.entry(place(secret)).or_default();
         entry.text = text(secret).or(entry.text);
         (entry.uid, entry.deleted) = (None, uid(secret));
@@ -101,14 +98,14 @@ impl Ledger {
     }
 
     fn list_begins(&self, namespace: Option<&str>) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let ours = entries.iter_mut().filter(|((of, _), _)| namespace.is_none_or(|name| name == &**of));
         ours.for_each(|(_, entry)| entry.listed = false);
     }
 
     /// Secrets missing from the list were deleted while the watch was interrupted, perhaps after further writes.
     fn list_ends(&self, namespace: Option<&str>) -> Vec<(Place, Box<str>)> {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let ours = entries.iter_mut().filter(|((of, _), _)| namespace.is_none_or(|name| name == &**of));
         let mut gone = Vec::new();
         for (place, entry) in ours.filter(|(_, entry)| !entry.listed) {
@@ -125,7 +122,7 @@ impl Ledger {
 
     /// Whether the Secret with this uid was deleted.
     pub(super) fn is_deleted(&self, namespace: &str, name: &str, uid: &str) -> bool {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let entry = entries.get(&(namespace.into(), name.into()));
         entry.is_some_and(|entry| entry.deleted.as_deref() == Some(uid))
     }
@@ -144,8 +141,12 @@ impl Ledger {
         let seen = async {
             loop {
                 changes.mark_unchanged();
-                let found =
-                    self.lock().get(&place).filter(|entry| entry.uid.as_deref() == Some(uid)).cloned();
+                let found = self
+                    .entries
+                    .lock()
+                    .get(&place)
+                    .filter(|entry| entry.uid.as_deref() == Some(uid))
+                    .cloned();
                 if let Some(entry) = found {
                     return entry.text;
                 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::Api;
 use kube::runtime::{WatchStreamExt as _, watcher};
+use parking_lot::Mutex;
 use quorate_link::repeats::Failing;
 
 use super::index::{Changes, PAGE};
@@ -34,18 +35,14 @@ impl Refusals {
         Self { all: Arc::default(), changes }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Refusal>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why the pod of this StatefulSet was refused.
     pub(super) fn of(&self, namespace: &str, set: &str) -> Option<String> {
-        self.lock().get(&(namespace.to_owned(), set.to_owned())).map(|refusal| refusal.message.clone())
+        self.all.lock().get(&(namespace.to_owned(), set.to_owned())).map(|refusal| refusal.message.clone())
     }
 
     /// Forgets the refusal, because the pod exists now.
     pub(super) fn over(&self, namespace: &str, set: &str) {
-        self.lock().remove(&(namespace.to_owned(), set.to_owned()));
+        self.all.lock().remove(&(namespace.to_owned(), set.to_owned()));
     }
 
     fn take(&self, event: Event) {
@@ -54,19 +51,19 @@ impl Refusals {
             return;
         };
         let refusal = Refusal { event: event.metadata.uid, message };
-        self.lock().insert((namespace.clone(), set.clone()), refusal);
+        self.all.lock().insert((namespace.clone(), set.clone()), refusal);
         self.changes.tell_owner(&namespace, &set);
     }
 
     /// Forgets the refusal of an event that has expired, unless a newer event has replaced it.
     fn expired(&self, event: &Event) {
-        self.lock().retain(|_, refusal| refusal.event != event.metadata.uid);
+        self.all.lock().retain(|_, refusal| refusal.event != event.metadata.uid);
     }
 
     /// Forgets the refusals of a namespace, or all, before its events are listed again: nothing reports those that
     /// expired while the watch was down.
     fn relisted(&self, namespace: Option<&str>) {
-        self.lock().retain(|(of, _), _| namespace.is_some_and(|namespace| namespace != of));
+        self.all.lock().retain(|(of, _), _| namespace.is_some_and(|namespace| namespace != of));
     }
 
     /// Watches the events of some namespaces, or of the whole Kubernetes cluster, until dropped.

@@ -79,7 +79,11 @@ async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>,
 }
 
 fn saved(object: &EtcdSnapshot) -> bool {
-    object.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.status == ConditionStatus::True)
+    object
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .any(|condition| condition.status == ConditionStatus::True)
 }
 
 /// Handles one request until the backup is complete or the object is gone.

@@ -5,16 +5,17 @@ use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_link::options::{self, Certificates, Options};
+use parking_lot::Mutex;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::{Grant, Origin};
 use quorate_core::federation::observed::{MemberEndpoint, Placed};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
 use quorate_link::durable;
+use quorate_link::options::{self, Certificates, Options};
 use quorate_link::pki::ForeignPeers;
 use quorate_link::repeats::Failing;
 use tokio::sync::watch;
@@ -84,18 +85,6 @@ pub(super) struct KubernetesRuntime {
     shared: Arc<Shared>,
 }
 
-impl std::fmt::Debug for KubernetesRuntime {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KubernetesRuntime")
-            .field("federation", &self.shared.federation)
-            .finish_non_exhaustive()
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl KubernetesRuntime {
     /// Creates a runtime that supervises no slot yet.
     pub(super) fn new(
@@ -155,7 +144,7 @@ impl KubernetesRuntime {
         };
         let told = found.iter().filter_map(|(_, _, told)| told.clone()).collect();
         shared.said.send_replace(told);
-        lock(&shared.addresses).extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
+        shared.addresses.lock().extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
         shared.placed();
     }
 
@@ -271,7 +260,7 @@ fn replace<T: PartialEq>(sender: &watch::Sender<T>, next: T) {
 impl Shared {
     /// The local slots that have a Service.
     fn own_slots(&self) -> Vec<Slot> {
-        lock(&self.addresses).keys().cloned().collect()
+        self.addresses.lock().keys().cloned().collect()
     }
 
     /// The local slots whose pods are about to stop for a while, for example because their node is drained.
@@ -301,7 +290,7 @@ impl Shared {
 
     /// Applies a slot's Service and the NetworkPolicy, once after each start or renewal: they may have changed.
     async fn served(&self, slot: &Slot) -> Result<(), Fault> {
-        if lock(&self.served).contains(slot) {
+        if self.served.lock().contains(slot) {
             return Ok(());
         }
         if self.section.network_policy {
@@ -309,8 +298,8 @@ impl Shared {
             self.cluster.policy(&self.federation, &self.section, &self.site.config.peer_cidrs).await?;
         }
         let address = self.cluster.service(&self.federation, slot).await?;
-        lock(&self.addresses).insert(slot.clone(), address);
-        lock(&self.served).insert(slot.clone());
+        self.addresses.lock().insert(slot.clone(), address);
+        self.served.lock().insert(slot.clone());
         Ok(())
     }
 
@@ -321,8 +310,8 @@ impl Shared {
         if stray.is_empty() {
             return;
         }
-        lock(&self.addresses).retain(|slot, _| !stray.contains(slot));
-        lock(&self.served).retain(|slot| !stray.contains(slot));
+        self.addresses.lock().retain(|slot, _| !stray.contains(slot));
+        self.served.lock().retain(|slot| !stray.contains(slot));
         self.placed();
         let (cluster, federation) = (self.cluster.clone(), self.federation.clone());
         self.site.drain.spawn_until(async move {
@@ -348,7 +337,7 @@ impl Shared {
     }
 
     fn address(&self, slot: &Slot) -> Result<IpAddr, Fault> {
-        let found = lock(&self.addresses).get(slot).copied();
+        let found = self.addresses.lock().get(slot).copied();
         found.ok_or_else(|| Fault::new(format!("{slot} has no Service yet")))
     }
 
@@ -420,7 +409,7 @@ impl Shared {
         };
         let subject = self.subject(wanted, address, further);
         let sites = subject.ensure(&certificates, &self.site.pki, &self.foreign, shared.as_deref())?;
-        *lock(&self.trusts) = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
+        *self.trusts.lock() = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
         let member = self.member(wanted, address);
         let mut text = serde_json::to_vec_pretty(&member).map_err(|error| Fault::from_error(&error))?;
         text.push(b'\n');
@@ -448,7 +437,7 @@ impl Shared {
             section: &section,
         };
         self.cluster.member(&workload, files, version).await?;
-        lock(&self.applied).insert(wanted.slot.clone());
+        self.applied.lock().insert(wanted.slot.clone());
         Ok(())
     }
 
@@ -471,10 +460,10 @@ impl Shared {
         let _ = tokio::time::timeout(AGAIN, self.shares.subscribe().wait_for(Option::is_some)).await;
         loop {
             // Apply immediately after an agent start: its version may be new, and it has missed all changes meanwhile.
-            if lock(&self.applied).contains(&wanted.slot) {
+            if self.applied.lock().contains(&wanted.slot) {
                 // `self` holds the sender, so this never fails. Without a request the slot is checked after `RENEW`.
                 if tokio::time::timeout(RENEW, asked.changed()).await.is_ok() {
-                    lock(&self.served).remove(&wanted.slot);
+                    self.served.lock().remove(&wanted.slot);
                 }
             }
             // Boxed: the task waits here for months, and would keep the memory for it all the time.
@@ -510,7 +499,7 @@ impl Runtime for KubernetesRuntime {
 
     fn serving(&self, slot: &Slot) -> Option<Serving> {
         let peer_url = self.shared.address(slot).ok().map(|_| self.shared.peer_url(slot))?;
-        let trusts = lock(&self.shared.trusts).clone();
+        let trusts = self.shared.trusts.lock().clone();
         Some(Serving { peer_url, also: Vec::new(), moves_to: None, ports: Vec::new(), trusts })
     }
 
@@ -555,10 +544,10 @@ impl Runtime for KubernetesRuntime {
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
-        lock(&self.shared.applied).remove(slot);
-        lock(&self.shared.served).remove(slot);
+        self.shared.applied.lock().remove(slot);
+        self.shared.served.lock().remove(slot);
         self.shared.cluster.retire(&self.shared.federation, slot).await?;
-        lock(&self.shared.addresses).remove(slot);
+        self.shared.addresses.lock().remove(slot);
         self.shared.placed();
         Ok(())
     }
@@ -652,8 +641,7 @@ impl KubernetesRuntime {
             shared.folder.join("members").join(name.ok_or_else(|| Fault::new("a Secret without a slot"))?);
         folder::write(&folder, secret)?;
         let path = folder.join(options::FILE);
-        let member =
-            Options::load(&path).map_err(|error| Fault::from_error(&error))?;
+        let member = Options::load(&path).map_err(|error| Fault::from_error(&error))?;
         let wanted = Supervised { uid: member.uid, slot: member.slot };
         if shared.supervisors.has(&wanted.slot) {
             return Ok(());

@@ -70,8 +70,7 @@ async fn pass(
     let now = now();
     // Compare with the last written status first: in most cases nothing changed, and no request is necessary.
     if let Some(last) = written.as_ref() {
-        let next =
-            FederatedEtcdStatus::new(&snapshot.status, last.observed_generation, Some(last), &now);
+        let next = FederatedEtcdStatus::new(&snapshot.status, last.observed_generation, Some(last), &now);
         if next == *last {
             return Ok(());
         }

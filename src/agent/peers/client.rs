@@ -16,7 +16,7 @@ use quorate_link::transport::Channel;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Mesh, lock, parting};
+use super::{Mesh, parting};
 use crate::ports::Sender;
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
@@ -173,7 +173,7 @@ impl Sent {
         let (mut messages, mut next) = (Vec::new(), None::<u64>);
         let (before, mut through) = (self.through, u64::MAX);
         self.looked_at = now;
-        let said = lock(&mesh.said);
+        let said = mesh.said.lock();
         let newest = mesh.changes.load(Ordering::Relaxed);
         for (key, said) in said.iter().filter(|(_, said)| said.change > before && said.sites.contains(peer)) {
             let sent = self.versions.get(key).copied();
@@ -203,7 +203,9 @@ impl Sent {
 /// A ping, with its sequence number.
 fn fresh(mesh: &Mesh, peer: &SiteName) -> (u64, Message) {
     let now = mesh.clock.now_ms();
-    let fresh = lock(&mesh.said)
+    let fresh = mesh
+        .said
+        .lock()
         .iter()
         .filter(|(_, said)| said.sites.contains(peer))
         .map(|(key, said)| Fresh {

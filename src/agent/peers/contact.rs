@@ -2,15 +2,13 @@
 //! For users only (`quorate doctor`); no decision depends on it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use quorate_api::peer::Contact;
 use quorate_core::id::SiteName;
 use quorate_core::report::{Hears, PeerReport};
 use quorate_link::clock;
-
-use super::lock;
 
 /// Messages to compare clocks: a peer's clock seems late by the time that a message took, so the fastest one counts.
 const CLOCKS: usize = 5;
@@ -35,7 +33,7 @@ pub(super) struct Contacts {
 
 impl Contacts {
     fn with<T>(&self, peer: &SiteName, change: impl FnOnce(&mut Known) -> T) -> T {
-        change(lock(&self.peers).entry(peer.clone()).or_default())
+        change(self.peers.lock().entry(peer.clone()).or_default())
     }
 
     /// The outgoing connection to a peer is established.

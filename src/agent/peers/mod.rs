@@ -14,10 +14,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_api::config::Cidr;
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
@@ -222,10 +223,10 @@ impl Mesh {
 
     /// Registers the task of a federation: it receives the stored views, and all messages from now on.
     pub async fn enter(&self, key: &FederationKey, handle: Handle) {
-        lock(&self.federations).insert(key.clone(), handle.clone());
+        self.federations.lock().insert(key.clone(), handle.clone());
         let now = self.clock.now_ms();
         let told: Vec<Input> = {
-            let told = lock(&self.told);
+            let told = self.told.lock();
             let here = told.iter().filter(|((_, k), _)| k == key);
             here.map(|((site, _), told)| Input::View {
                 site: site.clone(),
@@ -242,8 +243,8 @@ impl Mesh {
 
     /// Removes the task of a federation.
     pub fn leave(&self, key: &FederationKey) {
-        lock(&self.federations).remove(key);
-        lock(&self.said).remove(key);
+        self.federations.lock().remove(key);
+        self.said.lock().remove(key);
     }
 
     /// The names of all peers.
@@ -253,13 +254,13 @@ impl Mesh {
 
     /// Milliseconds since the last message of a peer.
     pub fn age_ms(&self, peer: &SiteName) -> Option<u64> {
-        lock(&self.heard).get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
+        self.heard.lock().get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
     }
 
     /// Stores the round trip of a ping. Returns whether the distance is known well enough.
     fn note_round_trip(&self, peer: &SiteName, rtt: Duration) -> bool {
         let rtt_us = u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX);
-        let mut distances = lock(&self.distances);
+        let mut distances = self.distances.lock();
         let window = distances.entry(peer.clone()).or_default();
         window.add(self.clock.now_ms(), rtt_us);
         window.enough()
@@ -267,18 +268,18 @@ impl Mesh {
 
     /// The distance to the agent of a peer; none without enough recent measurements.
     pub fn round_trip(&self, peer: &SiteName) -> Option<Distance> {
-        lock(&self.distances).get(peer)?.proven(self.clock.now_ms())
+        self.distances.lock().get(peer)?.proven(self.clock.now_ms())
     }
 
     /// The diagnostic data about the agent of a peer, for users.
     pub fn contact(&self, peer: &SiteName) -> PeerReport {
-        let protocol = lock(&self.highest).get(peer).copied();
+        let protocol = self.highest.lock().get(peer).copied();
         let rtt_us = self.round_trip(peer).map(|distance| u64::from(distance.rtt_us));
         PeerReport { age_ms: self.age_ms(peer), protocol, rtt_us, ..self.contacts.report(peer) }
     }
 
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
-        lock(&self.federations).get(key).cloned()
+        self.federations.lock().get(key).cloned()
     }
 
     fn envelope(&self, key: Option<&FederationKey>, from: Sender) -> Envelope {
@@ -299,7 +300,7 @@ impl Mesh {
     /// Stores the highest protocol version of a peer; returns false if it used a higher one before.
     fn remember(&self, peer: &SiteName, protocol: u32) -> bool {
         let all = {
-            let mut highest = lock(&self.highest);
+            let mut highest = self.highest.lock();
             let known = highest.entry(peer.clone()).or_default();
             if protocol <= *known {
                 return protocol == *known;
@@ -323,18 +324,8 @@ impl Mesh {
     }
 }
 
-impl std::fmt::Debug for Mesh {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Mesh").field("site", &self.site).finish_non_exhaustive()
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The mesh for one federation.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct FederationPeers {
     mesh: Arc<Mesh>,
     key: FederationKey,
@@ -452,7 +443,7 @@ impl FederationPeers {
     /// Publishes the local observation to the agents of some sites. Does not block.
     pub fn publish(&self, publication: Publication) {
         let Publication { federation, from, observation, true_at, sites, version, partings } = publication;
-        let mut said = lock(&self.mesh.said);
+        let mut said = self.mesh.said.lock();
         let old = said.get_mut(&federation);
         let sites_changed = match old {
             Some(old)

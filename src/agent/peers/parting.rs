@@ -11,8 +11,8 @@ use quorate_core::intent::retirement::Retired;
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use super::Mesh;
 use super::envelope::{self, Refusal};
-use super::{Mesh, lock};
 use crate::federation::Input;
 use crate::ports::Sender;
 
@@ -53,7 +53,7 @@ pub(super) async fn tell(
 }
 
 fn partings(mesh: &Mesh, peer: &SiteName) -> Vec<(FederationKey, Retired)> {
-    let said = lock(&mesh.said);
+    let said = mesh.said.lock();
     let of = |key: &FederationKey, said: &super::Said| {
         let parting = said.partings.iter().find(|parting| parting.site == *peer)?;
         Some((key.clone(), parting.retired.clone()))

@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
-use super::{Mesh, Offer, TOLD_MAX, Told, copies, lock, parting};
+use super::{Mesh, Offer, TOLD_MAX, Told, copies, parting};
 use crate::backup::keeper::Keeper;
 use crate::backup::vault::Vault;
 use crate::federation::{Handle, Input, Question, Reply};
@@ -311,7 +311,7 @@ async fn listen(
         return Err(Refusal { reason: "Replayed", detail });
     }
     *last = (checked.boot.clone(), checked.seq);
-    lock(&mesh.heard).insert(site.clone(), mesh.clock.now_ms());
+    mesh.heard.lock().insert(site.clone(), mesh.clock.now_ms());
     match message {
         Said::View(view) => viewed(mesh, site, checked.federation, view).await,
         Said::Ping(ping) => {
@@ -344,7 +344,7 @@ async fn viewed(
     let true_at = mesh.clock.now_ms().saturating_sub(age_ms);
     let place = (site.clone(), key.clone());
     let message = {
-        let mut told = lock(&mesh.told);
+        let mut told = mesh.told.lock();
         let same = |known: &&mut Told| known.version == view.version && known.observation == observation;
         if let Some(known) = told.get_mut(&place).filter(same) {
             // Peers repeat everything from time to time: then only the age is new.
@@ -394,7 +394,7 @@ async fn pinged(mesh: &Mesh, site: &SiteName, ping: Ping) {
         };
         let key = FederationKey { namespace, name };
         let current = {
-            let mut told = lock(&mesh.told);
+            let mut told = mesh.told.lock();
             match told.get_mut(&(site.clone(), key.clone())) {
                 // Another version is not refreshed: its view is on the way.
                 Some(told) if told.version == fresh.version => {

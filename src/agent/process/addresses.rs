@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use quorate_link::options::{self, Options};
+use parking_lot::Mutex;
 use quorate_api::config::{MemberPorts, SiteConfig};
 use quorate_core::id::{FederationKey, PeerUrl, Slot};
 use quorate_link::durable;
+use quorate_link::options::{self, Options};
 use serde::{Deserialize, Serialize};
 
 use crate::store;
@@ -132,12 +133,6 @@ pub struct Addresses {
     plans: Mutex<BTreeMap<FederationKey, Result<Plan, String>>>,
 }
 
-impl std::fmt::Debug for Addresses {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Addresses").field("site", &self.site.site).finish_non_exhaustive()
-    }
-}
-
 fn path(site: &SiteConfig, key: &FederationKey) -> PathBuf {
     store::folder(&site.state_dir, key).join(FILE)
 }
@@ -165,18 +160,14 @@ impl Addresses {
         Self { site, plans: Mutex::new(plans) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<FederationKey, Result<Plan, String>>> {
-        self.plans.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The address of a slot that has one.
     pub fn get(&self, key: &FederationKey, slot: &Slot) -> Option<Address> {
-        self.lock().get(key)?.as_ref().ok()?.of(slot.ordinal).cloned()
+        self.plans.lock().get(key)?.as_ref().ok()?.of(slot.ordinal).cloned()
     }
 
     /// The peer URL that the configuration gives a slot now, whichever it uses.
     pub fn wanted(&self, key: &FederationKey, slot: &Slot) -> Option<PeerUrl> {
-        let block = self.lock().get(key)?.as_ref().ok()?.block?;
+        let block = self.plans.lock().get(key)?.as_ref().ok()?.block?;
         let ports = self.site.ports.of_member(block, slot.ordinal)?;
         Some(self.site.peer_url(&slot.name(&key.name), ports.peer))
     }
@@ -189,7 +180,7 @@ impl Addresses {
     /// Stores the result of [`Addresses::following`]; durable when it returns. Writes to the disk.
     pub fn follow(&self, key: &FederationKey, slot: &Slot, listed: &PeerUrl) -> Result<(), Error> {
         let Some(next) = self.following(key, slot, listed) else { return Ok(()) };
-        let mut plans = self.lock();
+        let mut plans = self.plans.lock();
         for port in next.peer_ports() {
             if let Some(other) = holder(key, &plans, slot.ordinal, port) {
                 return Err(Error::Taken { slot: slot.clone(), port, other });
@@ -213,7 +204,7 @@ impl Addresses {
 
     /// Assigns an address to each of these slots that has none; durable when it returns. Writes to the disk.
     pub fn place(&self, key: &FederationKey, slots: &[Slot]) -> Result<(), Error> {
-        let mut plans = self.lock();
+        let mut plans = self.plans.lock();
         let mut plan = match plans.get(key) {
             Some(Ok(plan)) => plan.clone(),
             Some(Err(why)) => return Err(self.unreadable(key, why)),
@@ -250,7 +241,7 @@ impl Addresses {
 
     /// Frees the address of an unused slot: the next member there gets what the configuration contains then.
     pub fn forget(&self, key: &FederationKey, slot: &Slot) -> Result<(), Error> {
-        let mut plans = self.lock();
+        let mut plans = self.plans.lock();
         let Some(Ok(plan)) = plans.get_mut(key) else { return Ok(()) };
         let mut next = plan.clone();
         next.members.retain(|address| address.ordinal != slot.ordinal);
@@ -482,7 +473,8 @@ mod tests {
         member("main", 1, true);
         // This one never started: its ports belong to the first federation.
         member("other", 0, false);
-        let found = crate::supervisors::files::found(&store::folder(state.path(), &key("other")).join("members"));
+        let found =
+            crate::supervisors::files::found(&store::folder(state.path(), &key("other")).join("members"));
         assert_eq!(found, [crate::ports::Supervised { uid: Uid(7), slot: slot(0) }]);
         let addresses = Addresses::load(Arc::clone(&site), &[key("main"), key("other")]);
         assert_eq!(peer_port(&addresses, "main", 1), Some(2390));

@@ -12,7 +12,6 @@ use crate::host::{Host, Opened, Site};
 use crate::store::{self, FileRecords};
 
 /// See the module.
-#[derive(Debug)]
 pub struct ProcessHost {
     /// What all federations share.
     pub site: Site,

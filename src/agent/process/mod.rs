@@ -9,9 +9,10 @@ mod slot;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_api::text;
 use quorate_core::federation::member::Grant;
@@ -65,7 +66,7 @@ pub struct ProcessRuntime {
 }
 
 /// What a [`ProcessRuntime`] needs of its site.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Setup {
     /// The site's configuration.
     pub site: Arc<SiteConfig>,
@@ -109,25 +110,15 @@ impl ProcessRuntime {
     }
 }
 
-impl std::fmt::Debug for ProcessRuntime {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ProcessRuntime").field("federation", &self.shared.federation).finish_non_exhaustive()
-    }
-}
-
 impl Shared {
     /// Takes note of the sites whose peer roots were written to the folder of a member.
     fn trusting(&self, sites: &[String]) {
         let sites = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
-        *self.trusts.lock().unwrap_or_else(PoisonError::into_inner) = sites;
+        *self.trusts.lock() = sites;
     }
 
     fn shared(&self) -> Option<Vec<SiteName>> {
-        self.shares.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn processes(&self) -> MutexGuard<'_, BTreeMap<Slot, child::Identity>> {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shares.lock().clone()
     }
 
     fn volume(&self, slot: &Slot) -> PathBuf {
@@ -154,7 +145,7 @@ impl Shared {
 
     /// Takes note of the supervisor process of a slot.
     fn started(&self, slot: &Slot, process: child::Identity) {
-        self.processes().insert(slot.clone(), process);
+        self.processes.lock().insert(slot.clone(), process);
     }
 }
 
@@ -189,7 +180,7 @@ impl Runtime for ProcessRuntime {
         let address = addresses.get(federation, slot)?;
         let moves_to = addresses.wanted(federation, slot).filter(|wanted| address.also.contains(wanted));
         let ports = address.peer_ports();
-        let trusts = self.shared.trusts.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let trusts = self.shared.trusts.lock().clone();
         Some(Serving { peer_url: address.peer_url, also: address.also, moves_to, ports, trusts })
     }
 
@@ -248,7 +239,7 @@ impl Runtime for ProcessRuntime {
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
-        let process = self.shared.processes().remove(slot);
+        let process = self.shared.processes.lock().remove(slot);
         child::stop(&self.shared.volume(slot), process, STOP_PATIENCE).await;
         let slot = slot.clone();
         self.shared.on_disk(move |shared| shared.addresses.forget(&shared.federation, &slot)).await
@@ -257,7 +248,7 @@ impl Runtime for ProcessRuntime {
     async fn stop_all(&self) {
         let slots = self.shared.supervisors.leave_all();
         let stops = slots.iter().map(|slot| {
-            let (volume, process) = (self.shared.volume(slot), self.shared.processes().remove(slot));
+            let (volume, process) = (self.shared.volume(slot), self.shared.processes.lock().remove(slot));
             async move { child::stop(&volume, process, STOP_PATIENCE).await }
         });
         futures::future::join_all(stops).await;
@@ -280,7 +271,7 @@ impl Runtime for ProcessRuntime {
     fn reach(&self, _: Others) {}
 
     fn share(&self, sites: Vec<SiteName>) {
-        let mut shares = self.shared.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shared.shares.lock();
         if sites.is_empty() || shares.as_ref() == Some(&sites) {
             return;
         }

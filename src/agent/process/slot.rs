@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_link::options::{self, Certificates, Options};
 use quorate_core::id::Slot;
+use quorate_link::options::{self, Certificates, Options};
 use quorate_link::{durable, host};
 
 use super::{Address, Shared, child};
@@ -72,7 +72,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     text.push(b'\n');
     let path = volume.join(options::FILE);
     durable::write_file(&path, &text, durable::PRIVATE).map_err(|error| Fault::from_error(&error))?;
-    let process = shared.processes().get(&wanted.slot).copied();
+    let process = shared.processes.lock().get(&wanted.slot).copied();
     match process.filter(|process| process.lives()) {
         Some(process) => child::remember(&volume, process).map_err(|error| Fault::from_error(&error)),
         None => Ok(()),

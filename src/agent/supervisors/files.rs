@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::id::{SiteName, Slot, Uid};
 use quorate_link::clock::Clock;
 use quorate_link::durable;
@@ -51,10 +51,7 @@ impl Subject {
             (Leaf::MemberApi { uid: uid.clone(), slot: slot.clone() }, files.api()),
             (Leaf::PeerServer { uid: uid.clone(), hosts }, files.peer()),
             (Leaf::PeerClient { uid, slot }, files.peer_client()),
-            (
-                Leaf::EtcdServer { hosts: names, addresses: client_addresses },
-                files.client()
-            ),
+            (Leaf::EtcdServer { hosts: names, addresses: client_addresses }, files.client()),
         ];
         let fault = |error: pki::Error| Fault::from_error(&error);
         let adopted = foreign.active();
@@ -112,12 +109,14 @@ impl Lasting {
     /// Checks the files of a slot in this folder, at most once a minute.
     pub(crate) fn good(&self, slot: &Slot, folder: &Path) -> bool {
         let now = self.clock.now_ms();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         match seen.get(slot) {
             Some((at, good)) if now.saturating_sub(*at) < LOOK_MS => *good,
             _ => {
                 let files = Certificates::in_folder(folder);
- let good = [files.client_cert, files.peer_cert, files.peer_client_cert].iter().all(|path| lasts(path));
+                let good = [files.client_cert, files.peer_cert, files.peer_client_cert]
+                    .iter()
+                    .all(|path| lasts(path));
                 seen.insert(slot.clone(), (now, good));
                 good
             }

@@ -4,10 +4,11 @@
 pub mod files;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
@@ -67,12 +68,6 @@ pub struct Supervisors {
     listens: watch::Sender<bool>,
 }
 
-impl std::fmt::Debug for Supervisors {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Supervisors").field("federation", &self.federation).finish_non_exhaustive()
-    }
-}
-
 /// Omits a removed incarnation whose directory is in the archive.
 fn settled(mut report: MemberReport) -> MemberReport {
     let over = report.incarnation.as_ref().is_some_and(|i| i.state == IncarnationState::Removed);
@@ -98,10 +93,6 @@ impl Supervisors {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Slot, Box<State>>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A connection to the supervisor of a slot at `host:port`; established by the first call, and again after a loss.
     pub fn connect(&self, wanted: &Supervised, address: &str) -> Result<Channel, Fault> {
         let slot = wanted.slot.name(&self.federation.name).to_string();
@@ -113,23 +104,23 @@ impl Supervisors {
     pub fn enter(&self, wanted: &Supervised, channel: Channel, drain: Drain) {
         let Supervised { uid, slot } = wanted.clone();
         let report = MemberReport::unknown(slot.clone());
-        self.lock().insert(slot, Box::new(State { uid, report, sample: None, channel, drain }));
+        self.slots.lock().insert(slot, Box::new(State { uid, report, sample: None, channel, drain }));
         self.touched();
     }
 
     /// Whether a slot is supervised.
     pub fn has(&self, slot: &Slot) -> bool {
-        self.lock().contains_key(slot)
+        self.slots.lock().contains_key(slot)
     }
 
     /// The uid of the federation for which a slot is supervised.
     pub fn uid(&self, slot: &Slot) -> Option<Uid> {
-        self.lock().get(slot).map(|state| state.uid)
+        self.slots.lock().get(slot).map(|state| state.uid)
     }
 
     /// Removes a slot and ends its tasks.
     pub fn leave(&self, slot: &Slot) {
-        if let Some(state) = self.lock().remove(slot) {
+        if let Some(state) = self.slots.lock().remove(slot) {
             state.drain.start();
             tracing::info!(%slot, uid = %state.uid, "the supervisor is no longer needed");
         }
@@ -138,7 +129,7 @@ impl Supervisors {
 
     /// Removes all slots, and returns them.
     pub fn leave_all(&self) -> Vec<Slot> {
-        let states = std::mem::take(&mut *self.lock());
+        let states = std::mem::take(&mut *self.slots.lock());
         for state in states.values() {
             state.drain.start();
         }
@@ -158,7 +149,7 @@ impl Supervisors {
     /// Stores the report of a supervisor; none if it does not answer.
     pub fn report(&self, slot: &Slot, report: Option<MemberReport>) {
         {
-            let mut slots = self.lock();
+            let mut slots = self.slots.lock();
             let Some(state) = slots.get_mut(slot) else { return };
             let next = report.unwrap_or_else(|| MemberReport::unknown(slot.clone()));
             if state.report == next {
@@ -179,7 +170,7 @@ impl Supervisors {
 
     /// Stores the sample that a supervisor has sent of its etcd; none if the last one is still valid.
     fn sampled(&self, slot: &Slot, sample: Option<Sample>, age_ms: u64) {
-        if let Some(state) = self.lock().get_mut(slot) {
+        if let Some(state) = self.slots.lock().get_mut(slot) {
             let sample = sample.map(Arc::new).or_else(|| state.sample.take().map(|(sample, ..)| sample));
             state.sample = sample.map(|sample| (sample, age_ms, Clock::start()));
         }
@@ -203,7 +194,7 @@ impl Supervisors {
         loop {
             let Ok(channel) = address().and_then(|address| self.connect(wanted, &address)) else { return };
             // Calls use the same connection: one for each slot, to its current address.
-            if let Some(state) = self.lock().get_mut(&wanted.slot) {
+            if let Some(state) = self.slots.lock().get_mut(&wanted.slot) {
                 state.channel = channel.clone();
             }
             match self.stream(wanted, channel).await {
@@ -269,7 +260,7 @@ impl Supervisors {
     }
 
     fn client(&self, slot: &Slot) -> Result<MemberClient<Channel>, Fault> {
-        let slots = self.lock();
+        let slots = self.slots.lock();
         let state = slots.get(slot).ok_or_else(|| Fault::new(format!("{slot} has no supervisor")))?;
         Ok(MemberClient::new(state.channel.clone()))
     }
@@ -363,12 +354,12 @@ impl Supervisors {
 
     /// The last reports of the supervisors. If a supervisor does not answer, the process of its slot is unknown.
     pub fn reports(&self) -> Vec<MemberReport> {
-        self.lock().values().map(|state| state.report.clone()).map(settled).collect()
+        self.slots.lock().values().map(|state| state.report.clone()).map(settled).collect()
     }
 
     /// The last sample that the supervisor of a slot sent, and its age in milliseconds.
     pub fn sample(&self, slot: &Slot) -> Option<(Arc<Sample>, u64)> {
-        let slots = self.lock();
+        let slots = self.slots.lock();
         let (sample, age_ms, known) = slots.get(slot)?.sample.as_ref()?;
         Some((Arc::clone(sample), known.now_ms().saturating_add(*age_ms)))
     }

@@ -2,11 +2,16 @@
 
 use std::str::FromStr;
 
-use quorate_core::federation::spec::{AdoptSpec, BootstrapSpec, ClusterSpec, Override, RestoreSpec, Spec, SpecError};
+use quorate_core::federation::spec::{
+    AdoptSpec, BootstrapSpec, ClusterSpec, Override, RestoreSpec, Spec, SpecError,
+};
 use quorate_core::id::{FederationKey, MemberId, ObjectName};
 use quorate_core::reason::Rule;
 
-use super::{AdoptSection, BootstrapSection, Cluster, FederatedEtcd, FederatedEtcdSpec, OverrideSection, RestoreSection};
+use super::{
+    AdoptSection, BootstrapSection, Cluster, FederatedEtcd, FederatedEtcdSpec, OverrideSection,
+    RestoreSection,
+};
 use crate::workload::Workloads;
 
 #[derive(Default)]

@@ -68,7 +68,8 @@ pub(super) fn of_backup(section: &mut Schema) {
         "self.matches('^(s3|gs|az)://') || self.startsWith('file:///')",
         "'\"' + self + '\" must begin with s3://, gs://, az:// or file:///'",
     );
-    let secret = rule("self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')", "'\"' + self + '\" is no name of a Secret'");
+    let secret =
+        rule("self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')", "'\"' + self + '\" is no name of a Secret'");
     attach(section, "store", json!([store]));
     attach(section, "credentials", json!([secret]));
 }

@@ -103,7 +103,8 @@ fn the_status_of_core_fits_the_schema() {
     // Times of conditions change only with their status.
     ours.federation.conditions[0].status = ConditionStatus::Unknown;
     let later = FederatedEtcdStatus::new(&status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
-    let times: Vec<_> = later.federation.conditions.iter().map(|c| c.last_transition_time.as_deref().unwrap()).collect();
+    let times: Vec<_> =
+        later.federation.conditions.iter().map(|c| c.last_transition_time.as_deref().unwrap()).collect();
     assert_eq!(times[0], "2027-01-01T00:00:00Z");
     assert!(times[1..].iter().all(|time| *time == now));
 }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_link::drain::Drain;
-use quorate_link::telemetry::{self, Format};
 use quorate_link::options::Options;
+use quorate_link::telemetry::{self, Format};
 use quorate_member::{HandOver, Service};
 
 use super::Outcome;

@@ -69,8 +69,7 @@ pub(super) fn unborn(
         Some(reason) => (reason.code.name(), reason.to_string()),
         None => ("Bootstrapping", "the first member is being started".to_owned()),
     };
-    let condition =
-        |kind, status| Condition::new(kind, status, reason, message.clone());
+    let condition = |kind, status| Condition::new(kind, status, reason, message.clone());
     Status {
         conditions: vec![
             condition(ConditionType::Ready, ConditionStatus::False),

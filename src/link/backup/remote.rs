@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use crate::store::{Error, Store, Upload};
+use parking_lot::Mutex;
 use quorate_snapshot::artefact::Bytes;
 use quorate_snapshot::bolt::Source;
 use rustix::fs::{FlockOperation, flock};
@@ -65,7 +66,7 @@ impl Source for Remote {
         if offset.checked_add(buffer.len() as u64).is_none_or(|end| end > self.size) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.read.lock();
         let (mut buffer, mut offset) = (buffer, offset);
         while !buffer.is_empty() {
             let inside = offset.checked_sub(read.begin).and_then(|at| usize::try_from(at).ok());

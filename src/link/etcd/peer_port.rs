@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use quorate_core::id::PeerUrl;
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
@@ -215,7 +216,7 @@ impl PeerPort {
     ) -> Result<Answer<T>, Error> {
         let look = body.is_empty();
         let exchange = async {
-            let idle = look.then(|| self.idle.lock().unwrap_or_else(PoisonError::into_inner).take());
+            let idle = look.then(|| self.idle.lock().take());
             if let Some(stream) = idle.flatten() {
                 // It may have been closed in the meantime.
                 if let Ok(answered) = answer(stream, self.request(path, cluster_id, body)).await {
@@ -227,7 +228,7 @@ impl PeerPort {
         let answered = tokio::time::timeout(deadline, exchange).await;
         let Answered { parts, body, local, stream } = answered.unwrap_or(Err(Error::Timeout(deadline)))?;
         if look {
-            *self.idle.lock().unwrap_or_else(PoisonError::into_inner) = stream;
+            *self.idle.lock() = stream;
         }
         if parts.status != StatusCode::OK {
             return Err(refusal(parts.status, &body));

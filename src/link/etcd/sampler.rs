@@ -1,9 +1,10 @@
 //! Polls one member from its own host or Kubernetes cluster: its status, and the member list if it is the leader.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::federation::observed::{MemberList, Sample, Status};
 use quorate_core::id::{MemberId, Term};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -62,13 +63,13 @@ impl Sampler {
         let good = status.ready && status.list.is_some();
         let good =
             good.then(|| Good { status: status.clone(), clients: clients.clone(), age: Clock::start() });
-        *self.good.lock().unwrap_or_else(PoisonError::into_inner) = good.map(Arc::new);
+        *self.good.lock() = good.map(Arc::new);
         Some((status, clients))
     }
 
     /// The last successful poll, if it is recent and nothing but the size of the database has changed since.
     fn unchanged(&self, status: &client::Status) -> Option<Arc<Good>> {
-        let good = self.good.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let good = self.good.lock().clone()?;
         let now = seen(status, None, true);
         let same = Status { list: good.status.list, db_size: good.status.db_size, ..now } == good.status;
         (same && good.age.elapsed() < READY_AGAIN).then_some(good)

@@ -1,9 +1,10 @@
 //! TLS for the ports of an etcd: ordinary host names, one file of roots, one leaf.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::digest;
+use parking_lot::Mutex;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
@@ -66,7 +67,7 @@ impl EtcdTls {
     /// The configurations for a new connection. If files cannot be used, the previous ones stay in use.
     pub(crate) fn configs(&self) -> Configs {
         let Shared { files, last } = &*self.shared;
-        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = last.lock();
         let fresh = files.read().and_then(|texts| {
             let read = hashes(&texts);
             if read == last.read {

@@ -3,7 +3,6 @@
 //! The site is taken from the URI name of the certificate, and the chain is checked against the root of *that* site
 //! alone. The certificate must have the right usage, and its identity must be expected here.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
@@ -137,26 +136,16 @@ impl TlsStore {
     }
 }
 
+#[derive(Debug)]
 struct ClientVerifier {
     store: TlsStore,
     admit: Admit,
 }
 
+#[derive(Debug)]
 struct ServerVerifier {
     store: TlsStore,
     expected: Identity,
-}
-
-impl fmt::Debug for ClientVerifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientVerifier").field("admit", &self.admit).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for ServerVerifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerVerifier").field("expected", &self.expected).finish_non_exhaustive()
-    }
 }
 
 impl ClientCertVerifier for ClientVerifier {

@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
@@ -247,7 +248,7 @@ struct Place {
 
 impl Place {
     fn take(sources: &Arc<Mutex<HashMap<IpAddr, usize>>>, source: IpAddr, limits: &Limits) -> Option<Self> {
-        let mut taken = sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = sources.lock();
         let mine = taken.get(&source).copied().unwrap_or(0);
         if mine >= limits.per_source || taken.values().sum::<usize>() >= limits.total {
             return None;
@@ -259,7 +260,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.sources.lock();
         if let Some(count) = taken.get_mut(&self.source) {
             *count -= 1;
             if *count == 0 {

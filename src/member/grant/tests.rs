@@ -1,12 +1,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 
-use quorate_link::options::{Certificates, FORMAT};
 use quorate_core::federation::member::MemberPorts;
 use quorate_core::federation::member::{EtcdOptions, Mark};
 use quorate_core::id::{
     ClusterId, Epoch, FederationKey, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot, Term, Uid,
     ZoneName,
 };
+use quorate_link::options::{Certificates, FORMAT};
 
 use super::*;
 

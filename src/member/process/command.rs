@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_link::options::Options;
 use quorate_core::comparison;
 use quorate_core::federation::{self, member::EtcdOptions};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::etcd::flags::{self, ClientTls, Flags, Minor, PeerTls, Start};
 use quorate_link::host;
+use quorate_link::options::Options;
 use quorate_link::pki::peer_common_name;
 use tokio::process::Command;
 

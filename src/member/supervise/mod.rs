@@ -12,7 +12,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_link::options::Options;
 use quorate_core::federation::member::{
     DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Origin, Process,
 };
@@ -27,6 +26,7 @@ use quorate_link::drain::Drain;
 use quorate_link::etcd::ClientPort;
 use quorate_link::identity::Identity;
 use quorate_link::lock::{self, Lock};
+use quorate_link::options::Options;
 use quorate_link::tls::{Admit, EtcdTls, Source, TlsStore, Trust, store};
 use quorate_link::transport;
 use quorate_link::{durable, host, transport::Limits};

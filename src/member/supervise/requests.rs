@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate_link::options::{FILE, Options};
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Left, MemberReport, Process};
 use quorate_core::id::{IncarnationId, Index, MemberId, Term};
 use quorate_link::durable;
+use quorate_link::options::{FILE, Options};
 use quorate_snapshot::wal;
 use tokio::sync::oneshot;
 

@@ -7,7 +7,7 @@ mod schedule;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
@@ -21,6 +21,7 @@ use k8s_openapi::{NamespaceResourceScope, Resource as _};
 use kube::Client;
 use kube::api::{Api, PartialObjectMeta};
 use kube::runtime::{WatchStreamExt as _, watcher};
+use parking_lot::Mutex;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_link::clock::Clock;
@@ -48,10 +49,6 @@ struct State {
     wake: Notify,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The label selector for the objects of federations, with further requirements for some kinds.
 fn ours(more: &str) -> String {
     format!("{}={},{}{more}", names::MANAGED_BY, names::QUORATE, names::FEDERATION)
@@ -69,12 +66,12 @@ impl Healing {
 
     /// Announces that the agent deletes an object.
     pub(super) fn deletes(&self, kind: &'static str, namespace: &str, name: &str) {
-        lock(&self.0.deleting).insert((kind, namespace.into(), name.into()));
+        self.0.deleting.lock().insert((kind, namespace.into(), name.into()));
     }
 
     /// Withdraws the announcement: the deletion failed or is complete. Returns whether there was one.
     pub(super) fn stays(&self, kind: &'static str, namespace: &str, name: &str) -> bool {
-        lock(&self.0.deleting).remove(&(kind, namespace.into(), name.into()))
+        self.0.deleting.lock().remove(&(kind, namespace.into(), name.into()))
     }
 
     /// Processes the deletion of a record, which the ledger's watch has seen.
@@ -94,7 +91,7 @@ impl Healing {
         let key = FederationKey { namespace: of, name: federation };
         let why = format!("{kind} {name} was {}", if deleted { "deleted" } else { "changed" });
         let now = self.0.clock.now_ms();
-        lock(&self.0.schedule).ask(now, key, (kind, namespace, name), why);
+        self.0.schedule.lock().ask(now, key, (kind, namespace, name), why);
         self.0.wake.notify_one();
     }
 
@@ -186,7 +183,7 @@ impl Healing {
         loop {
             let now = self.0.clock.now_ms();
             let (due, next) = {
-                let mut schedule = lock(&self.0.schedule);
+                let mut schedule = self.0.schedule.lock();
                 (schedule.take(now), schedule.next())
             };
             for (federation, due) in due {

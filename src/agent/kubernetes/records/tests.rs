@@ -1,6 +1,6 @@
 //! Two replicas with one API server, while another client deletes the record.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use axum::http::{Method, Request, Response};
 use kube::client::Body;
@@ -12,7 +12,7 @@ use crate::kubernetes::healing::Healing;
 
 /// An API server that implements Secrets, as far as records need it.
 #[derive(Clone, Default)]
-struct Server(Arc<std::sync::Mutex<Inner>>);
+struct Server(Arc<parking_lot::Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
@@ -80,8 +80,8 @@ impl Inner {
 }
 
 impl Server {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Inner> {
+        self.0.lock()
     }
 
     fn replica(&self) -> (SecretRecords, Drain) {

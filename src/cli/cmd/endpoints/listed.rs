@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_link::etcd::EtcdClient;
-use quorate_link::tls::EtcdTls;
 use quorate_link::options::{self, Options};
+use quorate_link::tls::EtcdTls;
 
 use super::Known;
 use super::credentials::Credentials;

@@ -1,9 +1,9 @@
 //! Verifies a backup in a temporary file, at a pace that leaves disk and processors to an etcd on the same host.
 
 use std::fs::File;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::comparison::is_small;
 use quorate_link::backup::remote::Meter;
 use quorate_link::clock::Clock;
@@ -31,7 +31,7 @@ impl Scratch {
     pub(super) fn verify(&self, chain: &Chain) -> Result<Built, Error> {
         let file = tempfile::tempfile()?;
         if !chain.size().is_some_and(is_small) {
-            *self.file.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.try_clone()?);
+            *self.file.lock() = Some(file.try_clone()?);
             // For this thread and those that it starts; the result does not depend on it.
             let _ = rustix::process::nice(10);
         }
@@ -46,7 +46,7 @@ impl Meter for Scratch {
 
     fn read(&self, bytes: u64) {
         self.bar.read(bytes);
-        if let Some(file) = &*self.file.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(file) = &*self.file.lock() {
             let clock = Clock::start();
             // The file need not be durable, and what a disk loses of it fails the verification.
             let _ = file.sync_data();

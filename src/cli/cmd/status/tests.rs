@@ -135,7 +135,12 @@ fn one_federation_in_every_state() {
     insta::assert_snapshot!("stopped_for_sure", detail(&leaderless, false));
     let divergent = fixture(|status| {
         let message = "DivergentData: data of member 91bc3c398fb3c146 at site west differ from the others at one revision";
-        let same = quorate_core::condition::Condition::new(ConditionType::DivergentData, ConditionStatus::True, "DivergentData", message.to_owned());
+        let same = quorate_core::condition::Condition::new(
+            ConditionType::DivergentData,
+            ConditionStatus::True,
+            "DivergentData",
+            message.to_owned(),
+        );
         status.conditions.push(same);
     });
     insta::assert_snapshot!("divergent", detail(&divergent, false));

@@ -19,10 +19,10 @@ use quorate_core::id::{
 use quorate_link::durable;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::identity::Identity;
+use quorate_link::options::{Certificates, FORMAT, Options};
 use quorate_link::pki::{Leaf, Pair, Root, SitePki};
 use quorate_link::tls::{EtcdTls, Source, TlsStore, Trust};
 use quorate_link::transport::{self, Channel};
-use quorate_link::options::{Certificates, FORMAT, Options};
 use quorate_member::volume::{GRANT, OUTSIDE_MARK};
 use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
@@ -268,9 +268,9 @@ impl Member {
             kind,
             cluster: None,
             member: None,
-            name: name.clone(),
+            name: name.as_str().into(),
             peer_url: url.clone(),
-            initial_cluster: vec![(name, url)],
+            initial_cluster: vec![(name.into(), url)],
             mark: Mark::default(),
             settings: EtcdOptions {
                 version: self.minor.into(),
