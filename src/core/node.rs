@@ -9,7 +9,7 @@ use crate::federation::member::{
     DirFacts, EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Process,
 };
 use crate::federation::observed::{ListedMember, MemberList, Seeded, SlotOffer, Status};
-use crate::federation::spec::{DEFAULT_VERSION, Spec};
+use crate::federation::spec::Spec;
 use crate::id::{ClusterId, Digest, FederationKey, IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::record::Record;
 use crate::reason::Code;
@@ -315,16 +315,15 @@ pub fn grant(l: Local<'_>, i: &Incarnation, url: &PeerUrl, kind: GrantKind) -> O
 
 /// The options that every etcd starts with: from the spec, and from the timing that was activated with it.
 pub fn options(spec: &Spec, timing: Option<Timing>) -> EtcdOptions {
-    const DEFAULT_QUOTA: u64 = 2 << 30;
+    let default = EtcdOptions::default();
     let (heartbeat_ms, election_ms) = timing::timers(spec, timing);
     EtcdOptions {
-        version: spec.version.as_deref().unwrap_or(DEFAULT_VERSION).into(),
+        version: spec.version.as_deref().map_or(default.version, Into::into),
         heartbeat_ms,
         election_ms,
-        quota_bytes: spec.etcd.as_ref().and_then(|e| e.quota_bytes).unwrap_or(DEFAULT_QUOTA),
-        peer_ports: Vec::new(),
-        trusts: Vec::new(),
+        quota_bytes: spec.etcd.as_ref().and_then(|e| e.quota_bytes).unwrap_or(default.quota_bytes),
         flags: spec.etcd.as_ref().map(flags::of).unwrap_or_default(),
+        ..default
     }
 }
 

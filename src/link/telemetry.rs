@@ -181,7 +181,7 @@ mod tests {
 
     impl io::Write for Buffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     fn lines(buffer: &Buffer) -> Vec<String> {
-        String::from_utf8(buffer.0.lock().unwrap().clone()).unwrap().lines().map(str::to_owned).collect()
+        String::from_utf8(buffer.0.lock().clone()).unwrap().lines().map(str::to_owned).collect()
     }
 
     #[test]

@@ -180,4 +180,4 @@ fn consistent(grant: &Grant) -> Result<(), Refusal> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

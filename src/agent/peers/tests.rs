@@ -213,7 +213,7 @@ async fn views_arrive_and_are_renewed() {
     east.say(1);
     east.mesh.start(&east.drain);
     let told = |version: u64| {
-        let told = super::lock(&west.mesh.told);
+        let told = west.mesh.told.lock();
         told.get(&(east.site.clone(), key())).filter(|told| told.version == version).map(|told| told.true_at)
     };
     let wait = async |version: u64| {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::federation::spec::DEFAULT_VERSION;
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term, Uid,
 };
@@ -246,6 +247,21 @@ pub struct EtcdOptions {
     /// Further flags, from [`crate::federation::flags::of`]. Left out if empty, as older supervisors reject the field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<SmolStr>,
+}
+
+impl Default for EtcdOptions {
+    /// The defaults of etcd.
+    fn default() -> Self {
+        Self {
+            version: DEFAULT_VERSION.into(),
+            heartbeat_ms: 100,
+            election_ms: 1_000,
+            quota_bytes: 2 << 30,
+            peer_ports: Vec::new(),
+            trusts: Vec::new(),
+            flags: Vec::new(),
+        }
+    }
 }
 
 impl EtcdOptions {

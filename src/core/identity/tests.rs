@@ -39,15 +39,7 @@ impl Volume {
             peer_url,
             initial_cluster: Vec::new(),
             mark: mark(5),
-            settings: EtcdOptions {
-                version: "3.6".into(),
-                heartbeat_ms: 100,
-                election_ms: 1_000,
-                quota_bytes: 1,
-                peer_ports: Vec::new(),
-                trusts: Vec::new(),
-                flags: Vec::new(),
-            },
+            settings: EtcdOptions { quota_bytes: 1, ..EtcdOptions::default() },
             restore: None,
         };
         let state = IncarnationState::Voter;

@@ -269,15 +269,7 @@ mod tests {
     use crate::membership::scenario::Story;
 
     fn options(heartbeat_ms: u32, election_ms: u32) -> EtcdOptions {
-        EtcdOptions {
-            version: "3.6".into(),
-            heartbeat_ms,
-            election_ms,
-            quota_bytes: 1,
-            peer_ports: Vec::new(),
-            trusts: Vec::new(),
-            flags: Vec::new(),
-        }
+        EtcdOptions { heartbeat_ms, election_ms, quota_bytes: 1, ..EtcdOptions::default() }
     }
 
     /// The options of all voters after each restart, in turn.

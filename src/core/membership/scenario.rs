@@ -95,19 +95,6 @@ fn url(slot: &Slot) -> PeerUrl {
     PeerUrl(format!("https://main-{0}-{1}.{0}.quorate.test:2380", slot.site, slot.ordinal).into())
 }
 
-/// The options that all etcds of a story run with.
-fn options() -> EtcdOptions {
-    EtcdOptions {
-        version: "3.6".into(),
-        heartbeat_ms: 100,
-        election_ms: 1_000,
-        quota_bytes: 2 << 30,
-        peer_ports: Vec::new(),
-        trusts: Vec::new(),
-        flags: Vec::new(),
-    }
-}
-
 impl Story {
     /// Reads the facts; see the files in `testdata`.
     pub(crate) fn read(text: &str) -> Self {
@@ -169,7 +156,7 @@ impl Story {
             "retimed" => self.retimed = Some(rest[0].parse().unwrap()),
             "election" => {
                 let election_ms = rest[0].parse().unwrap();
-                self.wished = Some(EtcdOptions { election_ms, ..options() });
+                self.wished = Some(EtcdOptions { election_ms, ..EtcdOptions::default() });
             }
             "restarted" => self.restarted = rest.iter().map(|id| id.parse().unwrap()).collect(),
             "distance" => {
@@ -259,7 +246,7 @@ impl Story {
 
     fn options_of(&self, member: MemberId) -> EtcdOptions {
         let wished = self.wished.clone().filter(|_| self.restarted.contains(&member));
-        wished.unwrap_or_else(options)
+        wished.unwrap_or_default()
     }
 
     fn distance_ms(&self, a: &SiteName, b: &SiteName) -> u32 {
@@ -480,7 +467,7 @@ impl Story {
             url_changes: Vec::new(),
             leader: self.steady.then(|| placement::better(&self.view())).flatten(),
             deadline_ms: 7_000,
-            options: self.wished.clone().unwrap_or_else(options),
+            options: self.wished.clone().unwrap_or_default(),
             restarting: None,
         }
     }

@@ -342,15 +342,7 @@ impl World {
             peer_url: url(&self.key, slot),
             initial_cluster: Vec::new(),
             mark: Mark::default(),
-            settings: EtcdOptions {
-                version: "3.6".into(),
-                heartbeat_ms: 100,
-                election_ms: 1_000,
-                quota_bytes: 2 << 30,
-                peer_ports: Vec::new(),
-                trusts: Vec::new(),
-                flags: Vec::new(),
-            },
+            settings: EtcdOptions::default(),
             restore: None,
         }
     }

@@ -1,7 +1,6 @@
 use std::net::{IpAddr, Ipv4Addr};
 
-use quorate_core::federation::member::MemberPorts;
-use quorate_core::federation::member::{EtcdOptions, Mark};
+use quorate_core::federation::member::{EtcdOptions, Mark, MemberPorts};
 use quorate_core::id::{
     ClusterId, Epoch, FederationKey, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot, Term, Uid,
     ZoneName,
@@ -33,7 +32,7 @@ fn options() -> Options {
     }
 }
 
-fn grant(kind: GrantKind, id: u128) -> Grant {
+pub(crate) fn grant(kind: GrantKind, id: u128) -> Grant {
     let options = options();
     let joins = kind != GrantKind::Seed;
     Grant {
@@ -49,15 +48,7 @@ fn grant(kind: GrantKind, id: u128) -> Grant {
         peer_url: options.peer_url.clone(),
         initial_cluster: vec![("main-east-0-aaaaaaaa".into(), options.peer_url)],
         mark: Mark::default(),
-        settings: EtcdOptions {
-            version: "3.6".into(),
-            heartbeat_ms: 100,
-            election_ms: 1000,
-            quota_bytes: 1 << 30,
-            peer_ports: Vec::new(),
-            trusts: Vec::new(),
-            flags: Vec::new(),
-        },
+        settings: EtcdOptions::default(),
         restore: None,
     }
 }

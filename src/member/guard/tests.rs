@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use quorate_core::federation::member::EtcdOptions;
-use quorate_core::id::{
-    Epoch, FederationKey, IncarnationId, ObjectName, PeerUrl, SiteName, Slot, Uid, ZoneName,
-};
+use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use tempfile::TempDir;
 
@@ -94,40 +91,9 @@ fn mark(term: u64, index: u64) -> Mark {
     Mark { term: Term(term), index: Index(index) }
 }
 
-fn slot() -> Slot {
-    Slot { site: SiteName::new("east").unwrap(), ordinal: 0, zone: ZoneName::new("a").unwrap() }
-}
-
 fn grant(kind: GrantKind) -> Grant {
-    let url = PeerUrl("https://main-east-0.east.quorate.test:2380".into());
-    let joins = kind != GrantKind::Seed;
-    Grant {
-        federation: FederationKey {
-            namespace: ObjectName::new("etcd").unwrap(),
-            name: ObjectName::new("main").unwrap(),
-        },
-        uid: Uid(7),
-        epoch: Epoch(1),
-        slot: slot(),
-        incarnation: ID,
-        kind,
-        cluster: joins.then_some(CLUSTER),
-        member: joins.then_some(MEMBER),
-        name: "main-east-0-aaaaaaaa".into(),
-        peer_url: url.clone(),
-        initial_cluster: vec![("main-east-0-aaaaaaaa".into(), url)],
-        mark: Mark::default(),
-        settings: EtcdOptions {
-            version: "3.6".into(),
-            heartbeat_ms: 100,
-            election_ms: 1000,
-            quota_bytes: 1 << 30,
-            peer_ports: Vec::new(),
-            trusts: Vec::new(),
-            flags: Vec::new(),
-        },
-        restore: None,
-    }
+    let grant = crate::grant::tests::grant(kind, ID.0);
+    Grant { cluster: grant.cluster.and(Some(CLUSTER)), member: grant.member.and(Some(MEMBER)), ..grant }
 }
 
 /// A log with one entry, as etcd frames it.

@@ -493,14 +493,6 @@ impl Supervisor {
             .ok()
     }
 
-    /// The pause before the next start, after a process that ran for so long.
-    fn pause_ms(&mut self, lived_ms: u64) -> u64 {
-        if lived_ms >= GOOD_MS {
-            self.backoff.reset();
-        }
-        u64::try_from(self.backoff.pause().as_millis()).unwrap_or(u64::MAX)
-    }
-
     /// Schedules another attempt after a failure that may be temporary.
     fn retry(&mut self, trouble: Reason) {
         let trouble = trouble.site(&self.options.slot.site);
@@ -508,7 +500,7 @@ impl Supervisor {
             let (reason, remedy) = (trouble.code.name(), trouble.code.remedy());
             tracing::error!(reason, remedy, "etcd was not started: {trouble}");
         }
-        let until_ms = self.clock.now_ms() + self.pause_ms(0);
+        let until_ms = self.clock.now_ms() + pause_ms(&mut self.backoff, 0);
         self.last_words = Some(trouble.to_string());
         self.hindered = Some(trouble);
         self.process = Process::Exited;
@@ -522,7 +514,7 @@ impl Supervisor {
             return;
         };
         let now_ms = self.clock.now_ms();
-        let wait = self.pause_ms(now_ms.saturating_sub(running.since_ms));
+        let wait = pause_ms(&mut self.backoff, now_ms.saturating_sub(running.since_ms));
         self.logs.poll();
         self.last_words = self.logs.last_words();
         let told = self.logs.of_this_process().join("\n");
@@ -731,4 +723,19 @@ fn log_folder(volume: &Volume) -> Option<(u64, u64)> {
 /// The reason that the status shows for an error on this host.
 fn trouble(error: &(dyn std::error::Error + 'static)) -> Reason {
     host::trouble(error).unwrap_or_else(|| Reason::new(Code::HostFault).place(chain(error)))
+}
+
+/// The pause before the next start, after a process that ran for so long.
+fn pause_ms(backoff: &mut Backoff, lived_ms: u64) -> u64 {
+    if lived_ms >= GOOD_MS {
+        backoff.reset();
+    }
+    u64::try_from(backoff.pause().as_millis()).unwrap_or(u64::MAX)
+}
+
+#[test]
+fn only_a_long_run_shortens_the_pause_again() {
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let pauses = [0, 0, 0, GOOD_MS - 1, GOOD_MS].map(|ms| pause_ms(&mut backoff, ms));
+    assert_eq!(pauses.map(|ms| Duration::from_millis(ms) <= FIRST_PAUSE)[3..], [false, true]);
 }

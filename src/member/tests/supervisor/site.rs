@@ -181,11 +181,7 @@ impl Member {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        Identity::member(
-            uid().to_string(),
-            self.options.slot.site.to_string(),
-            self.options.slot_name().to_string(),
-        )
+        Identity::member(uid().to_string(), self.options.slot.site.to_string(), self.options.slot_name())
     }
 
     pub(crate) fn channel(&self, store: &TlsStore) -> Channel {
@@ -274,12 +270,8 @@ impl Member {
             mark: Mark::default(),
             settings: EtcdOptions {
                 version: self.minor.into(),
-                heartbeat_ms: 100,
-                election_ms: 1000,
                 quota_bytes: 64 << 20,
-                peer_ports: Vec::new(),
-                trusts: Vec::new(),
-                flags: Vec::new(),
+                ..EtcdOptions::default()
             },
             restore: None,
         }
