@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Controller, Declared};
 use crate::backup::Schedule;
 use crate::federation::layout::Layout;
-use crate::federation::member::EtcdOptions;
+use crate::federation::member::{EtcdOptions, IncarnationState};
 use crate::federation::spec::{BackupSpec, Spec};
 use crate::federation::track::Frame;
 use crate::federation::view::{Pending, View, Wish};
@@ -123,8 +123,7 @@ impl Controller {
         self.record.derived.get_or_init(|| {
             let seated = |layout: &Layout| Layout { slots: self.seated(&layout.slots), ..layout.clone() };
             let layout = self.record.layout().map(seated);
-            let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
-            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives);
+            let all = layout.iter().flat_map(|layout| &layout.slots).chain(self.occupied());
             let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
             Derived { own_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
         })
@@ -260,11 +259,18 @@ impl Controller {
     /// The desired slots, with the ordinals that they get beside the existing members.
     pub(super) fn seated(&self, wanted: &[Slot]) -> Vec<Slot> {
         let listed = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.slot.clone());
-        let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| i.slot.clone());
+        let lives = self.occupied().cloned();
         seating::seated(wanted, &listed.chain(lives).collect::<Vec<_>>())
     }
 
-    /// The local slots: the desired ones, and those with an incarnation that is not archived.
+    /// The local slots with a member or its directory. One that is only planned does not count: other sites do not know
+    /// of it, and would wait for the offer of another slot.
+    fn occupied(&self) -> impl Iterator<Item = &Slot> {
+        let lives = self.record.incarnations.iter();
+        lives.filter(|i| i.state > IncarnationState::Planned && !i.archived).map(|i| &i.slot)
+    }
+
+    /// The local slots: the desired ones, and the occupied ones.
     pub fn own_slots(&self) -> Vec<Slot> {
         self.derived().own_slots.clone()
     }

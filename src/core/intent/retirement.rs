@@ -1,12 +1,15 @@
 //! Removal of a site from the spec (docs/design/agreement.md): which sites participate, which once did, and how those
 //! are informed. A removed site serves until its member is removed; then nothing of it runs, and its volume stays.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::RecordSummary;
 use crate::federation::spec::Spec;
 use crate::id::{Epoch, Generation, MemberId, SiteName, Uid};
+use crate::intent::HeldIntent;
 use crate::intent::record::{Activated, Record};
 
 /// The notice that participating sites send to a removed one.
@@ -29,7 +32,7 @@ impl Record {
         let before = self.effective.iter().flat_map(|old| old.spec.sites().cloned());
         self.former.extend(before);
         self.former.retain(|site| !activated.spec.has_site(site));
-        self.effective = Some(std::sync::Arc::new(activated));
+        self.effective = Some(Arc::new(activated));
     }
 
     /// The record with the status of the local site according to the effective spec, if that changed. A removal by a
@@ -143,13 +146,18 @@ impl Parts<'_> {
         sites.extend(own.iter().flat_map(|spec| spec.sites().cloned()));
         let pending = open.and_then(|held| held.intent.spec.as_ref());
         sites.extend(pending.iter().flat_map(|spec| spec.sites().cloned()));
-        sites.extend(open.iter().flat_map(|held| held.intent.executors.iter().cloned()));
+        // A Void has no executors of its own. A site that is being added may know no others than those of its steps.
+        let executors = |held: &&Arc<HeldIntent>| {
+            let steps = held.intent.closed.iter().chain([&held.intent]);
+            steps.flat_map(|step| step.executors.clone()).collect::<Vec<_>>()
+        };
+        sites.extend(open.iter().flat_map(executors));
         if let Some(hosts) = hosts {
             sites.extend(hosts.iter().cloned());
         } else {
             // A former participant may host the very member that leads and publishes the list.
             sites.extend(record.former.iter().cloned());
-            sites.extend(held.iter().flat_map(|held| held.intent.executors.iter().cloned()));
+            sites.extend(held.iter().flat_map(executors));
         }
         sites.sort();
         sites.dedup();
@@ -172,8 +180,6 @@ impl Parts<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::federation::layout::default_zone;
     use crate::federation::member::Mark;
