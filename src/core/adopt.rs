@@ -153,15 +153,9 @@ mod tests {
             index: Index(9),
             applied: Index(9),
             revision: Revision(7),
-            db_size: 0,
             version: Version { major: 3, minor: 6, patch: 16 },
-            learner: false,
-            alarm: false,
-            alarms: Vec::new(),
-            faulty: false,
-            list: None,
             ready: true,
-            downgrading: false,
+            ..Status::default()
         }
     }
 

@@ -202,6 +202,7 @@ macro_rules! hex64 {
     ($(#[$meta:meta])* $name:ident) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[cfg_attr(test, derive(Default))]
         #[serde(try_from = "SmolStr", into = "SmolStr")]
         pub struct $name(pub u64);
 

@@ -391,22 +391,11 @@ mod tests {
     #[test]
     fn a_learner_that_is_cut_off_cannot_deny_its_removal() {
         let status = |learner, leader: Option<u64>| Status {
-            cluster: ClusterId(1),
             member: MemberId(2),
             leader: leader.map(MemberId),
-            term: Term(1),
-            index: Index(1),
-            applied: Index(1),
-            revision: crate::id::Revision(1),
-            db_size: 0,
-            version: crate::federation::observed::Version { major: 3, minor: 6, patch: 16 },
             learner,
-            alarm: false,
-            alarms: Vec::new(),
-            faulty: false,
-            list: None,
             ready: true,
-            downgrading: false,
+            ..Status::default()
         };
         for (learner, leader, reachable, denies) in [
             (false, Some(1), false, true),

@@ -117,6 +117,7 @@ impl std::fmt::Display for Version {
 /// The status that a running member reports (Maintenance.Status and its local member list).
 #[expect(clippy::struct_excessive_bools, reason = "each is one fact that etcd reports")]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Default))]
 pub struct Status {
     /// Cluster id in the header of the response.
     pub cluster: ClusterId,

@@ -370,20 +370,12 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
             status: Some(Status {
                 cluster: ClusterId(1),
                 member: MemberId(id),
-                leader: None,
                 term: Term(1),
                 index: Index(1),
                 applied: Index(1),
                 revision: Revision(1),
-                db_size: 1,
-                version: Version::default(),
-                learner: false,
-                alarm: false,
-                alarms: Vec::new(),
-                faulty: false,
-                list: None,
                 ready: true,
-                downgrading: false,
+                ..Status::default()
             }),
             certificates_good: true,
         });

@@ -346,10 +346,9 @@ impl Story {
             learner: actor.learner,
             alarm: self.actors.iter().any(|a| a.alarm.is_some()),
             alarms: self.alarms(),
-            faulty: false,
             list: Some(list.digest()),
             ready: true,
-            downgrading: false,
+            ..Status::default()
         }
     }
 
