@@ -92,16 +92,7 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
             return Some(action);
         }
     }
-    // Supervisors of slots that are no longer needed are stopped once no member is left there.
-    let idle = |report: &&MemberReport| {
-        let lives = current(l.record, &report.slot).is_some_and(|i| i.state > IncarnationState::Planned);
-        !lives && own_slots().all(|slot| *slot != report.slot)
-    };
     for slot in own_slots() {
-        // A slot in another zone may have had the ordinal, and with it the name.
-        if let Some(before) = l.reports.iter().filter(idle).find(|r| r.slot.ordinal == slot.ordinal) {
-            return Some(LocalAction::Retire(before.slot.clone()));
-        }
         let report = l.reports.iter().find(|r| r.slot == *slot);
         if report.is_none() {
             return Some(LocalAction::Supervise(slot.clone()));
@@ -118,8 +109,13 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
             }
         }
     }
-    if let Some(report) = l.reports.iter().find(idle) {
-        return Some(LocalAction::Retire(report.slot.clone()));
+    // Supervisors of slots that are no longer needed are stopped once no member is left there.
+    for report in l.reports {
+        let wanted = own_slots().any(|slot| *slot == report.slot);
+        let lives = current(l.record, &report.slot).is_some_and(|i| i.state > IncarnationState::Planned);
+        if !wanted && !lives {
+            return Some(LocalAction::Retire(report.slot.clone()));
+        }
     }
     // Members of slots that are no longer needed but still listed keep running until they are removed. Removed and lost
     // ones are stopped and archived, also after a restart of this agent.

@@ -128,11 +128,14 @@ pub fn fenced(record: &Record) -> bool {
 
 /// The data that members of this site have left, once none of them can run again. None until every supervisor has
 /// reported: a missing one may have the most recent data.
-pub fn left(record: &Record, reports: &[MemberReport]) -> Option<Vec<Left>> {
+pub fn left(record: &Record, wanted: &[Slot], reports: &[MemberReport]) -> Option<Vec<Left>> {
     // A member that was removed while etcd was running lacks all later changes, and its slot may have no supervisor any
     // more. The same is true of the slots of an earlier epoch.
     let counts = |member: &MemberId| !record.removed.contains(member);
-    let awaited = |i: &&Incarnation| i.epoch == record.epoch && i.member.as_ref().is_none_or(counts);
+    // And of a slot that was planned, but given up before it had a member.
+    let used = |i: &Incarnation| i.state > IncarnationState::Planned || wanted.contains(&i.slot);
+    let awaited =
+        |i: &&Incarnation| i.epoch == record.epoch && used(i) && i.member.as_ref().is_none_or(counts);
     let told = |i: &Incarnation| reports.iter().any(|report| report.slot == i.slot);
     let known = record.incarnations.iter().filter(awaited).all(told)
         && reports.iter().all(|report| report.process != Process::Unknown);

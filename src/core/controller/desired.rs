@@ -36,7 +36,13 @@ fn own(declared: Declared) -> Option<OwnSpec> {
     Some(OwnSpec { spec, digest, paused, layout, lost_members })
 }
 
-/// What follows from the record, the local CR and the slots of the listed members. Nearly every step needs it.
+/// The slots that other sites offer.
+fn offered(view: &View) -> impl Iterator<Item = &Slot> {
+    let others = view.sites.iter().filter(|site| site.name != view.me);
+    others.filter_map(|site| site.observation.as_ref()).flat_map(|told| &told.offers).map(|offer| &offer.slot)
+}
+
+/// What follows from the record, the local CR, and the listed and the offered slots. Nearly every step needs it.
 #[derive(Debug)]
 pub(super) struct Derived {
     layout: Option<Layout>,
@@ -105,7 +111,7 @@ impl Controller {
     fn set_view(&mut self, view: Option<Arc<View>>) {
         let same = |(old, new): (&View, &View)| {
             let slots = old.members.iter().map(|m| &m.slot).eq(new.members.iter().map(|m| &m.slot));
-            slots && old.list.is_some() == new.list.is_some()
+            slots && offered(old).eq(offered(new)) && old.list.is_some() == new.list.is_some()
         };
         if !self.view().zip(view.as_deref()).is_some_and(same) {
             self.record.derived.take();
@@ -123,7 +129,8 @@ impl Controller {
         self.record.derived.get_or_init(|| {
             let seated = |layout: &Layout| Layout { slots: self.seated(&layout.slots), ..layout.clone() };
             let layout = self.record.layout().map(seated);
-            let all = layout.iter().flat_map(|layout| &layout.slots).chain(self.occupied());
+            let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
+            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives);
             let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
             Derived { own_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
         })
@@ -259,18 +266,16 @@ impl Controller {
     /// The desired slots, with the ordinals that they get beside the existing members.
     pub(super) fn seated(&self, wanted: &[Slot]) -> Vec<Slot> {
         let listed = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.slot.clone());
-        let lives = self.occupied().cloned();
-        seating::seated(wanted, &listed.chain(lives).collect::<Vec<_>>())
+        let (mut there, mut planned): (Vec<Slot>, Vec<Slot>) = (listed.collect(), Vec::new());
+        for i in self.record.incarnations.iter().filter(|i| !i.archived) {
+            let slots = if i.state == IncarnationState::Planned { &mut planned } else { &mut there };
+            slots.push(i.slot.clone());
+        }
+        planned.extend(self.view().into_iter().flat_map(offered).cloned());
+        seating::seated(wanted, &there, &planned)
     }
 
-    /// The local slots with a member or its directory. One that is only planned does not count: other sites do not know
-    /// of it, and would wait for the offer of another slot.
-    fn occupied(&self) -> impl Iterator<Item = &Slot> {
-        let lives = self.record.incarnations.iter();
-        lives.filter(|i| i.state > IncarnationState::Planned && !i.archived).map(|i| &i.slot)
-    }
-
-    /// The local slots: the desired ones, and the occupied ones.
+    /// The local slots: the desired ones, and those with an incarnation that is not archived.
     pub fn own_slots(&self) -> Vec<Slot> {
         self.derived().own_slots.clone()
     }

@@ -225,7 +225,8 @@ impl Controller {
     fn left(&self) -> Option<Vec<Left>> {
         let restore = recovery::wanted(&self.record, &self.own.as_ref()?.spec)?;
         let survivors = restore.mode == RestoreMode::Survivors;
-        survivors.then(|| recovery::left(&self.record, &self.facts.reports)).flatten()
+        let wanted = self.layout().map(|layout| layout.slots.as_slice()).unwrap_or_default();
+        survivors.then(|| recovery::left(&self.record, wanted, &self.facts.reports)).flatten()
     }
 
     /// The host problems of the local members and of this agent.

@@ -4,18 +4,24 @@
 
 use crate::id::Slot;
 
-/// The desired slots, each with the ordinal of an existing member in its zone, or with a free one. The result depends
-/// only on existing members, as listed or in the local directories; so all agents that know the list agree on it.
-pub fn seated(wanted: &[Slot], there: &[Slot]) -> Vec<Slot> {
-    let mut seats: Vec<Slot> = wanted.iter().filter(|slot| there.contains(slot)).cloned().collect();
-    for slot in wanted.iter().filter(|slot| !there.contains(slot)) {
-        let same_zone = |other: &&Slot| other.site == slot.site && other.zone == slot.zone;
-        let idle =
-            there.iter().filter(same_zone).find(|other| !seats.contains(other) && !wanted.contains(other));
-        let seat = idle
-            .cloned()
-            .unwrap_or_else(|| Slot { ordinal: free(slot, there, &seats, wanted), ..slot.clone() });
-        seats.push(seat);
+/// The desired slots, each with the ordinal of an existing member in its zone, else with one that its site has planned
+/// there, else with a free one. Agents agree on the result once they know the list and the offers of that site.
+pub fn seated(wanted: &[Slot], there: &[Slot], planned: &[Slot]) -> Vec<Slot> {
+    let (mut open, mut seats) = (wanted.to_vec(), Vec::new());
+    for (known, exact) in [(there, true), (there, false), (planned, true), (planned, false)] {
+        open.retain(|slot| {
+            let fits = |other: &Slot| {
+                other == slot || (!exact && other.site == slot.site && other.zone == slot.zone)
+            };
+            let seat = known.iter().find(|other| fits(other) && !seats.contains(*other));
+            seats.extend(seat.cloned());
+            seat.is_none()
+        });
+    }
+    // The volume of a slot that was only planned may be bound to its zone already.
+    let used = [there, planned].concat();
+    for slot in open {
+        seats.push(Slot { ordinal: free(&slot, &used, &seats, wanted), ..slot });
     }
     seats.sort();
     seats
@@ -48,7 +54,7 @@ mod tests {
     }
 
     fn seats(wanted: &[&str], there: &[&str]) -> Vec<String> {
-        seated(&slots(wanted), &slots(there)).iter().map(ToString::to_string).collect()
+        seated(&slots(wanted), &slots(there), &[]).iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -85,6 +91,16 @@ mod tests {
         assert_eq!(seats(&["a/x-0"], &["a/x-0", "a/x-1"]), ["a/x-0"]);
         assert_eq!(seats(&["a/x-0"], &["a/x-1"]), ["a/x-1"], "the one that is there is as good");
         assert_eq!(seats(&["a/x-0", "a/y-1", "a/z-2"], &["a/x-0"]), ["a/x-0", "a/y-1", "a/z-2"]);
+    }
+
+    #[test]
+    fn the_executor_follows_the_offer_of_a_site_unless_a_member_is_there() {
+        let seat = |there: &[&str], planned: &[&str]| {
+            seated(&slots(&["a/x-0"]), &slots(there), &slots(planned))[0].to_string()
+        };
+        assert_eq!(seat(&[], &["a/y-0"]), "a/x-1", "the site, after a change of the zone");
+        assert_eq!(seat(&[], &["a/x-1"]), "a/x-1", "the executor, with its offer");
+        assert_eq!(seat(&["a/x-1"], &["a/x-0"]), "a/x-1");
     }
 
     #[test]

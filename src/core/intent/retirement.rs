@@ -146,7 +146,7 @@ impl Parts<'_> {
         sites.extend(own.iter().flat_map(|spec| spec.sites().cloned()));
         let pending = open.and_then(|held| held.intent.spec.as_ref());
         sites.extend(pending.iter().flat_map(|spec| spec.sites().cloned()));
-        // A Void has no executors of its own. A site that is being added may know no others than those of its steps.
+        // A Void may name no executor, and a site that is being added may know only those of the steps that it closes.
         let executors = |held: &&Arc<HeldIntent>| {
             let steps = held.intent.closed.iter().chain([&held.intent]);
             steps.flat_map(|step| step.executors.clone()).collect::<Vec<_>>()

@@ -331,8 +331,10 @@ fn slots_that_were_given_up_are_not_waited_for() {
         record.incarnations.push(Incarnation { slot, epoch, member: Some(member), ..before });
         record.removed.extend(removed.then_some(member));
     }
-    let told = left_of(record, std::slice::from_ref(&report));
-    assert_eq!(told, Some(vec![MemberId(3)]));
+    let (third, reports) = (Slot { ordinal: 2, ..report.slot.clone() }, [report.clone()]);
+    record.incarnations.push(crate::node::planned(record, &third, IncarnationId(9), false));
+    assert_eq!(left_of(record, &reports), Some(vec![MemberId(3)]));
+    assert_eq!(super::left(record, &[third], &reports), None, "a slot that is wanted gets a supervisor");
     let silent = MemberReport { process: Process::Unknown, ..report.clone() };
     assert_eq!(left_of(record, &[silent]), None, "it may have more");
     assert_eq!(left_of(record, &[]), None);
@@ -341,5 +343,5 @@ fn slots_that_were_given_up_are_not_waited_for() {
 }
 
 fn left_of(record: &Record, reports: &[MemberReport]) -> Option<Vec<MemberId>> {
-    Some(left(record, reports)?.into_iter().map(|left| left.member).collect())
+    Some(left(record, &[], reports)?.into_iter().map(|left| left.member).collect())
 }
