@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::cluster::{Cluster, NAMESPACE, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 use crate::{Case, Measured};
@@ -133,24 +133,11 @@ fn agents(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         let before = member(&clusters[2]).await?;
-        for cluster in &clusters {
-            cluster.kubectl(&["scale", "statefulset/quorate", "-n", SYSTEM, "--replicas=0"]).await?;
-        }
-        for cluster in &clusters {
-            until("the end of the agents", HEALED, async || {
-                let agents = mesh::pods(cluster, SYSTEM, "app.kubernetes.io/name=quorate").await?;
-                Ok(agents.is_empty().then_some(()))
-            })
-            .await?;
-        }
-        clusters[2].kubectl(&["delete", "pod", "-n", NAMESPACE, &mesh::pod(&clusters[2])]).await?;
-        wait(&writes, AWAY).await?;
-        for cluster in &clusters {
-            cluster.kubectl(&["scale", "statefulset/quorate", "-n", SYSTEM, "--replicas=2"]).await?;
-        }
-        for cluster in &clusters {
-            mesh::rolled_out(cluster, SYSTEM).await?;
-        }
+        mesh::without_agents(&clusters, async {
+            clusters[2].kubectl(&["delete", "pod", "-n", NAMESPACE, &mesh::pod(&clusters[2])]).await?;
+            wait(&writes, AWAY).await
+        })
+        .await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(
             member(&clusters[2]).await?.0 == before.0,

@@ -97,6 +97,30 @@ pub(crate) async fn rolled_out(cluster: &Cluster, namespace: &str) -> Result<()>
     cluster.kubectl(&[&all[..], &["-n", namespace, "--timeout=180s"]].concat()).await.map(drop)
 }
 
+/// Stops all agents of these clusters for the time of some work.
+pub(crate) async fn without_agents(
+    clusters: &[Cluster],
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    for cluster in clusters {
+        cluster.kubectl(&["scale", "statefulset/quorate", "-n", SYSTEM, "--replicas=0"]).await?;
+    }
+    for cluster in clusters {
+        until("the end of the agents", GONE, async || {
+            Ok(pods(cluster, SYSTEM, "app.kubernetes.io/name=quorate").await?.is_empty().then_some(()))
+        })
+        .await?;
+    }
+    let result = work.await;
+    for cluster in clusters {
+        cluster.kubectl(&["scale", "statefulset/quorate", "-n", SYSTEM, "--replicas=2"]).await?;
+    }
+    for cluster in clusters {
+        rolled_out(cluster, SYSTEM).await?;
+    }
+    result
+}
+
 /// The values of one cluster's release, with all others as its peers.
 pub(crate) fn values_beside(clusters: &[Cluster], cluster: &Cluster) -> Value {
     let others: Vec<Cluster> = clusters.iter().filter(|other| other.name != cluster.name).cloned().collect();

@@ -194,6 +194,15 @@ async fn autoscale(clusters: &[Cluster], on: bool) -> Result<()> {
     mesh::until_settled(clusters, MAIN, 3, SOON).await.map(drop)
 }
 
+/// Without an agent nothing would end the turn of this cluster's member if another one failed.
+async fn revoked_by_its_last_agent(cluster: &Cluster) -> Result<()> {
+    mesh::without_agents(std::slice::from_ref(cluster), async {
+        ensure!(open(std::slice::from_ref(cluster)).await?.is_empty(), "the turn outlasts the agents");
+        Ok(())
+    })
+    .await
+}
+
 async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
     let writes = Writes::start(clusters, MAIN).await?;
     let turn = async || until("a turn", TURN, async || Ok(open(clusters).await?.first().copied())).await;
@@ -209,7 +218,8 @@ async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
         cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
         turn().await?
     };
-    evict(cluster).await?;
+    revoked_by_its_last_agent(cluster).await?;
+    evict(turn().await?).await?;
     let mut most = 0;
     until("a voter that is down", SOON, async || {
         most = most.max(open(clusters).await?.len());
