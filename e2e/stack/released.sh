@@ -6,13 +6,18 @@ source "$(dirname "$0")/lib.sh"
 commit=6e158b4
 
 build() { # FOLDER
-  local target
+  local target crate
   git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || die "this checkout lacks commit $commit: git fetch --unshallow"
   say "building quorate of commit $commit, minutes the first time"
   mkdir "$1/source"
   git -C "$root" archive "$commit" | tar -x -C "$1/source"
   sed -i '/^\[profile\./,$d' "$1/source/Cargo.toml"
   sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$1/source/Cargo.toml"
+  # A profile of their own: cargo would otherwise take today's build of a crate with the same name for a current one.
+  sed -i '/^\[profile\.dev\.package\.quorate/,/^$/d' "$1/source/Cargo.toml"
+  for crate in quorate{,-core,-api,-snapshot,-link,-member,-agent}; do
+    printf '\n[profile.dev.package.%s]\nopt-level = 0\ndebug = false\n' "$crate" >>"$1/source/Cargo.toml"
+  done
   # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
   target=$(target_dir)
   (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit cargo build --locked --workspace --all-features --bin quorate >&2)
