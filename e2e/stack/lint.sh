@@ -47,10 +47,14 @@ check_pure_core() {
 features() { # EDGES -> each crate with its features
   cargo tree --quiet --workspace --all-features --target all --prefix none --format '{p} [{f}]' --edges "$1" | sed 's/ (\*)$//' | sort -u
 }
+only() { # LIST OTHER -> the crates with a line that the other list lacks
+  comm -23 <(printf '%s\n' "$1") <(printf '%s\n' "$2") | cut -d ' ' -f 1,2 | sort -u
+}
 check_one_build() {
   local programs tests twice
   programs=$(features normal,build) && tests=$(features normal,build,dev) || return 1
-  twice=$(comm -23 <(printf '%s\n' "$programs") <(printf '%s\n' "$tests"))
+  # A line that only one list has is no proof: of a crate that build scripts use too, cargo may show either copy.
+  twice=$(comm -12 <(only "$programs" "$tests") <(only "$tests" "$programs"))
   [[ -z $twice ]] || { echo "with other features in tests: $twice"; return 1; }
 }
 
