@@ -16,7 +16,7 @@ build() { # FOLDER
   # A profile of their own: cargo would otherwise take today's build of a crate with the same name for a current one.
   sed -i '/^\[profile\.dev\.package\.quorate/,/^$/d' "$1/source/Cargo.toml"
   for crate in quorate{,-core,-api,-snapshot,-link,-member,-agent}; do
-    printf '\n[profile.dev.package.%s]\nopt-level = 0\ndebug = false\n' "$crate" >>"$1/source/Cargo.toml"
+    printf '\n[profile.dev.package.%s]\nopt-level = 1\ndebug = false\n' "$crate" >>"$1/source/Cargo.toml"
   done
   # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
   target=$(target_dir)
