@@ -9,11 +9,11 @@ use crate::membership::disruption::outdated;
 
 /// The Cluster Autoscaler drains a node that was not needed for ten minutes, and checks one that it could not drain
 /// again after five. Karpenter is quicker.
-pub const TURN_S: u64 = 30 * 60;
+pub const TURN_S: u64 = 1_800;
 
 /// An autoscaler needs all members on a node evictable together, so the turns of all federations nearly coincide. This
 /// much apart, a thousand of them do not write to the API server in the same second.
-const SPREAD_S: u64 = 2 * 60;
+const SPREAD_S: u64 = 120;
 
 /// The turn of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
