@@ -23,7 +23,8 @@ pub(crate) fn chosen(function: usize) -> u32 {
     });
     if let Some((file, reached)) = &*REACHED {
         if !reached[function].swap(true, Ordering::Relaxed) {
-            writeln!(&mut &*file, "{function}").unwrap();
+            // One write for number and newline: tests have several threads.
+            (&*file).write_all(format!("{function}\n").as_bytes()).unwrap();
         }
     }
     *MUTANT
@@ -84,11 +85,11 @@ impl Workshop {
                 let file = span["file_name"].as_str()?.trim_start_matches("src/core/");
                 woven.at(file, usize::try_from(span["line_start"].as_u64()?).ok()?)
             });
-            let before = broken.len();
-            broken.extend(mutants);
-            if broken.len() == before && message["spans"].as_array().is_some_and(|spans| !spans.is_empty()) {
+            let mutants: Vec<usize> = mutants.collect();
+            if mutants.is_empty() && message["spans"].as_array().is_some_and(|spans| !spans.is_empty()) {
                 eprintln!("{}", message["rendered"].as_str().unwrap_or_default());
             }
+            broken.extend(mutants);
         }
         if !good && broken.is_empty() {
             return Err("it does not compile, and no mutant is to blame".into());
