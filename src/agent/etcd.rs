@@ -256,6 +256,13 @@ impl EtcdPorts {
         Some(status)
     }
 
+    /// The status of a member without list and readiness. It comes from memory, whereas readiness costs round trips to
+    /// other sites.
+    pub async fn brief(&self, slot: &Slot) -> Option<Status> {
+        let status = self.client(slot).await?.with_deadline(LOOK).status().await.ok()?;
+        Some(seen(&status, None, false))
+    }
+
     /// The linearizable member list, with the raft term of the response.
     pub async fn list(&self, slot: &Slot) -> Option<(MemberList, Term)> {
         sampler::list(&self.client(slot).await?).await

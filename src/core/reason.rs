@@ -211,8 +211,11 @@ codes! {
     NotAcknowledged, Some(Rule::I8), "{have} voters' agents acknowledged, {need} are needed; missing: {site}",
         "restore the connection between the agents";
     /// The raft term or the member list changed between decision and call.
-    FenceFailed, Some(Rule::I8), "term or member list changed before the call (term {have}, expected {need})",
+    FenceFailed, Some(Rule::I8), "site {site} could not confirm its leadership and the member list before the call (term {have}, expected {need})",
         "none needed: the step is planned again";
+    /// The observations on which a step was judged were too old when it was to be sent.
+    StepTooSlow, Some(Rule::I8), "site {site} needed more than {need} ms between the check of a step and its call",
+        "none needed if it is rare; else look for a slow link between the sites, a slow disk or an agent that is short of CPU";
     /// The durable record of a site is missing or unreadable.
     NoRecord, Some(Rule::I8), "site {site} has no readable record",
         "none needed while the other agents answer; else see runbooks/no-record";

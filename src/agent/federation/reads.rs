@@ -38,7 +38,7 @@ pub(super) async fn sample(
 
 /// The status of a local member, then its linearizable list.
 pub(super) async fn role(etcd: &EtcdPorts, slot: &Slot) -> Option<Box<(Status, MemberList, Term)>> {
-    let status = etcd.status(slot).await?;
+    let status = etcd.brief(slot).await?;
     let (list, term) = etcd.list(slot).await?;
     Some(Box::new((status, list, term)))
 }
@@ -46,7 +46,7 @@ pub(super) async fn role(etcd: &EtcdPorts, slot: &Slot) -> Option<Box<(Status, M
 /// The leader that the first of these members with one follows, as it is listed.
 pub(super) async fn leader(etcd: &EtcdPorts, slots: &[Slot]) -> Option<ListedMember> {
     for slot in slots {
-        if let Some(leader) = etcd.status(slot).await.and_then(|status| status.leader)
+        if let Some(leader) = etcd.brief(slot).await.and_then(|status| status.leader)
             && let Some((list, _)) = etcd.list(slot).await
             && let Some(listed) = list.get(leader)
         {
@@ -60,7 +60,7 @@ pub(super) async fn leader(etcd: &EtcdPorts, slots: &[Slot]) -> Option<ListedMem
 pub(super) async fn revision(etcd: &EtcdPorts, slots: &[Slot]) -> Option<Revision> {
     for slot in slots {
         if etcd.list(slot).await.is_some()
-            && let Some(status) = etcd.status(slot).await
+            && let Some(status) = etcd.brief(slot).await
         {
             return Some(status.revision);
         }

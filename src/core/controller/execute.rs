@@ -207,6 +207,7 @@ impl Controller {
                 .or(wish.retimed.as_ref())
                 .and_then(|pending| self.spec_of(pending.digest)),
             fresh: OpId((self.fresh)()),
+            at_ms: self.now,
             view,
             wish,
         };

@@ -12,7 +12,7 @@ pub use words::*;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
 use crate::federation::view::{Life, MemberView, View};
-use crate::id::{Generation, MemberId, OpId, Seq, SiteName};
+use crate::id::{Generation, MemberId, OpId, Seq, SiteName, Term};
 use crate::intent::resolve::{self, Ending, Evidence};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind, Resolution};
 use crate::membership::quorum::quorum;
@@ -61,6 +61,8 @@ pub struct Executor {
     /// Every number under which a pending op is held at any site, and every number that those ops close.
     open_seqs: Vec<Seq>,
     look: Option<Box<Look>>,
+    /// Local clock of the observation on which the step is judged.
+    looked_at: u64,
     intent: Option<Arc<Intent>>,
     /// Pending intents that the proposal closes.
     closing: Vec<Arc<Intent>>,
@@ -79,6 +81,7 @@ impl Executor {
             over: Vec::new(),
             open_seqs: Vec::new(),
             look: None,
+            looked_at: 0,
             intent: None,
             closing: Vec::new(),
             acked: Vec::new(),
@@ -93,6 +96,9 @@ impl Executor {
     /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
     pub fn step(&mut self, answer: Answer) -> Effect {
         let state = std::mem::replace(&mut self.state, State::Finished);
+        if let Answer::Looked(look) = &answer {
+            self.looked_at = look.at_ms;
+        }
         match (state, answer) {
             (State::Idle, Answer::Start) => self.go(State::Proving, Effect::ProveRole),
             (State::Proving, Answer::Role(role)) => self.proved(role),
@@ -241,8 +247,7 @@ impl Executor {
         let same_list =
             self.role.as_ref().map(|r| r.list.digest()) == look.view.list.as_ref().map(MemberList::digest);
         if !same_list || !look.view.own_leads {
-            let reason = Reason::new(Code::FenceFailed).site(&self.id.me);
-            return finish(Outcome::Interrupted(reason));
+            return finish(Outcome::Interrupted(self.changed(look.view.term)));
         }
         if let Some(reason) = self.too_few_records(&look.view) {
             return finish(Outcome::Interrupted(reason));
@@ -614,18 +619,35 @@ impl Executor {
         Arc::new(Resolution { uid, epoch, seq, op, state, closed, intent: Arc::clone(intent) })
     }
 
-    /// Step 7: if leader, term and list are unchanged, the call is sent within a second.
+    /// Step 7: whether leader, term and list are unchanged and the observation is recent. Returns the local clock until
+    /// which a call may be sent.
+    fn fence(&self, role: Option<Role>) -> Result<u64, Reason> {
+        let (Some(before), Some(role)) = (&self.role, role) else { return Err(self.changed(Term(0))) };
+        if !role.leads || role.term != before.term || role.list.digest() != before.list.digest() {
+            return Err(self.changed(role.term));
+        }
+        if role.at_ms.saturating_sub(self.looked_at) > LOOK_MS {
+            return Err(self.too_slow(LOOK_MS));
+        }
+        Ok(role.at_ms + FENCE_MS)
+    }
+
+    fn changed(&self, term: Term) -> Reason {
+        let proven = self.role.as_ref().map_or(0, |role| role.term.0);
+        Reason::new(Code::FenceFailed).site(&self.id.me).numbers(term.0, proven)
+    }
+
+    fn too_slow(&self, limit_ms: u64) -> Reason {
+        Reason::new(Code::StepTooSlow).site(&self.id.me).numbers(0, limit_ms)
+    }
+
     fn fenced(&mut self, role: Option<Role>) -> Effect {
         let Some(intent) = self.intent.clone() else {
             return self.not_leader();
         };
-        let judged_at = self.role.as_ref().map_or(0, |judged| judged.at_ms);
-        let young = |r: &Role| r.at_ms.saturating_sub(judged_at) <= LOOK_MS;
-        let same = |r: &Role| r.leads && young(r) && r.term == intent.term && r.list.digest() == intent.list;
-        let valid = role.filter(same);
-        let Some(role) = valid else {
-            let reason = Reason::new(Code::FenceFailed).site(&self.id.me).numbers(0, intent.term.0);
-            return self.unmark(reason);
+        let not_after_ms = match self.fence(role) {
+            Ok(until) => until,
+            Err(reason) => return self.unmark(reason),
         };
         let call = match &intent.kind {
             IntentKind::Change(AddLearner { peer_url, .. }) => Call::AddLearner(peer_url.clone()),
@@ -638,7 +660,6 @@ impl Executor {
             }
             IntentKind::Void { .. } => return self.not_leader(),
         };
-        let not_after_ms = role.at_ms + FENCE_MS;
         self.go(State::Sending, Effect::Send { call, deadline_ms: self.id.deadline_ms, not_after_ms })
     }
 
@@ -658,10 +679,7 @@ impl Executor {
         match result {
             CallResult::Done => self.go(State::Confirming { refused: false }, Effect::ProveRole),
             CallResult::Refused(_) => self.go(State::Confirming { refused: true }, Effect::ProveRole),
-            CallResult::NotSent => {
-                let reason = Reason::new(Code::FenceFailed).site(&self.id.me);
-                self.unmark(reason)
-            }
+            CallResult::NotSent => self.unmark(self.too_slow(FENCE_MS)),
             CallResult::Unknown => self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms)),
         }
     }
@@ -699,18 +717,10 @@ impl Executor {
     }
 
     fn fenced_move(&mut self, to: MemberId, role: Option<Role>) -> Effect {
-        let before = self.role.as_ref();
-        let same = |r: &Role| {
-            r.leads
-                && before.is_some_and(|b| {
-                    let young = r.at_ms.saturating_sub(b.at_ms) <= LOOK_MS;
-                    young && b.term == r.term && b.list.digest() == r.list.digest()
-                })
+        let not_after_ms = match self.fence(role) {
+            Ok(until) => until,
+            Err(reason) => return finish(Outcome::Interrupted(reason)),
         };
-        let Some(role) = role.filter(same) else {
-            return self.not_leader();
-        };
-        let not_after_ms = role.at_ms + FENCE_MS;
         let (call, deadline_ms) = (Call::MoveLeader(to), self.id.deadline_ms);
         self.go(State::Moving(to), Effect::Send { call, deadline_ms, not_after_ms })
     }

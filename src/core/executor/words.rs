@@ -15,7 +15,8 @@ use crate::reason::Reason;
 pub const FENCE_MS: u64 = 1_000;
 
 /// Maximum time between the observation on which a step was judged and its fence. The fence reads term and list again,
-/// but not which members are alive: a process that was paused in between would act on outdated observations.
+/// but not which members are alive: a process that was paused in between would act on outdated observations. Proposal
+/// and fence take up to seven round trips, which fit at [`crate::timing::MAX_VOTER_RTT_MS`].
 pub const LOOK_MS: u64 = 3_000;
 
 /// A membership call of etcd.
@@ -125,6 +126,8 @@ pub struct Look {
     pub spec: Option<Arc<Spec>>,
     /// A fresh operation id.
     pub fresh: OpId,
+    /// Local clock from which the view counts the ages of its observations, ms.
+    pub at_ms: u64,
 }
 
 /// How a run ended.

@@ -88,6 +88,7 @@ pub(super) fn drive(
                 raw: story.raw(),
                 spec: None,
                 fresh: OpId(opid),
+                at_ms: 0,
             })),
             Effect::Propose(i, _) => Answer::Acks(
                 records
@@ -618,7 +619,7 @@ fn the_acknowledgement_of_a_lost_record_does_not_count() {
         };
         e.step(Answer::Records(["east", "north", "south", "west"].map(record).to_vec()));
         let (view, wish, raw) = (story.view(), story.wish(), story.raw());
-        let look = Look { view, wish, raw, spec: None, fresh: OpId(700) };
+        let look = Look { view, wish, raw, spec: None, fresh: OpId(700), at_ms: 0 };
         let proposed = e.step(Answer::Looked(Box::new(look)));
         assert!(matches!(proposed, Effect::Propose(..)), "{proposed:?}");
         e.step(Answer::Acks(["east", "west", "north"].map(|n| (site(n), Ok(false))).to_vec()))
@@ -643,7 +644,7 @@ fn looked(
     let mut effect = e.step(Answer::Records(records));
     if effect == Effect::Look {
         let (view, wish, raw) = (story.view(), story.wish(), story.raw());
-        let mut look = Look { view, wish, raw, spec: None, fresh: OpId(1) };
+        let mut look = Look { view, wish, raw, spec: None, fresh: OpId(1), at_ms: 0 };
         change(&mut look);
         effect = e.step(Answer::Looked(Box::new(look)));
     }
@@ -688,7 +689,7 @@ fn leadership_is_not_moved_in_another_term_than_that_in_which_it_was_decided() {
         e.step(Answer::Role(Some(Role { term: Term(term), ..role })))
     };
     assert!(matches!(moved(3), Effect::Send { call: Call::MoveLeader(_), .. }));
-    assert_eq!(interrupted(&moved(4)), crate::reason::Code::NotExecutor);
+    assert_eq!(interrupted(&moved(4)), Code::FenceFailed);
 }
 
 #[test]

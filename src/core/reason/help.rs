@@ -70,7 +70,7 @@ impl Code {
             Self::NotAcknowledged => {
                 "nothing is sent; the same intent is proposed again under a higher number"
             }
-            Self::FenceFailed => {
+            Self::FenceFailed | Self::StepTooSlow => {
                 "nothing is sent; term and member list are read again, and the step is planned again"
             }
             Self::NoRecord => {
@@ -349,6 +349,7 @@ impl Code {
             | Self::UrlTooFresh
             | Self::TooSoon
             | Self::FenceFailed
+            | Self::StepTooSlow
             | Self::OutcomeUnknown
             | Self::OtherStepPending
             | Self::UpdateOfLearner

@@ -104,7 +104,7 @@ impl World {
             let delay = self.links.delay();
             self.schedule(delay, Event::Deliver { from, to, message: Box::new(message.clone()) });
         }
-        let delay = self.links.delay();
+        let delay = self.links.delay() + self.setup.rtt_ms() / 2;
         self.schedule(delay, Event::Deliver { from, to, message: Box::new(message) });
     }
 

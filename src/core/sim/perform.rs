@@ -1,9 +1,9 @@
-//! Performs the commands of a controller in the simulated world. Reads are answered at once.
+//! Performs the commands of a controller in the simulated world. Reads see the world as it is when they begin.
 
 use super::agent::Agent;
 use super::etcd::Request;
 use super::faults::{Io, When};
-use super::world::World;
+use super::world::{Event, World};
 use crate::controller::{Command, Input, Moment, Note};
 use crate::executor::{CallResult, Effect, Outcome};
 use crate::id::Term;
@@ -11,6 +11,13 @@ use crate::reason::Code;
 
 impl World {
     pub(super) fn perform(&mut self, s: usize, agent: &mut Agent, command: Command) {
+        // etcd serves linearizable reads one batch after the other, so each may wait for the one before. A follower
+        // asks its leader; the sample of a leader has two such reads, for readiness and for the list.
+        let round_trips = match command {
+            Command::ProveRole(_) => 2,
+            Command::Sample(..) | Command::FindLeader(..) => 4,
+            _ => 0,
+        };
         let result = match command {
             Command::Sample(slots, adopt) => {
                 self.sites[s].polls += 1;
@@ -82,7 +89,10 @@ impl World {
             Command::Note(note) => return self.take_note(s, agent, note),
             Command::Renew | Command::Show | Command::Route => return,
         };
-        agent.results.push(result);
+        match round_trips * self.setup.rtt_ms() {
+            0 => agent.results.push(result),
+            ms => self.schedule(ms, Event::Read(s, agent.boot, Box::new(result))),
+        }
     }
 
     fn take_note(&mut self, s: usize, agent: &mut Agent, note: Note) {

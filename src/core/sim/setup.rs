@@ -21,6 +21,12 @@ pub struct Setup {
     pub late_write: bool,
 }
 
+impl Setup {
+    pub(super) fn rtt_ms(&self) -> u64 {
+        u64::from(self.rtt_us / 1_000)
+    }
+}
+
 impl Default for Setup {
     fn default() -> Self {
         let (placement_after_ms, rtt_us) = (600_000, 500);

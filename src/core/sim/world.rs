@@ -12,6 +12,7 @@ use super::scenario::Scenario;
 use super::setup::Setup;
 use super::site::Site;
 use super::truth::Truth;
+use crate::controller::Input;
 use crate::federation::view::{View, Wish};
 use crate::id::{FederationKey, SiteName};
 use crate::reason::Rule;
@@ -32,6 +33,8 @@ pub enum Event {
     },
     /// The call of an executor is sent, or may have its answer.
     Call(usize, u32),
+    /// A read from etcd is complete.
+    Read(usize, u32, Box<Input>),
     /// A host evicts a member.
     Evict(usize, usize),
     /// The user deletes the resource at a site.
@@ -247,6 +250,7 @@ impl World {
             Event::Tick(s, boot) => self.with_agent(s, boot, |world, agent| world.tick(s, agent)),
             Event::Deliver { from, to, message } => self.deliver(from, to, *message),
             Event::Call(s, boot) => self.with_agent(s, boot, |world, agent| world.continue_call(s, agent)),
+            Event::Read(s, boot, read) => self.with_agent(s, boot, |world, agent| world.drive(s, agent, *read)),
             Event::Evict(s, v) => self.evict(s, v),
             Event::Delete(s) => {
                 let site = &mut self.sites[s];

@@ -20,6 +20,17 @@ fn a_wiped_slot_is_replaced_also_where_the_leader_was() {
 }
 
 #[test]
+fn a_site_is_replaced_over_the_longest_links_that_voters_may_have() {
+    let mut play = Play::of(&FOUR);
+    play.0.setup.rtt_us = crate::timing::MAX_VOTER_RTT_MS * 1_000 - 1;
+    play.apply(&THREE, &over(&THREE));
+    play.settle(3, 120);
+    play.apply(&FOUR, &over(&SWAPPED));
+    play.until(300, |p| p.settled(3) && p.running("south") == 1);
+    assert_eq!(play.log(None, "counts ").into_iter().find(|reason| *reason == "StepTooSlow"), None);
+}
+
+#[test]
 fn peers_are_answered_while_a_call_hangs_and_only_the_same_step_follows() {
     let mut play = Play::of(&THREE);
     play.set("east").armed.push(Armed::LateCall(3_600_000));
