@@ -1,14 +1,13 @@
 //! Watches and parses the `FederatedEtcd`s, and keeps each with a finalizer until its etcd may be deleted.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::core::Status;
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::Kubernetes;
 use quorate_api::crd;
@@ -22,6 +21,7 @@ use tokio::sync::{Mutex, watch};
 use super::cluster::{Cluster, orphans, resource};
 use super::events::Events;
 use super::index::PAGE;
+use super::watch::events_of;
 use super::{names, status};
 use crate::manifests::misfit;
 use crate::registry::Registry;
@@ -147,37 +147,26 @@ impl Declared {
     }
 
     async fn follow(&self, api: Api<DynamicObject>) {
-        let events = watcher(api, watcher::Config::default().page_size(PAGE)).default_backoff();
-        let mut events = pin!(events);
-        let (mut listed, failing) = (Listed::default(), Failing::default());
-        loop {
-            let event = events.try_next().await;
-            if event.is_ok() && failing.is_over() {
-                tracing::info!("FederatedEtcds are watched again");
-            }
+        let config = watcher::Config::default().page_size(PAGE);
+        let (mut events, mut listed) =
+            (events_of(api, config, "changes of specs are not seen"), Listed::default());
+        while let Some(event) = events.next().await {
             match event {
-                Ok(Some(watcher::Event::Apply(object) | watcher::Event::InitApply(object))) => {
+                watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
                     listed.names(&object);
                     self.seen(&object).await;
                 }
-                Ok(Some(watcher::Event::Delete(object))) => {
+                watcher::Event::Delete(object) => {
                     let Some(key) = key(&object) else { continue };
                     listed.there.remove(&key);
                     self.gone(&key, orphans(&object)).await;
                 }
-                Ok(Some(watcher::Event::Init)) => listed.begins(),
-                Ok(Some(watcher::Event::InitDone)) => {
+                watcher::Event::Init => listed.begins(),
+                watcher::Event::InitDone => {
                     for (key, orphan) in std::mem::take(&mut listed.before) {
                         self.gone(&key, orphan).await;
                     }
                     self.registry.done("manifests are read");
-                }
-                Ok(None) => return,
-                Err(error) => {
-                    let error = crate::chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(error, "FederatedEtcds cannot be watched");
-                    }
                 }
             }
         }

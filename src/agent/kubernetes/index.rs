@@ -2,25 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::pin::pin;
 use std::sync::Arc;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, Node, Pod, PodCondition, PodSpec, PodStatus, Service, ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use kube::{Resource, ResourceExt as _};
 use parking_lot::Mutex;
 use quorate_core::id::FederationKey;
-use quorate_link::repeats::Failing;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::exposure::READY;
 use super::objects::port;
+use super::watch::events_of;
 use super::{names, trouble};
 
 /// Objects per page of a list.
@@ -204,20 +203,15 @@ where
     }
 
     async fn one(&self, namespace: Option<String>, api: Api<K>, config: watcher::Config) {
-        let mut events = pin!(watcher(api, config).default_backoff());
-        let (mut named, failing) = (BTreeSet::new(), Failing::default());
-        loop {
-            let event = events.try_next().await;
-            if event.is_ok() && failing.is_over() {
-                tracing::info!(kind = %K::kind(&()), "watched again");
-            }
+        let (mut events, mut named) = (events_of(api, config, "their changes are not seen"), BTreeSet::new());
+        while let Some(event) = events.next().await {
             match event {
-                Ok(Some(watcher::Event::Init)) => named.clear(),
-                Ok(Some(watcher::Event::InitApply(object))) => {
+                watcher::Event::Init => named.clear(),
+                watcher::Event::InitApply(object) => {
                     named.insert(place(&object));
                     self.put(object);
                 }
-                Ok(Some(watcher::Event::InitDone)) => {
+                watcher::Event::InitDone => {
                     // Objects missing from the new list were deleted while the watch was interrupted.
                     let ours = |of: &str| namespace.as_deref().is_none_or(|namespace| namespace == of);
                     let mut all = self.objects.lock();
@@ -225,17 +219,10 @@ where
                     drop(all);
                     self.changes.tell(None);
                 }
-                Ok(Some(watcher::Event::Apply(object))) => self.put(object),
-                Ok(Some(watcher::Event::Delete(object))) => {
+                watcher::Event::Apply(object) => self.put(object),
+                watcher::Event::Delete(object) => {
                     self.objects.lock().remove(&place(&object));
                     self.changes.tell(federation(&object).as_ref());
-                }
-                Ok(None) => return,
-                Err(error) => {
-                    let error = crate::chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(kind = %K::kind(&()), error, "cannot be watched");
-                    }
                 }
             }
         }

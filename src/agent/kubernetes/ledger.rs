@@ -2,26 +2,25 @@
 //! to know that no other client has written since.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
 use parking_lot::Mutex;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::Digest;
-use quorate_link::repeats::Failing;
 use tokio::sync::watch;
 
 use super::healing::Healing;
 use super::index::PAGE;
 use super::names;
 use super::records::RECORD_KEY;
+use super::watch::events_of;
 
 /// Namespace and name of a Secret.
 type Place = (Box<str>, Box<str>);
@@ -166,26 +165,8 @@ impl Ledger {
     async fn one(&self, namespace: Option<String>, api: Api<Secret>, healing: &Healing) {
         let records = format!("{}={},{}=record", names::MANAGED_BY, names::QUORATE, names::KIND);
         let config = watcher::Config::default().labels(&records).page_size(PAGE);
-        let mut events = pin!(watcher(api, config).default_backoff());
-        let failing = Failing::default();
-        loop {
-            let event = match events.try_next().await {
-                Ok(Some(event)) => event,
-                Ok(None) => return,
-                Err(error) => {
-                    let error = crate::chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(
-                            error,
-                            "cannot watch records; a deletion is noticed only at the next write"
-                        );
-                    }
-                    continue;
-                }
-            };
-            if failing.is_over() {
-                tracing::info!("records are watched again");
-            }
+        let mut events = events_of(api, config, "the deletion of a record is noticed only at the next write");
+        while let Some(event) = events.next().await {
             match event {
                 watcher::Event::Init => self.list_begins(namespace.as_deref()),
                 watcher::Event::InitApply(secret) => {

@@ -29,6 +29,7 @@ mod site;
 mod status;
 mod trouble;
 mod volume;
+mod watch;
 
 use std::path::Path;
 use std::sync::Arc;

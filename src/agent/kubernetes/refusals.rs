@@ -1,17 +1,16 @@
 //! Why a member has no pod: the refusal of a quota, a policy or a webhook to create it. Only events contain it.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::Api;
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use parking_lot::Mutex;
-use quorate_link::repeats::Failing;
 
 use super::index::{Changes, PAGE};
+use super::watch::events_of;
 
 /// The events of controllers that could not make the pod of a StatefulSet.
 const FIELDS: &str = "involvedObject.kind=StatefulSet,reason=FailedCreate";
@@ -73,20 +72,13 @@ impl Refusals {
 
     async fn one(&self, namespace: Option<String>, api: Api<Event>) {
         let config = watcher::Config::default().page_size(PAGE).fields(FIELDS);
-        let (mut events, failing) = (pin!(watcher(api, config).default_backoff()), Failing::default());
-        loop {
-            match events.try_next().await {
-                Ok(Some(watcher::Event::InitApply(event) | watcher::Event::Apply(event))) => self.take(event),
-                Ok(Some(watcher::Event::Delete(event))) => self.expired(&event),
-                Ok(Some(watcher::Event::Init)) => self.relisted(namespace.as_deref()),
-                Ok(Some(watcher::Event::InitDone)) => {}
-                Ok(None) => return,
-                Err(error) => {
-                    let error = crate::chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(error, "cannot watch events; the causes of refused pods are unknown");
-                    }
-                }
+        let mut events = events_of(api, config, "the causes of refused pods are unknown");
+        while let Some(event) = events.next().await {
+            match event {
+                watcher::Event::InitApply(event) | watcher::Event::Apply(event) => self.take(event),
+                watcher::Event::Delete(event) => self.expired(&event),
+                watcher::Event::Init => self.relisted(namespace.as_deref()),
+                watcher::Event::InitDone => {}
             }
         }
     }

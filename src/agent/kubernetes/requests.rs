@@ -2,13 +2,12 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::Kubernetes;
 use quorate_api::crd::{self, EtcdSnapshot, EtcdSnapshotStatus};
@@ -19,6 +18,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::status::now;
+use super::watch::events_of;
 use super::{apis, names};
 use crate::registry::Registry;
 
@@ -34,13 +34,12 @@ pub(super) async fn answer(client: Client, section: &Kubernetes, registry: Arc<R
 }
 
 async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>, drain: Drain) {
-    let mut events = pin!(watcher(api, watcher::Config::default()).default_backoff());
+    let mut events = events_of(api, watcher::Config::default(), "is the chart quorate-crds up to date?");
     // Dropping the sender ends the task of an object: another one may have the same name by then.
-    let (mut begun, mut trouble) = (BTreeMap::new(), String::new());
-    let mut named = BTreeSet::new();
-    loop {
-        match events.try_next().await {
-            Ok(Some(watcher::Event::Apply(object) | watcher::Event::InitApply(object))) => {
+    let (mut begun, mut named) = (BTreeMap::new(), BTreeSet::new());
+    while let Some(event) = events.next().await {
+        match event {
+            watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
                 named.insert(object.uid());
                 if !saved(&object)
                     && let Entry::Vacant(entry) = begun.entry(object.uid())
@@ -56,24 +55,13 @@ async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>,
                     });
                 }
             }
-            Ok(Some(watcher::Event::Delete(object))) => {
+            watcher::Event::Delete(object) => {
                 named.remove(&object.uid());
                 drop(begun.remove(&object.uid()));
             }
-            Ok(Some(watcher::Event::Init)) => named.clear(),
+            watcher::Event::Init => named.clear(),
             // A new list reports no deletions: objects missing from it were deleted while the watch was interrupted.
-            Ok(Some(watcher::Event::InitDone)) => begun.retain(|uid, _| named.contains(uid)),
-            Ok(None) => return,
-            Err(error) => {
-                let error = crate::chain(&error);
-                if error != trouble {
-                    tracing::warn!(
-                        error,
-                        "EtcdSnapshots cannot be watched; is the chart quorate-crds up to date?"
-                    );
-                    trouble = error;
-                }
-            }
+            watcher::Event::InitDone => begun.retain(|uid, _| named.contains(uid)),
         }
     }
 }

@@ -6,11 +6,10 @@ mod objects;
 mod schedule;
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use futures::future::{self, BoxFuture, FutureExt as _};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Secret, Service};
@@ -20,18 +19,18 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::{NamespaceResourceScope, Resource as _};
 use kube::Client;
 use kube::api::{Api, PartialObjectMeta};
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::watcher;
 use parking_lot::Mutex;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_link::clock::Clock;
-use quorate_link::repeats::Failing;
 use tokio::sync::Notify;
 
 use self::objects::{Objects, Place, Strayed};
 use self::schedule::{Object, Schedule};
 use super::index::PAGE;
 use super::names;
+use super::watch::events_of;
 use crate::registry::Registry;
 
 /// The sleep while no reconcile is scheduled.
@@ -140,27 +139,9 @@ impl Healing {
             + Sync
             + 'static,
     {
-        let mut events = pin!(watcher(api, config).default_backoff());
-        let (mut objects, failing) = (Objects::default(), Failing::default());
-        loop {
-            let event = match events.try_next().await {
-                Ok(Some(event)) => event,
-                Ok(None) => return,
-                Err(error) => {
-                    let error = crate::chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(
-                            kind = K::KIND,
-                            error,
-                            "cannot be watched; deleted objects are restored later"
-                        );
-                    }
-                    continue;
-                }
-            };
-            if failing.is_over() {
-                tracing::info!(kind = K::KIND, "watched again");
-            }
+        let (mut events, mut objects) =
+            (events_of(api, config, "deleted objects are restored later"), Objects::default());
+        while let Some(event) = events.next().await {
             let strayed = match event {
                 watcher::Event::Init => {
                     objects.list_begins();
