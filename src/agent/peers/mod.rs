@@ -6,6 +6,7 @@ mod contact;
 mod copies;
 mod envelope;
 mod parting;
+mod questions;
 mod reach;
 mod server;
 
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_api::config::Cidr;
-use quorate_api::document::{self, format};
+use quorate_api::document;
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, Envelope};
 use quorate_core::federation::distance::{Distance, Window};
@@ -332,6 +333,7 @@ pub struct FederationPeers {
 }
 
 /// Which call carries a question.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Rpc {
     Record,
     Vote,
@@ -346,17 +348,6 @@ impl FederationPeers {
     /// For one federation.
     pub fn new(mesh: Arc<Mesh>, key: FederationKey) -> Self {
         Self { mesh, key }
-    }
-
-    async fn request<Q: Serialize, R: DeserializeOwned>(
-        &self,
-        (site, from): (&SiteName, Sender),
-        rpc: Rpc,
-        question: (&str, &Q),
-        expected: &str,
-    ) -> Result<R, String> {
-        let to = self.way(site).map_err(|fault| fault.to_string())?;
-        self.call((to, from), rpc, question, expected).await
     }
 
     async fn call<Q: Serialize, R: DeserializeOwned>(
@@ -385,54 +376,13 @@ impl FederationPeers {
         document::decode(expected, &given, &body).map_err(|error| crate::chain(&error))
     }
 
-    fn lost(&self, site: &SiteName, error: &str) -> Reason {
-        tracing::debug!(federation = %self.key, peer = %site, error, "no answer");
-        Reason::new(Code::PeerUnreachable).site(site).numbers(self.mesh.age_ms(site).unwrap_or(u64::MAX), 0)
-    }
-}
-
-impl FederationPeers {
     /// Asks the agent of a site; the reply is of the kind of the question.
     pub async fn ask(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, Reason> {
-        let to = (site, from);
-        let reply = match question {
-            Question::Record => {
-                let summary = format::RECORD_SUMMARY;
-                self.request(to, Rpc::Record, (summary, &()), summary).await.map(Reply::Record)
-            }
-            Question::WholeRecord => self
-                .request(to, Rpc::Record, (format::RECORD, &()), format::RECORD)
-                .await
-                .map(Reply::WholeRecord),
-            Question::NameTaken => {
-                self.request(to, Rpc::Record, (format::NAME, &()), format::NAME).await.map(Reply::NameTaken)
-            }
-            Question::Spec(digest) => {
-                self.request(to, Rpc::Record, (format::SPEC, digest), format::SPEC).await.map(Reply::Spec)
-            }
-            Question::Vote(ballot) => self
-                .request(to, Rpc::Vote, (format::BALLOT, ballot), format::VOTE_REPLY)
-                .await
-                .map(Reply::Vote),
-            Question::Propose(intent) => {
-                self.request(to, Rpc::Propose, (format::INTENT, intent), format::ACK).await.map(Reply::Ack)
-            }
-            Question::Resolve(resolution) => {
-                let taken =
-                    self.request(to, Rpc::Resolve, (format::RESOLUTION, resolution), format::ACK).await;
-                taken.map(|taken: Result<bool, Reason>| Reply::Resolved(taken == Ok(true)))
-            }
-            Question::Drain(request) => self
-                .request(to, Rpc::Drain, (format::DRAIN, request), format::DRAIN_REPLY)
-                .await
-                .map(Reply::Drain),
-            Question::Certify(request) => {
-                let question = (format::CERTIFICATE_REQUEST, request);
-                self.request(to, Rpc::Certify, question, format::CERTIFICATE).await.map(Reply::Certified)
-            }
-            Question::Vault => Err("only the local agent is asked for its backup store".to_owned()),
-        };
-        reply.map_err(|error| self.lost(site, &error))
+        self.send(site, from, question).await.map_err(|error| {
+            tracing::debug!(federation = %self.key, peer = %site, error, "no answer");
+            let age_ms = self.mesh.age_ms(site).unwrap_or(u64::MAX);
+            Reason::new(Code::PeerUnreachable).site(site).numbers(age_ms, 0)
+        })
     }
 
     /// All other agents of the mesh, including those that do not participate in this federation.

@@ -13,7 +13,6 @@ use quorate_api::peer::{
 };
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName, Uid};
-use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::transport::serve::PeerIdentity;
@@ -22,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
-use super::{Mesh, Offer, TOLD_MAX, Told, copies, parting};
+use super::{Mesh, Offer, Rpc, TOLD_MAX, Told, copies, parting, questions};
 use crate::backup::keeper::Keeper;
 use crate::backup::vault::Vault;
 use crate::federation::{Handle, Input, Question, Reply};
@@ -86,26 +85,12 @@ impl Service {
     }
 
     /// Asks the task of the federation that a document is about.
-    async fn ask(
-        &self,
-        request: Request<Document>,
-        question: impl FnOnce(&str, &[u8]) -> Result<Question, document::DocumentError>,
-    ) -> Result<Response<Document>, Status> {
-        let (site, key, _, question) = self.read(request, question)?;
-        match self.answer(&site, &key, question).await? {
-            Reply::Record(summary) => self.document(&key, format::RECORD_SUMMARY, &summary),
-            Reply::WholeRecord(record) => self.document(&key, format::RECORD, &record),
-            Reply::NameTaken(taken) => self.document(&key, format::NAME, &taken),
-            Reply::Spec(spec) => self.document(&key, format::SPEC, &spec),
-            Reply::Vote(vote) => self.document(&key, format::VOTE_REPLY, &vote),
-            Reply::Ack(ack) => self.document(&key, format::ACK, &ack),
-            Reply::Resolved(taken) => self.document(&key, format::ACK, &Ok::<bool, Reason>(taken)),
-            Reply::Drain(answer) => self.document(&key, format::DRAIN_REPLY, &answer),
-            Reply::Certified(chain) => self.document(&key, format::CERTIFICATE, &chain),
-            Reply::NotAMember | Reply::Vault(_) => {
-                Err(Status::internal("the federation answered something else"))
-            }
-        }
+    async fn ask(&self, rpc: Rpc, request: Request<Document>) -> Result<Response<Document>, Status> {
+        let (site, key, _, question) = self.read(request, |given, body| questions::read(rpc, given, body))?;
+        let reply = questions::write(&self.answer(&site, &key, question).await?);
+        let (format, body) =
+            reply.ok_or_else(|| Status::internal("the federation answered something else"))?;
+        self.document(&key, format, body)
     }
 
     async fn answer(
@@ -144,13 +129,13 @@ impl Service {
         }
     }
 
-    fn document<T: serde::Serialize>(
+    fn document(
         &self,
         key: &FederationKey,
         format: &str,
-        body: &T,
+        body: Result<Vec<u8>, document::DocumentError>,
     ) -> Result<Response<Document>, Status> {
-        let body = document::encode(body).map_err(|error| Status::internal(error.to_string()))?;
+        let body = body.map_err(|error| Status::internal(error.to_string()))?;
         let envelope = Some(self.mesh.envelope(Some(key), Sender::default()));
         Ok(Response::new(Document { envelope, format: format.to_owned(), body }))
     }
@@ -210,43 +195,23 @@ impl Peer for Service {
     }
 
     async fn vote(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read = |given: &str, body: &[u8]| {
-            document::decode(format::BALLOT, given, body).map(|ballot| Question::Vote(Arc::new(ballot)))
-        };
-        self.ask(request, read).await
+        self.ask(Rpc::Vote, request).await
     }
 
     async fn record(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read = |given: &str, body: &[u8]| match given {
-            format::RECORD => Ok(Question::WholeRecord),
-            format::NAME => Ok(Question::NameTaken),
-            format::SPEC => document::decode(format::SPEC, given, body).map(Question::Spec),
-            _ => Ok(Question::Record),
-        };
-        self.ask(request, read).await
+        self.ask(Rpc::Record, request).await
     }
 
     async fn propose(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read = |given: &str, body: &[u8]| {
-            document::decode(format::INTENT, given, body).map(|intent| Question::Propose(Arc::new(intent)))
-        };
-        self.ask(request, read).await
+        self.ask(Rpc::Propose, request).await
     }
 
     async fn resolve(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read = |given: &str, body: &[u8]| {
-            document::decode(format::RESOLUTION, given, body)
-                .map(|ending| Question::Resolve(Arc::new(ending)))
-        };
-        self.ask(request, read).await
+        self.ask(Rpc::Resolve, request).await
     }
 
     async fn certify(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read = |given: &str, body: &[u8]| {
-            document::decode(format::CERTIFICATE_REQUEST, given, body)
-                .map(|request| Question::Certify(Box::new(request)))
-        };
-        self.ask(request, read).await
+        self.ask(Rpc::Certify, request).await
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachReply>, Status> {
@@ -265,7 +230,7 @@ impl Peer for Service {
         if self.keeper.is_some() {
             vault.limit(most);
         }
-        self.document(&key, format::COPIES, &vault.lacks(files).await)
+        self.document(&key, format::COPIES, document::encode(&vault.lacks(files).await))
     }
 
     async fn keep(&self, request: Request<tonic::Streaming<KeepPart>>) -> Result<Response<Document>, Status> {
@@ -276,13 +241,11 @@ impl Peer for Service {
         let (vault, uid, epoch) = self.vault(&site, &key, from).await?;
         let taken = vault.take((uid, epoch), entry, copies::parts(parts)).await;
         let sha256 = taken.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
-        self.document(&key, format::COPY, &sha256)
+        self.document(&key, format::COPY, document::encode(&sha256))
     }
 
     async fn drain(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let read =
-            |given: &str, body: &[u8]| document::decode(format::DRAIN, given, body).map(Question::Drain);
-        self.ask(request, read).await
+        self.ask(Rpc::Drain, request).await
     }
 }
 

@@ -159,12 +159,12 @@ impl Controller {
     /// Records the result of an intent.
     fn ended(&mut self, id: RequestId, site: SiteName, resolution: &Resolution) {
         if self.missing.is_some() || !self.believes(&site, "report rejected: result of an intent") {
-            return self.refuse(id, &site, Reply::Resolved(false));
+            return self.refuse(id, &site, Reply::Resolved(Ok(false)));
         }
         self.look.soon();
         let change = Change::record(self.record.resolve(resolution));
-        let no = After::Refusal(id, site, Reply::Resolved(false));
-        self.write(change.then(Command::Reply(id, Reply::Resolved(true))).after(no));
+        let no = After::Refusal(id, site, Reply::Resolved(Ok(false)));
+        self.write(change.then(Command::Reply(id, Reply::Resolved(Ok(true)))).after(no));
     }
 
     /// Sends a negative reply.

@@ -54,8 +54,8 @@ pub enum Reply {
     Vote(Box<Result<RecordSummary, Reason>>),
     /// `sent_by_me`, or the reason for refusing it.
     Ack(Result<bool, Reason>),
-    /// Whether it was persisted.
-    Resolved(bool),
+    /// `Ok(true)` if it was persisted.
+    Resolved(Result<bool, Reason>),
     /// The token, or the reason for refusing it.
     Drain(Result<DrainGrant, Reason>),
     /// The certificate chain; none = not yet.

@@ -37,7 +37,7 @@ impl Enough {
     fn reached(&self, replies: &Replies) -> bool {
         let yes = |site: &SiteName| {
             let agrees =
-                |reply| matches!(reply, &Reply::Record(_) | &Reply::Ack(Ok(_)) | &Reply::Resolved(true));
+                |reply| matches!(reply, &Reply::Record(_) | &Reply::Ack(Ok(_)) | &Reply::Resolved(Ok(true)));
             replies.iter().any(|(name, reply)| name == site && reply.as_ref().is_ok_and(agrees))
         };
         let have: usize = self.weights.iter().filter(|(site, _)| yes(site)).map(|(_, weight)| weight).sum();

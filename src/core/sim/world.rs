@@ -250,7 +250,9 @@ impl World {
             Event::Tick(s, boot) => self.with_agent(s, boot, |world, agent| world.tick(s, agent)),
             Event::Deliver { from, to, message } => self.deliver(from, to, *message),
             Event::Call(s, boot) => self.with_agent(s, boot, |world, agent| world.continue_call(s, agent)),
-            Event::Read(s, boot, read) => self.with_agent(s, boot, |world, agent| world.drive(s, agent, *read)),
+            Event::Read(s, boot, read) => {
+                self.with_agent(s, boot, |world, agent| world.drive(s, agent, *read));
+            }
             Event::Evict(s, v) => self.evict(s, v),
             Event::Delete(s) => {
                 let site = &mut self.sites[s];

@@ -110,7 +110,7 @@ fn one_site_that_lies_ends_no_member_of_another() {
         Resolution { uid, epoch, seq, op, state: IntentState::Applied, closed: Vec::new(), intent };
     assert!(matches!(
         play.ask("west", "north", Question::Resolve(Arc::new(resolution))),
-        Reply::Resolved(false)
+        Reply::Resolved(Ok(false))
     ));
     let notice = notice(&mut play, "north");
     play.tell("west", notice);
