@@ -288,6 +288,9 @@ codes! {
     /// The outcome of the last call is unknown; only the same step may follow.
     OutcomeUnknown, Some(Rule::I14), "the outcome of the last step is unknown; the member list is read again after {need} ms",
         "wait";
+    /// etcd's own checks refused a call, which therefore had no effect.
+    EtcdRefused, None, "etcd at site {site} refused the step: {place}",
+        "none needed if it passes: etcd wants its members connected for five seconds before a change; else see the log of the leader's etcd";
     /// Another step was requested while the outcome of one is unknown.
     OtherStepPending, Some(Rule::I14), "a different step than the pending one was requested",
         "none needed: the pending step is completed first";

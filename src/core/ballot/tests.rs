@@ -132,7 +132,7 @@ fn three_sites_agree_on_one_seed() {
     w.put(&west, w.vote(&west, &ballot).unwrap());
     assert!(matches!(w.next(&east), BallotMove::Seed(_)));
     assert!(matches!(w.next(&west), BallotMove::Wait(_)), "only the seed's site starts");
-    let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
+    let seeded = SEEDED;
     w.put(&east, learn(w.record(&east), seeded));
     assert_eq!(w.next(&west), BallotMove::Learn(seeded));
     let learnt = learn(w.record(&west), seeded);
@@ -171,6 +171,35 @@ fn a_silent_site_is_waited_for_by_name() {
     w.cut = vec![site("west")];
     let BallotMove::Wait(reason) = w.next(&site("east")) else { panic!("must wait") };
     assert_eq!((reason.code, reason.site), (Code::WaitingForClusters, Some(site("west"))));
+}
+
+#[test]
+fn the_local_site_is_judged_by_its_record_and_not_by_what_it_has_published() {
+    let (mut w, east) = (three(), site("east"));
+    let others = |w: &World| w.ask(&east, &w.heard()[1..], next);
+    w.put(&east, Record { effective: learn(&born(&w, 7), SEEDED).effective, ..Record::new(w.key.clone()) });
+    assert!(matches!(others(&w), BallotMove::Wait(reason) if reason.code == Code::VoteRefused));
+    w = three();
+    let voted = born(&w, 7);
+    w.records.iter_mut().for_each(|(_, record)| *record = voted.clone());
+    assert!(matches!(others(&w), BallotMove::Seed(_)));
+}
+
+const SEEDED: Seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
+
+/// The record of a site that has voted for a first ballot.
+fn born(w: &World, uid: u128) -> Record {
+    w.vote(&site("west"), &w.ballot(&site("east"), Uid(uid), Epoch(1))).unwrap()
+}
+
+#[test]
+fn a_bootstrap_is_learned_only_for_the_own_uid_and_epoch() {
+    let (mut w, east) = (three(), site("east"));
+    let (mine, stranger) = (born(&w, 7), learn(&born(&w, 8), SEEDED));
+    assert_eq!(learn(&mine, Seeded { epoch: Epoch(2), ..SEEDED }), mine);
+    w.put(&east, mine);
+    w.put(&site("north"), stranger);
+    assert_eq!(w.ask(&east, &w.heard(), learned), None);
 }
 
 #[test]
@@ -231,7 +260,7 @@ fn a_skipped_site_joins_later() {
     let (east, north, west) = (site("east"), site("north"), site("west"));
     let ballot = w.ballot(&east, Uid(7), Epoch(1));
     assert_eq!(w.vote(&west, &ballot).unwrap_err().code, Code::VoteRefused);
-    let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
+    let seeded = SEEDED;
     for voter in [&east, &north] {
         w.put(voter, learn(&w.vote(voter, &ballot).unwrap(), seeded));
     }
@@ -242,6 +271,8 @@ fn a_skipped_site_joins_later() {
     let BallotMove::Join(joining) = w.next(&west) else { panic!("joins") };
     let joined = join(w.record(&west), joining, w.spec.digest(&w.key), &w.spec);
     assert_eq!((joined.uid, joined.seeded), (Some(Uid(7)), Some(seeded)));
+    let other_spec = |s: Situation<'_>| joinable(Situation { digest: Digest([9; 32]), ..s });
+    assert_eq!(w.ask(&west, &w.heard(), other_spec), None);
     // An old list proves nothing, and a site with any state is not new.
     let mut heard = w.heard();
     assert!(w.ask(&west, &heard, joinable).is_some());
@@ -356,7 +387,7 @@ fn the_distance_is_measured_before_and_written_down_with_the_ballot() {
     // Every site uses the timers of the ballot, before the bootstrap and after it.
     let voted = world.vote(&a, &ballot).unwrap();
     assert_eq!(voted.timing(), ballot.timing);
-    let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
+    let seeded = SEEDED;
     assert_eq!(learn(&voted, seeded).timing(), ballot.timing);
     assert_eq!(learn(&voted, seeded).summary().timing, ballot.timing);
 }

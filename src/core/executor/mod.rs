@@ -3,6 +3,8 @@
 //! The agent and the simulator drive the same machine: they execute the [`Effect`] that it returns and pass back the
 //! [`Answer`]. A crash is simply a dropped machine: everything that must survive is in the records.
 
+#[cfg(test)]
+pub(crate) mod tests;
 mod words;
 
 use std::sync::Arc;
@@ -35,9 +37,8 @@ enum State {
     Marking,
     Fencing,
     Sending,
-    Confirming {
-        refused: bool,
-    },
+    /// With etcd's refusal, if there was one.
+    Confirming(Option<Reason>),
     RestingUnknown,
     ReadingUnknown,
     Unmarking(Reason),
@@ -112,7 +113,7 @@ impl Executor {
             (State::Marking, Answer::Marked(false)) => finish(Outcome::Interrupted(self.no_record())),
             (State::Fencing, Answer::Role(role)) => self.fenced(role),
             (State::Sending, Answer::Sent(result)) => self.sent(&result),
-            (State::Confirming { refused }, Answer::Role(role)) => self.confirmed(role, refused),
+            (State::Confirming(refused), Answer::Role(role)) => self.confirmed(role, refused),
             (State::RestingUnknown, Answer::Waited) => self.go(State::ReadingUnknown, Effect::ProveRole),
             (State::ReadingUnknown, Answer::Role(role)) => self.read_unknown(role),
             (State::Unmarking(reason), Answer::Marked(_)) => self.void(reason),
@@ -120,9 +121,9 @@ impl Executor {
             (State::FencingMove(to), Answer::Role(role)) => self.fenced_move(to, role),
             (State::Moving(to), Answer::Sent(result)) => finish(match result {
                 CallResult::Done => Outcome::Moved(to),
-                CallResult::Refused(_) | CallResult::Unknown | CallResult::NotSent => {
-                    Outcome::Interrupted(Reason::new(Code::LeaderInTheWay).member(to).site(&self.id.me))
-                }
+                CallResult::Refused(why) => Outcome::Interrupted(self.refused(&why, Some(to))),
+                CallResult::Unknown => Outcome::Interrupted(self.unknown()),
+                CallResult::NotSent => Outcome::Interrupted(self.too_slow(FENCE_MS)),
             }),
             (_, _) => finish(Outcome::Interrupted(Code::FenceFailed.into())),
         }
@@ -133,8 +134,17 @@ impl Executor {
         effect
     }
 
-    fn not_leader(&self) -> Effect {
-        finish(Outcome::Interrupted(Reason::new(Code::NotExecutor).site(&self.id.me)))
+    /// Ends a run whose leadership was not confirmed by this read.
+    fn not_leader(&self, role: Option<&Role>) -> Effect {
+        finish(Outcome::Interrupted(self.changed(role.map_or(Term(0), |role| role.term))))
+    }
+
+    fn refused(&self, why: &str, member: Option<MemberId>) -> Reason {
+        Reason { member, ..Reason::new(Code::EtcdRefused).site(&self.id.me).place(why) }
+    }
+
+    fn unknown(&self) -> Reason {
+        Reason::new(Code::OutcomeUnknown).site(&self.id.me).numbers(0, self.id.deadline_ms)
     }
 
     fn no_record(&self) -> Reason {
@@ -143,10 +153,10 @@ impl Executor {
 
     /// Step 1 is done; step 2: the records of all agents, including the local one.
     fn proved(&mut self, role: Option<Role>) -> Effect {
-        let Some(role) = role.filter(|role| role.leads) else {
-            return self.not_leader();
-        };
-        self.role = Some(role);
+        self.role = role;
+        if !self.role.as_ref().is_some_and(|role| role.leads) {
+            return self.not_leader(self.role.as_ref());
+        }
         self.go(State::Collecting, Effect::Collect(Vec::new()))
     }
 
@@ -155,10 +165,10 @@ impl Executor {
         let bound = |r: &&RecordSummary| r.uid == Some(self.id.uid) && !r.missing;
         let mut opens: Vec<Arc<Intent>> = Vec::new();
         let mut seqs: Vec<Seq> = Vec::new();
-        for record in self.records.iter().filter_map(|(_, r)| r.as_ref()).filter(bound) {
+        for (site, record) in self.records.iter().filter_map(|(s, r)| Some((s, r.as_ref().filter(bound)?))) {
             if record.epoch > self.id.epoch {
                 let reason = Reason::new(Code::WrongEpoch).numbers(record.epoch.0, self.id.epoch.0);
-                return finish(Outcome::Interrupted(reason.site(&self.id.me)));
+                return finish(Outcome::Interrupted(reason.site(site)));
             }
             let Some(held) = record.intent.as_ref().filter(|held| held.open()) else {
                 continue;
@@ -294,10 +304,10 @@ impl Executor {
 
     fn read_after_rest(&mut self, role: Option<Role>) -> Effect {
         let term = self.role.as_ref().map(|r| r.term);
-        let Some(role) = role.filter(|role| role.leads && Some(role.term) == term) else {
-            return self.not_leader();
-        };
-        self.role = Some(role);
+        if !role.as_ref().is_some_and(|role| role.leads && Some(role.term) == term) {
+            return self.not_leader(role.as_ref());
+        }
+        self.role = role;
         self.go(State::LookingAfterRest, Effect::Look)
     }
 
@@ -305,7 +315,7 @@ impl Executor {
     fn close_open(&mut self, mut look: Box<Look>) -> Effect {
         look.view.open = None;
         let Some(role) = self.role.clone() else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let evidence =
             Evidence { list: &role.list, records: &self.records, view: &look.view, wish: &look.wish };
@@ -516,7 +526,7 @@ impl Executor {
     /// Step 5: q(n) voters' agents, the local one, and the target's if the target is alive or new.
     fn acknowledged(&mut self, acks: Vec<(SiteName, Result<bool, Reason>)>) -> Effect {
         let (Some(look), Some(intent)) = (&self.look, self.intent.clone()) else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let view = &look.view;
         // A site whose record is lost or rolled back acknowledges without knowing what it agrees to.
@@ -537,7 +547,8 @@ impl Executor {
         let failed = if yes(&self.id.me) { missing_target.cloned() } else { Some(self.id.me.clone()) };
         if failed.is_some() || have < need {
             let refusal = acks.iter().find_map(|(_, ack)| ack.as_ref().err().cloned());
-            let site = failed.or_else(|| acks.iter().find(|(_, a)| a.is_err()).map(|(s, _)| s.clone()));
+            let site =
+                failed.or_else(|| view.voters().filter_map(|m| m.site()).find(|site| !yes(site)).cloned());
             let reason = Reason::new(Code::NotAcknowledged)
                 .maybe_site(site.as_ref())
                 .numbers(have as u64, need as u64);
@@ -643,7 +654,7 @@ impl Executor {
 
     fn fenced(&mut self, role: Option<Role>) -> Effect {
         let Some(intent) = self.intent.clone() else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let not_after_ms = match self.fence(role) {
             Ok(until) => until,
@@ -658,14 +669,14 @@ impl Executor {
                 let closed = self.closed_ops(intent.op);
                 return self.tell(&intent, IntentState::Applied, closed);
             }
-            IntentKind::Void { .. } => return self.not_leader(),
+            IntentKind::Void { .. } => return self.not_leader(None),
         };
         self.go(State::Sending, Effect::Send { call, deadline_ms: self.id.deadline_ms, not_after_ms })
     }
 
     fn unmark(&mut self, reason: Reason) -> Effect {
         let Some(intent) = &self.intent else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let seq = intent.seq;
         // An op that was proposed before may have been sent under its earlier number: its flag stays.
@@ -677,16 +688,19 @@ impl Executor {
 
     fn sent(&mut self, result: &CallResult) -> Effect {
         match result {
-            CallResult::Done => self.go(State::Confirming { refused: false }, Effect::ProveRole),
-            CallResult::Refused(_) => self.go(State::Confirming { refused: true }, Effect::ProveRole),
+            CallResult::Done => self.go(State::Confirming(None), Effect::ProveRole),
+            CallResult::Refused(why) => {
+                let refused = self.refused(why, self.intent.as_ref().and_then(|intent| intent.kind.target()));
+                self.go(State::Confirming(Some(refused)), Effect::ProveRole)
+            }
             CallResult::NotSent => self.unmark(self.too_slow(FENCE_MS)),
             CallResult::Unknown => self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms)),
         }
     }
 
-    fn confirmed(&mut self, role: Option<Role>, refused: bool) -> Effect {
+    fn confirmed(&mut self, role: Option<Role>, refused: Option<Reason>) -> Effect {
         let Some(intent) = self.intent.clone() else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let Some(role) = role else {
             return self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms));
@@ -695,8 +709,8 @@ impl Executor {
             let closed = self.closed_ops(intent.op);
             return self.tell(&intent, IntentState::Applied, closed);
         }
-        if refused {
-            return self.unmark(Reason::new(Code::TooSoon).site(&self.id.me));
+        if let Some(reason) = refused {
+            return self.unmark(reason);
         }
         // etcd reported success, but the list does not show it: only a later read can tell.
         self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms))
@@ -705,15 +719,14 @@ impl Executor {
     /// I14: after an unknown outcome only the list decides, and only the same step may follow.
     fn read_unknown(&mut self, role: Option<Role>) -> Effect {
         let Some(intent) = self.intent.clone() else {
-            return self.not_leader();
+            return self.not_leader(None);
         };
         let present = role.is_some_and(|role| resolve::effect_present(&intent, &role.list));
         if present {
             let closed = self.closed_ops(intent.op);
             return self.tell(&intent, IntentState::Applied, closed);
         }
-        let reason = Reason::new(Code::OutcomeUnknown).site(&self.id.me).numbers(0, self.id.deadline_ms);
-        finish(Outcome::Interrupted(reason))
+        finish(Outcome::Interrupted(self.unknown()))
     }
 
     fn fenced_move(&mut self, to: MemberId, role: Option<Role>) -> Effect {

@@ -16,7 +16,7 @@ use crate::membership::{plan, step::Decision};
 use crate::reason::Code;
 use std::sync::Arc;
 
-pub(super) fn site(n: &str) -> SiteName {
+pub(crate) fn site(n: &str) -> SiteName {
     SiteName::new(n).unwrap()
 }
 pub(super) fn key() -> FederationKey {
@@ -40,7 +40,7 @@ type Held = Option<Arc<HeldIntent>>;
 pub(super) fn held(i: &Arc<Intent>, state: IntentState, sent: bool) -> Held {
     Some(Arc::new(HeldIntent::new(i.clone(), state, sent)))
 }
-pub(super) fn rec(h: Option<Arc<HeldIntent>>) -> Record {
+pub(crate) fn rec(h: Option<Arc<HeldIntent>>) -> Record {
     let mut r = Record::new(key());
     r.uid = Some(Uid(7));
     r.epoch = Epoch(1);
@@ -57,7 +57,7 @@ fn with_own_intent(view: &mut View, h: &Held) {
         }
     }
 }
-fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason::Code> {
+pub(crate) fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason::Code> {
     r.propose(i, Witness { site: &site(name), record_missing: false, exception: None, lost_members: &[] })
         .map_err(|e| e.code)
 }
@@ -197,7 +197,7 @@ fn an_op_open_under_two_numbers_can_be_closed() {
 }
 
 /// Number 5: the spec of three sites becomes effective.
-fn activation(by: &str) -> Arc<Intent> {
+pub(crate) fn activation(by: &str) -> Arc<Intent> {
     let clusters = serde_json::json!([{"name": "east"}, {"name": "north"}, {"name": "west"}]);
     let spec: crate::federation::spec::Spec =
         serde_json::from_value(serde_json::json!({ "clusters": clusters })).unwrap();
@@ -596,100 +596,6 @@ fn a_void_rests_on_a_declared_death_only_where_the_own_cr_says_so() {
     let out = drive("east", &story, &mut records, &[], 600);
     let Outcome::Interrupted(reason) = &out else { panic!("{out:?}: west may have sent it") };
     assert_eq!(reason.code, crate::reason::Code::SpecDrift, "{reason}");
-}
-
-/// A site with an outdated record does not know what it would contradict.
-#[test]
-fn the_acknowledgement_of_a_lost_record_does_not_count() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south\n\
-         member 5 centre dead",
-    );
-    let acked = |missing: bool| {
-        let list = story.view().list.unwrap();
-        let role = Role { leads: true, term: Term(3), list, at_ms: 0 };
-        let id = Identity { me: site("east"), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 };
-        let mut e = Executor::new(id);
-        e.step(Answer::Start);
-        e.step(Answer::Role(Some(role)));
-        let record = |n: &str| {
-            let mut summary = rec(None).summary();
-            summary.missing = missing && n == "west";
-            (site(n), Some(summary))
-        };
-        e.step(Answer::Records(["east", "north", "south", "west"].map(record).to_vec()));
-        let (view, wish, raw) = (story.view(), story.wish(), story.raw());
-        let look = Look { view, wish, raw, spec: None, fresh: OpId(700), at_ms: 0 };
-        let proposed = e.step(Answer::Looked(Box::new(look)));
-        assert!(matches!(proposed, Effect::Propose(..)), "{proposed:?}");
-        e.step(Answer::Acks(["east", "west", "north"].map(|n| (site(n), Ok(false))).to_vec()))
-    };
-    assert!(matches!(acked(false), Effect::MarkSent(_, true)), "{:?}", acked(false));
-    assert!(!matches!(acked(true), Effect::MarkSent(..)), "{:?}", acked(true));
-}
-
-/// A run up to its observation: the records that agents answer with, and a change to what is observed.
-fn looked(
-    story: &Story,
-    records: Vec<(SiteName, RecordSummary)>,
-    change: impl FnOnce(&mut Look),
-) -> (Executor, Role, Effect) {
-    let list = story.view().list.unwrap();
-    let role = Role { leads: true, term: Term(3), list, at_ms: 0 };
-    let mut e =
-        Executor::new(Identity { me: site("east"), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 });
-    assert_eq!(e.step(Answer::Start), Effect::ProveRole);
-    assert!(matches!(e.step(Answer::Role(Some(role.clone()))), Effect::Collect(_)));
-    let records = records.into_iter().map(|(site, record)| (site, Some(record))).collect();
-    let mut effect = e.step(Answer::Records(records));
-    if effect == Effect::Look {
-        let (view, wish, raw) = (story.view(), story.wish(), story.raw());
-        let mut look = Look { view, wish, raw, spec: None, fresh: OpId(1), at_ms: 0 };
-        change(&mut look);
-        effect = e.step(Answer::Looked(Box::new(look)));
-    }
-    (e, role, effect)
-}
-
-fn interrupted(effect: &Effect) -> crate::reason::Code {
-    match effect {
-        Effect::Finish(Outcome::Interrupted(reason)) => reason.code,
-        other => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn a_run_ends_if_what_it_has_read_does_not_fit_together() {
-    use crate::reason::Code;
-    let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\noffer north");
-    let all = || ["east", "west"].map(|name| (site(name), rec(None).summary())).to_vec();
-    assert!(matches!(looked(&story, all(), |_| {}).2, Effect::Propose(..)));
-    let newer = (site("north"), RecordSummary { epoch: Epoch(2), ..rec(None).summary() });
-    let records = all().into_iter().chain([newer]).collect();
-    assert_eq!(interrupted(&looked(&story, records, |_| {}).2), Code::WrongEpoch);
-    let one = all().into_iter().take(1).collect();
-    assert_eq!(interrupted(&looked(&story, one, |_| {}).2), Code::NotAcknowledged);
-    let activated =
-        all().into_iter().map(|(site, r)| (site, RecordSummary { generation: Generation(9), ..r }));
-    assert_eq!(interrupted(&looked(&story, activated.collect(), |_| {}).2), Code::SpecDrift);
-    let other = looked(&story, all(), |look| look.view.list = Some(MemberList::new(Vec::new())));
-    assert_eq!(interrupted(&other.2), Code::FenceFailed);
-}
-
-#[test]
-fn leadership_is_not_moved_in_another_term_than_that_in_which_it_was_decided() {
-    let story = Story::read(
-        "wish north south west\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south",
-    );
-    let records =
-        || ["east", "north", "south", "west"].map(|name| (site(name), rec(None).summary())).to_vec();
-    let moved = |term| {
-        let (mut e, role, effect) = looked(&story, records(), |_| {});
-        assert_eq!(effect, Effect::ProveRole, "the fence before the move");
-        e.step(Answer::Role(Some(Role { term: Term(term), ..role })))
-    };
-    assert!(matches!(moved(3), Effect::Send { call: Call::MoveLeader(_), .. }));
-    assert_eq!(interrupted(&moved(4)), Code::FenceFailed);
 }
 
 #[test]

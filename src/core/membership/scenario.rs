@@ -78,9 +78,11 @@ pub(crate) struct Story {
     pending_adopts: Option<SiteName>,
     /// Sites of another etcd cluster of the same federation: its epoch, its id, and whether it serves.
     others: Vec<(SiteName, Epoch, ClusterId, bool)>,
+    /// The facts for a run of the executor.
+    run: Vec<String>,
 }
 
-fn slot(text: &str) -> Slot {
+pub(crate) fn slot(text: &str) -> Slot {
     let (place, ordinal) =
         text.rsplit_once('-').filter(|(_, n)| n.parse::<u32>().is_ok()).unwrap_or((text, "0"));
     let (site, zone) = place.split_once('/').unwrap_or((place, ""));
@@ -88,7 +90,7 @@ fn slot(text: &str) -> Slot {
     Slot { site: SiteName::new(site).unwrap(), zone, ordinal: ordinal.parse().unwrap() }
 }
 
-fn url(slot: &Slot) -> PeerUrl {
+pub(crate) fn url(slot: &Slot) -> PeerUrl {
     if slot.is_external() {
         return PeerUrl(format!("https://10.0.0.{}:2380", slot.ordinal % 256).into());
     }
@@ -123,6 +125,7 @@ impl Story {
             adopts: None,
             pending_adopts: None,
             others: Vec::new(),
+            run: Vec::new(),
         };
         for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let mut words = line.split_whitespace();
@@ -173,6 +176,9 @@ impl Story {
             "override" => {
                 let rule = Rule::ALL.into_iter().find(|r| r.to_string() == rest[0]).unwrap();
                 self.exception = Some(Override { rule, operation: rest[1].to_owned(), by: "ann".to_owned() });
+            }
+            "intent" | "open" | "sent" | "applied" | "void" | "odd" => {
+                self.run.push(format!("{verb} {}", rest.join(" ")))
             }
             other => panic!("unknown fact {other:?}"),
         }
@@ -528,6 +534,7 @@ fn answer(story: &Story, command: &str) -> String {
                 None => writeln!(out, "then: done").unwrap(),
             }
         }
+        "run" => return crate::executor::tests::run(story, &story.run),
         other => panic!("unknown command {other:?}"),
     }
     out

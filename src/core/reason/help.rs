@@ -111,6 +111,7 @@ impl Code {
             Self::OutcomeUnknown => {
                 "it waits for one request timeout, reads the member list, and takes the same step again if it did not happen"
             }
+            Self::EtcdRefused => "the step is planned again",
             Self::OtherStepPending => "the pending step is completed first",
             Self::NotSettled => "the next step waits until every alive voter returns the new member list",
             Self::DataUnproven => {
@@ -350,6 +351,7 @@ impl Code {
             | Self::TooSoon
             | Self::FenceFailed
             | Self::StepTooSlow
+            | Self::EtcdRefused
             | Self::OutcomeUnknown
             | Self::OtherStepPending
             | Self::UpdateOfLearner
