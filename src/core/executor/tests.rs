@@ -1,19 +1,18 @@
-//! One run of the executor as a story: `testdata/executor.txt` has the words, and every effect of each run.
+//! Runs of the executor as stories: `testdata/executor.txt` has the words, and every effect of each run.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use super::*;
 use crate::federation::observed::ListedMember;
 use crate::id::{Epoch, PeerUrl, Uid};
-use crate::intent::crossings::{act, activation, intent, rec, site};
-use crate::intent::record::Record;
+use crate::intent::crossings::{activation, intent, key, rec, site};
+use crate::intent::record::{Record, Witness};
 use crate::membership::scenario::{Story, slot, url};
 
 /// The words that follow a keyword, up to the next one.
 fn after<'a>(words: &'a [&'a str], keyword: &'a str) -> impl Iterator<Item = &'a str> {
     let rest = words.iter().copied().skip_while(move |word| *word != keyword).skip(1);
-    rest.take_while(|word| !["by", "closes", "at", "before"].contains(word))
+    rest.take_while(|word| !["by", "closes", "with", "at", "before"].contains(word))
 }
 
 /// An op is the first letter of its name.
@@ -22,7 +21,8 @@ fn name(op: OpId) -> char {
 }
 
 fn declared(words: &[&str], known: &BTreeMap<&str, Arc<Intent>>) -> Arc<Intent> {
-    let closed: Vec<_> = after(words, "closes").map(|name| Arc::clone(&known[name])).collect();
+    let named = |keyword| Vec::from_iter(after(words, keyword).map(|name| Arc::clone(&known[name])));
+    let (closed, bodies) = (named("closes"), named(if words.contains(&"with") { "with" } else { "closes" }));
     let member = || words[3].parse().unwrap();
     let change = |change, operation| (IntentKind::Change(change), operation);
     let (kind, operation) = match words[2] {
@@ -30,6 +30,9 @@ fn declared(words: &[&str], known: &BTreeMap<&str, Arc<Intent>>) -> Arc<Intent> 
         "activate" => (activation("east").kind.clone(), OperationKind::Activate),
         "promote" => change(Promote { member: member() }, OperationKind::ScaleUp),
         "remove" => change(Remove { member: member(), learner: false }, OperationKind::ScaleDown),
+        "update" => {
+            change(UpdateUrl { member: member(), peer_url: url(&slot("other")) }, OperationKind::ChangeUrl)
+        }
         "drop" => change(Remove { member: member(), learner: true }, OperationKind::DropLearner),
         _ => {
             let (slot, incarnation) = (slot(words[3]), crate::id::IncarnationId(99));
@@ -41,7 +44,7 @@ fn declared(words: &[&str], known: &BTreeMap<&str, Arc<Intent>>) -> Arc<Intent> 
         executors: after(words, "by").map(site).collect(),
         closes: closed.iter().map(|intent| intent.seq).collect(),
         closes_ops: closed.iter().map(|intent| intent.op).collect(),
-        closed: if words[2] == "void" { closed } else { Vec::new() },
+        closed: if words[2] == "void" { bodies } else { Vec::new() },
         spec: activation("east").spec.clone().filter(|_| plain.activates()),
         epoch: Epoch(u64::from(!words.contains(&"older"))),
         ..Arc::unwrap_or_clone(plain)
@@ -100,117 +103,170 @@ fn records(story: &Story, lines: &[Vec<&str>]) -> BTreeMap<SiteName, Record> {
             records.insert(site(name), rec(Some(Arc::new(HeldIntent { before, ..held }))));
         }
     }
+    for words in lines.iter().filter(|words| words[0] == "rebuilt") {
+        let others = Vec::from_iter(records.values().cloned());
+        records.extend(
+            Record::recover(key(), &site(words[1]), &others, (Epoch(1), Seq(5))).map(|r| (site(words[1]), r)),
+        );
+    }
     records
 }
 
-/// The effects of one run, and how it ends.
-pub(crate) fn run(story: &Story, facts: &[String]) -> String {
-    let lines: Vec<Vec<&str>> = facts.iter().map(|line| line.split(' ').collect()).collect();
-    let odd = |what: &str, how: &str| lines.iter().any(|l| l[..2] == ["odd", what] && l[2..].contains(&how));
-    let (mut records, view) = (records(story, &lines), story.view());
-    let (mut list, me) = (view.list.clone().unwrap(), view.me.clone());
-    let mut machine =
-        Executor::new(Identity { me: me.clone(), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 });
-    let (mut answer, mut out, mut roles) = (Answer::Start, String::new(), 0);
-    loop {
-        let effect = machine.step(answer);
-        out += &match &effect {
-            Effect::Propose(intent, sites) => proposal(intent, sites),
-            Effect::Send { call, not_after_ms, .. } => format!("\nsend {call:?} until {not_after_ms}\n"),
-            Effect::Tell(r, _) => {
-                let closed: String = r.closed.iter().copied().map(name).collect();
-                format!("\ntell {} {} {:?} {closed}\n", name(r.op), r.seq, r.state)
-            }
-            Effect::MarkSent(_, sent) => format!("sent={sent} "),
-            Effect::Finish(_) => "\n".to_owned(),
-            other => format!("{} ", format!("{other:?}").split('(').next().unwrap()),
+/// The world around an executor.
+struct Stage<'a> {
+    story: &'a Story,
+    view: View,
+    lines: Vec<Vec<&'a str>>,
+    records: BTreeMap<SiteName, Record>,
+    list: MemberList,
+    roles: u32,
+    fresh: OpId,
+}
+
+impl Stage<'_> {
+    fn odd(&self, what: &str, how: &str) -> bool {
+        self.lines.iter().any(|words| words[..2] == ["odd", what] && words[2..].contains(&how))
+    }
+
+    fn answers(&self, site: &SiteName) -> bool {
+        self.view.heard(site).is_some() && !self.odd(site.as_str(), "gone")
+    }
+
+    fn role(&self) -> Option<Role> {
+        let odd = |how| self.odd(&format!("role{}", self.roles), how);
+        let list = applied(&self.list, &Call::Remove(MemberId(odd("list").into())));
+        let (term, at_ms) = (Term(3 + u64::from(odd("term"))), 13_000 + u64::from(odd("late")));
+        (!odd("fails")).then_some(Role { leads: !odd("follows"), term, list, at_ms })
+    }
+
+    fn summary(&self, site: &SiteName) -> (SiteName, Option<RecordSummary>) {
+        let odd = |how| self.odd(site.as_str(), how);
+        let summary = RecordSummary {
+            uid: Some(Uid(7 + u128::from(odd("stranger")))),
+            epoch: Epoch(1 + u64::from(odd("newer")) - u64::from(odd("older"))),
+            generation: Generation(if odd("ahead") { 9 } else { 1 }),
+            missing: odd("missing"),
+            ..self.records[site].summary()
         };
-        answer = match effect {
+        (site.clone(), self.answers(site).then_some(summary))
+    }
+
+    fn acknowledge(&mut self, site: &SiteName, intent: &Intent) -> Option<(SiteName, Result<bool, Reason>)> {
+        let (wish, odd) = (self.story.wish(), |how| self.odd(site.as_str(), how));
+        let lost_members = if odd("disagrees") { &[] } else { wish.lost_members.as_slice() };
+        let witness = Witness {
+            site,
+            record_missing: odd("refuses"),
+            exception: wish.exception.as_ref(),
+            lost_members,
+        };
+        // The specs of stories have no real digest.
+        let kind = if intent.activates() { activation("east").kind.clone() } else { intent.kind.clone() };
+        let intent = Arc::new(Intent { kind, ..intent.clone() });
+        let next =
+            (self.answers(site) && !odd("mute")).then(|| self.records[site].propose(&intent, witness))?;
+        let sent = next.clone().map(|next| next.intent.unwrap().sent_by_me || odd("sends"));
+        self.records.extend(next.map(|next| (site.clone(), next)));
+        Some((site.clone(), sent))
+    }
+
+    fn answer(&mut self, effect: Effect) -> Result<Answer, Outcome> {
+        let (sites, me) = (Vec::from_iter(self.records.keys().cloned()), self.view.me.clone());
+        Ok(match effect {
             Effect::ProveRole => {
-                roles += 1;
-                let odd = |how| odd(&format!("role{roles}"), how);
-                let list =
-                    if odd("list") { applied(&list, &Call::Remove(MemberId(1))) } else { list.clone() };
-                let (term, at_ms) = (Term(3 + u64::from(odd("term"))), 13_000 + u64::from(odd("late")));
-                Answer::Role((!odd("fails")).then_some(Role { leads: !odd("follows"), term, list, at_ms }))
+                self.roles += 1;
+                Answer::Role(self.role())
             }
-            Effect::Collect(_) => Answer::Records(Vec::from_iter(records.iter().map(|(site, record)| {
-                let odd = |how| odd(site.as_str(), how);
-                let summary = RecordSummary {
-                    uid: Some(Uid(7 + u128::from(odd("stranger")))),
-                    epoch: Epoch(1 + u64::from(odd("newer")) - u64::from(odd("older"))),
-                    generation: Generation(if odd("ahead") { 9 } else { 1 }),
-                    missing: odd("missing"),
-                    ..record.summary()
-                };
-                (site.clone(), view.heard(site).map(|_| summary))
-            }))),
+            Effect::Collect(_) => Answer::Records(sites.iter().map(|site| self.summary(site)).collect()),
             Effect::Look => {
-                let raw = if odd("look", "blind") { Vec::new() } else { story.raw() };
-                let view = View { own_leads: !odd("look", "follows"), ..view.clone() };
-                let (spec, fresh) = (activation("east").spec.clone(), OpId(b'n'.into()));
-                Answer::Looked(Box::new(Look { view, wish: story.wish(), raw, spec, fresh, at_ms: 10_000 }))
+                let raw = if self.odd("look", "blind") { Vec::new() } else { self.story.raw() };
+                let view = View { own_leads: !self.odd("look", "follows"), ..self.view.clone() };
+                let (wish, spec) = (self.story.wish(), activation("east").spec.clone());
+                Answer::Looked(Box::new(Look { view, wish, raw, spec, fresh: self.fresh, at_ms: 10_000 }))
             }
             Effect::Propose(intent, _) => {
-                let heard =
-                    records.iter_mut().filter(|(s, _)| view.heard(s).is_some() && !odd(s.as_str(), "mute"));
-                Answer::Acks(Vec::from_iter(heard.map(|(site, record)| {
-                    // What the CRs have to agree on is tested with the record.
-                    let plain = Intent {
-                        lost_members: Vec::new(),
-                        exception: None,
-                        kind: if intent.activates() {
-                            activation("east").kind.clone()
-                        } else {
-                            intent.kind.clone()
-                        },
-                        ..(*intent).clone()
-                    };
-                    let next = if odd(site.as_str(), "refuses") {
-                        Err(Code::Stale)
-                    } else {
-                        act(record, site.as_str(), &Arc::new(plain))
-                    };
-                    *record = next.clone().unwrap_or_else(|_| record.clone());
-                    let sent = |r: Record| r.intent.unwrap().sent_by_me || odd(site.as_str(), "sends");
-                    (site.clone(), next.map(sent).map_err(|code| Reason::new(code).site(site)))
-                })))
+                Answer::Acks(sites.iter().filter_map(|s| self.acknowledge(s, &intent)).collect())
             }
-            Effect::MarkSent(..) => Answer::Marked(!odd("mark", "fails")),
+            Effect::MarkSent(seq, sent) => {
+                let next = self.records[&me].mark_sent(seq, sent).filter(|_| !self.odd("mark", "fails"));
+                Answer::Marked(next.and_then(|next| self.records.insert(me, next)).is_some())
+            }
             Effect::Send { call, .. } => {
-                let ends = [
-                    ("refused", CallResult::Refused("unhealthy cluster".into())),
-                    ("unknown", CallResult::Unknown),
-                    ("late", CallResult::NotSent),
-                ];
-                if !odd("call", "ineffective") {
-                    list = applied(&list, &call);
+                if !self.odd("call", "ineffective") {
+                    self.list = applied(&self.list, &call);
                 }
-                Answer::Sent(
-                    ends.into_iter()
-                        .find(|(how, _)| odd("call", how))
-                        .map_or(CallResult::Done, |(_, end)| end),
-                )
+                let refused = CallResult::Refused("unhealthy cluster".into());
+                let ends =
+                    [("refused", refused), ("unknown", CallResult::Unknown), ("late", CallResult::NotSent)];
+                let end = ends.into_iter().find(|(how, _)| self.odd("call", how));
+                Answer::Sent(end.map_or(CallResult::Done, |(_, end)| end))
             }
             Effect::Wait(_) => Answer::Waited,
-            Effect::Tell(..) => Answer::Told,
-            Effect::Finish(outcome) => break ending(&out, outcome),
-        };
+            Effect::Tell(resolution, _) => {
+                let told = sites.iter().filter(|site| self.answers(site));
+                let told =
+                    Vec::from_iter(told.map(|site| (site.clone(), self.records[site].resolve(&resolution))));
+                self.records.extend(told);
+                Answer::Told
+            }
+            Effect::Finish(outcome) => return Err(outcome),
+        })
     }
 }
 
-fn ending(effects: &str, outcome: Outcome) -> String {
-    let mut out = String::new();
-    for line in effects.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        writeln!(out, "{}", line.replace(".quorate.test:2380", "")).unwrap();
-    }
-    out + &match outcome {
-        Outcome::Applied(kind, _) => format!("applied: {}\n", kind.name()),
-        Outcome::Voided(_, reason) => format!("given up: {reason}\n"),
-        Outcome::Interrupted(reason) => format!("interrupted: {reason}\n"),
-        Outcome::Decided(decision) => {
-            format!("decided: {:?}\n", decision.step().map(|step| step.kind.name()))
+fn shown(effect: &Effect) -> String {
+    match effect {
+        Effect::Propose(intent, sites) => proposal(intent, sites),
+        Effect::Send { call, not_after_ms, .. } => format!("\nsend {call:?} until {not_after_ms}\n"),
+        Effect::Tell(r, _) => {
+            format!(
+                "\ntell {} {} {:?} {}",
+                name(r.op),
+                r.seq,
+                r.state,
+                String::from_iter(r.closed.iter().copied().map(name))
+            )
         }
-        other => format!("{other:?}\n"),
+        Effect::MarkSent(_, sent) => format!("sent={sent} "),
+        Effect::Finish(Outcome::Applied(kind, _)) => format!("\napplied: {}\n", kind.name()),
+        Effect::Finish(Outcome::Voided(_, reason)) => format!("\ngiven up: {reason}\n"),
+        Effect::Finish(Outcome::Interrupted(reason)) => format!("\ninterrupted: {reason}\n"),
+        Effect::Finish(Outcome::Decided(d)) => {
+            format!("\ndecided: {:?}\n", d.step().map(|step| step.kind.name()))
+        }
+        Effect::Finish(other) => format!("\n{other:?}\n"),
+        other => format!("{} ", format!("{other:?}").split('(').next().unwrap()),
     }
+}
+
+/// The effects of so many runs, and what is pending after them.
+pub(crate) fn run(story: &Story, facts: &[String], runs: u8) -> String {
+    let lines: Vec<Vec<&str>> = facts.iter().map(|line| line.split(' ').collect()).collect();
+    let (first, view, mut out) = (records(story, &lines), story.view(), String::new());
+    let id = Identity { me: view.me.clone(), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 };
+    let (records, list) = (first.clone(), view.list.clone().unwrap());
+    let mut stage = Stage { story, view, lines, records, list, roles: 0, fresh: OpId(0) };
+    for number in 0..runs {
+        for (site, record) in &first {
+            if stage.odd(site.as_str(), "insists") {
+                let mut held = HeldIntent::clone(record.intent.as_ref().unwrap());
+                Arc::make_mut(&mut held.intent).seq.0 += u64::from(number);
+                stage.records.insert(site.clone(), rec(Some(Arc::new(held))));
+            }
+        }
+        stage.fresh = OpId((b'n' + number).into());
+        let (mut machine, mut next) = (Executor::new(id.clone()), Ok(Answer::Start));
+        while let Ok(answer) = next {
+            let effect = machine.step(answer);
+            out += &shown(&effect);
+            next = stage.answer(effect);
+        }
+    }
+    for (site, record) in &stage.records {
+        let pending =
+            String::from_iter(record.intent.iter().flat_map(|held| held.unended()).map(|i| name(i.op)));
+        out.extend((!pending.is_empty()).then(|| format!("{site} holds {pending}; ")));
+    }
+    let lines = out.lines().map(|line| line.trim_end_matches([' ', ';'])).filter(|line| !line.is_empty());
+    lines.map(|line| line.replace(".quorate.test:2380", "") + "\n").collect()
 }

@@ -1,7 +1,6 @@
 //! Concurrent, repeated and late proposals: each history once broke a rule of docs/design/agreement.md.
 
-use crate::executor::*;
-use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
+use crate::federation::change::Change::{AddLearner, Promote, Remove};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::*;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 pub(crate) fn site(n: &str) -> SiteName {
     SiteName::new(n).unwrap()
 }
-pub(super) fn key() -> FederationKey {
+pub(crate) fn key() -> FederationKey {
     serde_json::from_str(r#"{"namespace": "etcd", "name": "main"}"#).unwrap()
 }
 /// An intent with nothing special about it.
@@ -37,7 +36,7 @@ pub(crate) fn intent(
 type Held = Option<Arc<HeldIntent>>;
 
 #[expect(clippy::unnecessary_wraps, reason = "what a record holds is optional")]
-pub(super) fn held(i: &Arc<Intent>, state: IntentState, sent: bool) -> Held {
+fn held(i: &Arc<Intent>, state: IntentState, sent: bool) -> Held {
     Some(Arc::new(HeldIntent::new(i.clone(), state, sent)))
 }
 pub(crate) fn rec(h: Option<Arc<HeldIntent>>) -> Record {
@@ -57,82 +56,9 @@ fn with_own_intent(view: &mut View, h: &Held) {
         }
     }
 }
-pub(crate) fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason::Code> {
+fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason::Code> {
     r.propose(i, Witness { site: &site(name), record_missing: false, exception: None, lost_members: &[] })
         .map_err(|e| e.code)
-}
-/// Drives one run over the records and returns its outcome; the `silent` sites do not answer.
-pub(super) fn drive(
-    me: &str,
-    story: &Story,
-    records: &mut [(SiteName, Record)],
-    silent: &[&str],
-    opid: u128,
-) -> Outcome {
-    let list = story.view().list.unwrap();
-    let role = Role { leads: true, term: Term(3), list, at_ms: 0 };
-    let mut e = Executor::new(Identity { me: site(me), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 });
-    let mut answer = Answer::Start;
-    for _ in 0..60 {
-        answer = match e.step(answer) {
-            Effect::ProveRole => Answer::Role(Some(role.clone())),
-            Effect::Collect(_) => Answer::Records(
-                records
-                    .iter()
-                    .map(|(n, r)| (n.clone(), (!silent.contains(&n.as_str())).then(|| r.summary())))
-                    .collect(),
-            ),
-            Effect::Look => Answer::Looked(Box::new(Look {
-                view: story.view(),
-                wish: story.wish(),
-                raw: story.raw(),
-                spec: None,
-                fresh: OpId(opid),
-                at_ms: 0,
-            })),
-            Effect::Propose(i, _) => Answer::Acks(
-                records
-                    .iter_mut()
-                    .filter(|(n, _)| !silent.contains(&n.as_str()))
-                    .map(|(n, r)| {
-                        let ack = r.propose(
-                            &i,
-                            Witness { site: n, record_missing: false, exception: None, lost_members: &[] },
-                        );
-                        (
-                            n.clone(),
-                            ack.map(|next| {
-                                *r = next;
-                                r.intent.as_ref().unwrap().sent_by_me
-                            }),
-                        )
-                    })
-                    .collect(),
-            ),
-            Effect::MarkSent(seq, sent) => {
-                let r = &mut records.iter_mut().find(|(n, _)| n.as_str() == me).unwrap().1;
-                match r.mark_sent(seq, sent) {
-                    Some(n) => {
-                        *r = n;
-                        Answer::Marked(true)
-                    }
-                    None => Answer::Marked(false),
-                }
-            }
-            Effect::Send { .. } => Answer::Sent(CallResult::Unknown),
-            Effect::Wait(_) => Answer::Waited,
-            Effect::Tell(res, _) => {
-                for (n, r) in records.iter_mut() {
-                    if !silent.contains(&n.as_str()) {
-                        *r = r.resolve(&res);
-                    }
-                }
-                Answer::Told
-            }
-            Effect::Finish(o) => return o,
-        };
-    }
-    panic!("no end")
 }
 
 /// Before "remove learner" is repeated, it is checked what the member is by now.
@@ -171,31 +97,6 @@ fn an_open_intent_waits_for_the_rule_that_stands_against_it() {
     assert_eq!(reason.code, crate::reason::Code::LeaderUnstable, "{reason}");
 }
 
-/// Two agents hold the same op under different numbers; it can be closed without the third agent.
-#[test]
-fn an_op_open_under_two_numbers_can_be_closed() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north unknown\nsilent north",
-    );
-    // The op is voidable although its slot is still desired: executor east attests "not sent".
-    let kind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
-    let old = intent(5, 1, kind.clone(), "east", OperationKind::ReplaceLive);
-    let new = intent(7, 1, kind, "east", OperationKind::ReplaceLive);
-    let mut records = vec![
-        (site("east"), rec(held(&new, IntentState::Open, false))),
-        (site("west"), rec(held(&old, IntentState::Open, false))),
-    ];
-    let mut last = None;
-    for n in 0..5 {
-        last = Some(drive("east", &story, &mut records, &["north"], 100 + n));
-    }
-    assert!(
-        records.iter().all(|(_, r)| !r.intent.as_ref().unwrap().open()),
-        "after five runs: {last:?}; west holds {:?}",
-        records[1].1.intent
-    );
-}
-
 /// Number 5: the spec of three sites becomes effective.
 pub(crate) fn activation(by: &str) -> Arc<Intent> {
     let clusters = serde_json::json!([{"name": "east"}, {"name": "north"}, {"name": "west"}]);
@@ -210,96 +111,12 @@ pub(crate) fn activation(by: &str) -> Arc<Intent> {
 /// An activation that was closed by a Void does not take effect when its executor announces it later.
 #[test]
 fn an_activation_that_was_voided_does_not_take_effect() {
-    let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    // north led, proposed an activation, got all acknowledgements and has not announced it. Now it answers east.
-    let x = activation("north");
-    let mut records: Vec<_> =
-        ["east", "west", "north"].map(|n| (site(n), act(&rec(None), n, &x).unwrap())).to_vec();
-    for n in 0..3 {
-        drive("east", &story, &mut records, &[], 200 + n);
-    }
-    let state = records[0].1.intent.clone().unwrap();
-    let voided = matches!(state.intent.kind, IntentKind::Void { .. }) && state.state == IntentState::Applied;
-    // north's machine processes its acknowledgements and announces `Applied`.
-    let told = Resolution {
-        uid: Uid(7),
-        epoch: Epoch(1),
-        seq: Seq(5),
-        op: OpId(1),
-        state: IntentState::Applied,
-        closed: vec![],
-        intent: x,
-    };
-    for (_, r) in &mut records {
-        *r = r.resolve(&told);
-    }
-    assert!(
-        !(voided && records.iter().any(|(_, r)| r.effective.is_some())),
-        "voided by east, and generation 2 is effective all the same"
-    );
-}
-
-/// East remembers two removals, neither of which ends with the other. North, their supposed executor, knows of none.
-#[test]
-fn two_steps_that_cannot_both_be_repeated_are_closed_if_their_executor_attests() {
-    let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let remove = |seq, op, id| {
-        let kind = IntentKind::Change(Remove { member: MemberId(id), learner: false });
-        intent(seq, op, kind, "north", OperationKind::ReplaceLive)
-    };
-    let both = vec![remove(4, 1, 2), remove(5, 2, 3)];
-    let void = intent(6, 3, IntentKind::Void { closes: OpId(1) }, "north", OperationKind::ReplaceLive);
-    let (closes, closes_ops) = (vec![Seq(4), Seq(5)], vec![OpId(1), OpId(2)]);
-    let void = Intent { closes, closes_ops, closed: both.clone(), ..void.as_ref().clone() };
-    let both = HeldIntent { before: both, ..HeldIntent::new(Arc::new(void), IntentState::Open, false) };
-    let mut records = ["east", "west", "north"].map(|name| (site(name), rec(None)));
-    records[0].1 = rec(Some(Arc::new(both)));
-    let end = drive("east", &story, &mut records, &[], 800);
-    assert!(matches!(&end, Outcome::Applied(IntentKind::Void { .. }, _)), "{end:?}");
-}
-
-/// North lost its record and cannot attest whether it sent an activation. The others have closed that by a Void.
-#[test]
-fn whoever_missed_a_void_need_not_prove_again_what_it_closed() {
-    let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let step = activation("north");
     let void = intent(6, 2, IntentKind::Void { closes: OpId(1) }, "east", OperationKind::Activate);
-    let (closes, closes_ops) = (vec![Seq(5)], vec![OpId(1)]);
-    let void = Arc::new(Intent { closes, closes_ops, ..void.as_ref().clone() });
-    let mut records: Vec<_> =
-        ["east", "west"].map(|n| (site(n), rec(held(&void, IntentState::Applied, false)))).to_vec();
-    records.push((site("north"), rec(held(&step, IntentState::Open, true))));
-    let end = drive("east", &story, &mut records, &[], 700);
-    assert!(matches!(&end, Outcome::Applied(IntentKind::Void { .. }, _)), "{end:?}");
-    assert!(records.iter().all(|(_, r)| !r.intent.as_ref().unwrap().open()), "{records:?}");
-}
-
-/// A chain: the executor of X never answers, and X must not be forgotten through Void(Void(X)).
-#[test]
-fn what_a_void_closes_is_not_forgotten_by_voiding_the_void() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north unknown\nsilent north",
-    );
-    let x = activation("north");
-    let v = {
-        let mut v = intent(6, 2, IntentKind::Void { closes: OpId(1) }, "east", OperationKind::Activate)
-            .as_ref()
-            .clone();
-        v.closes = vec![Seq(5)];
-        v.closes_ops = vec![OpId(1)];
-        v.executors = vec![site("north")];
-        v.closed = vec![x.clone()];
-        Arc::new(v)
-    };
-    // east proposed Void(X) after north's record said "not sent"; then north failed: no attestation under number 6.
-    let mut records: Vec<_> =
-        ["east", "west"].map(|n| (site(n), act(&act(&rec(None), n, &x).unwrap(), n, &v).unwrap())).to_vec();
-    records.push((site("north"), act(&rec(None), "north", &x).unwrap()));
-    let out = drive("east", &story, &mut records, &["north"], 300);
-    assert!(
-        !matches!(out, Outcome::Applied(IntentKind::Void { .. }, _)),
-        "{out:?}: x is forgotten although its executor attested nothing to the void"
-    );
+    let (intent, state) = (activation("north"), IntentState::Applied);
+    let Intent { uid, epoch, seq, op, .. } = *intent;
+    let late = Resolution { uid, epoch, seq, op, state, closed: Vec::new(), intent };
+    assert!(rec(None).resolve(&late).effective.is_some());
+    assert_eq!(rec(held(&void, state, false)).resolve(&late).effective, None);
 }
 
 /// I9's comparison after a promotion is not skipped if another intent followed.
@@ -466,42 +283,6 @@ fn no_membership_call_under_an_alarm_also_for_closing_moves() {
     assert!(!matches!(e, Ending::Again(_)), "a second learner, under an alarm: {e:?}");
 }
 
-/// The attestation "not sent" is not lost when the executor's own record already holds the Void.
-#[test]
-fn a_void_whose_acknowledgement_got_lost_can_be_repeated() {
-    // Voter 2 unknown: the removal of 3 is not permitted any more (I3), so only a void can end it.
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nmember 4 south",
-    );
-    let x = intent(
-        5,
-        1,
-        IntentKind::Change(Remove { member: MemberId(3), learner: false }),
-        "east",
-        OperationKind::ReplaceLive,
-    );
-    let mut records: Vec<_> =
-        ["east", "west", "north", "south"].map(|n| (site(n), act(&rec(None), n, &x).unwrap())).to_vec();
-    // Run 1: Void is persisted by east alone, then east's agent crashes (all others keep X).
-    let v = {
-        let mut v = intent(6, 2, IntentKind::Void { closes: OpId(1) }, "east", OperationKind::ReplaceLive)
-            .as_ref()
-            .clone();
-        v.closes = vec![Seq(5)];
-        v.closes_ops = vec![OpId(1)];
-        Arc::new(v)
-    };
-    records[0].1 = act(&records[0].1, "east", &v).unwrap();
-    let mut last = None;
-    for n in 0..5 {
-        last = Some(drive("east", &story, &mut records, &[], 400 + n));
-    }
-    assert!(
-        records.iter().all(|(_, r)| !r.intent.as_ref().unwrap().open()),
-        "everybody answers, nothing was ever sent: {last:?}"
-    );
-}
-
 /// I18: a resolution must not lift a site into a higher epoch.
 #[test]
 fn a_resolution_of_a_higher_epoch_is_refused() {
@@ -542,24 +323,6 @@ fn an_executor_is_not_forgotten_at_an_equal_number() {
     let north = act(&rec(None), "north", &by_west).unwrap();
     assert_eq!(act(&north, "north", &by_east), Err(crate::reason::Code::IntentConflict));
     assert!(act(&north, "north", &by_west).is_ok());
-    // west is unreachable. North's copy names it as an executor, in whatever order the answers arrive.
-    let story = Story::read(
-        "wish east west north south\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nmember 4 south\n\
-         member 5 north-1\nsilent west",
-    );
-    let mut records = vec![
-        (site("east"), act(&rec(None), "east", &by_east).unwrap()),
-        (site("south"), act(&rec(None), "south", &by_east).unwrap()),
-        (site("north"), north),
-    ];
-    for n in 0..3 {
-        let out = drive("east", &story, &mut records, &[], 500 + n);
-        assert!(
-            !matches!(out, Outcome::Applied(IntentKind::Void { .. }, _)),
-            "{out:?}: west may have sent it"
-        );
-    }
-    assert!(records.iter().all(|(_, r)| r.intent.as_ref().unwrap().open()));
 }
 
 /// A Void closes what its proposer knows; an agent whose record has one more executor refuses it.
@@ -582,22 +345,6 @@ fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
     assert!(act(&north, "north", &void(&known)).is_ok());
 }
 
-/// One CR declares that the executor is lost; the others do not.
-#[test]
-fn a_void_rests_on_a_declared_death_only_where_the_own_cr_says_so() {
-    let story = Story::read(
-        "wish east west north south\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nmember 4 south\n\
-         member 5 north-1\nsilent west\nlost 2",
-    );
-    let kind = IntentKind::Change(Remove { member: MemberId(5), learner: false });
-    let x = intent(5, 1, kind, "west", OperationKind::ReplaceLive);
-    let mut records: Vec<_> =
-        ["east", "north", "south"].map(|n| (site(n), act(&rec(None), n, &x).unwrap())).to_vec();
-    let out = drive("east", &story, &mut records, &[], 600);
-    let Outcome::Interrupted(reason) = &out else { panic!("{out:?}: west may have sent it") };
-    assert_eq!(reason.code, crate::reason::Code::SpecDrift, "{reason}");
-}
-
 #[test]
 fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\noffer north");
@@ -608,30 +355,6 @@ fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
     view.open = Some((site("west"), open.unwrap()));
     let refused = plan::judge_step(&view, &wish, &step.kind, step.operation).unwrap_err();
     assert_eq!((refused.code, refused.site), (crate::reason::Code::IntentUnresolved, Some(site("west"))));
-}
-
-/// North sent a new address for west and is unreachable since. A repeated older activation cannot close that.
-#[test]
-fn what_a_repeated_step_could_not_close_is_not_forgotten() {
-    let story = Story::read(
-        "wish east west north south centre\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south\n\
-         member 5 centre",
-    );
-    let kind = IntentKind::Change(UpdateUrl {
-        member: MemberId(2),
-        peer_url: PeerUrl("https://elsewhere:2380".into()),
-    });
-    let sent = intent(5, 1, kind, "north", OperationKind::ChangeUrl);
-    let older = Arc::new(Intent { op: OpId(2), ..activation("south").as_ref().clone() });
-    let mut records = ["east", "west", "north", "south", "centre"].map(|name| {
-        let open = if ["east", "south"].contains(&name) { &older } else { &sent };
-        (site(name), act(&rec(None), name, open).unwrap())
-    });
-    records[2].1 = records[2].1.mark_sent(Seq(5), true).unwrap();
-    for n in 0..4 {
-        let end = drive("east", &story, &mut records, &["north", "south"], 910 + n);
-        assert!(!matches!(end, Outcome::Applied(..)), "it may still arrive: {end:?}");
-    }
 }
 
 /// A late copy of one Void, which closes less, does not replace the one that closes more.

@@ -2,8 +2,6 @@
 
 #[cfg(test)]
 pub(crate) mod crossings;
-#[cfg(test)]
-mod lies;
 pub mod record;
 pub mod resolve;
 pub mod retirement;

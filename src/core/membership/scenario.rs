@@ -177,7 +177,7 @@ impl Story {
                 let rule = Rule::ALL.into_iter().find(|r| r.to_string() == rest[0]).unwrap();
                 self.exception = Some(Override { rule, operation: rest[1].to_owned(), by: "ann".to_owned() });
             }
-            "intent" | "open" | "sent" | "applied" | "void" | "odd" => {
+            "intent" | "open" | "sent" | "applied" | "void" | "rebuilt" | "odd" => {
                 self.run.push(format!("{verb} {}", rest.join(" ")))
             }
             other => panic!("unknown fact {other:?}"),
@@ -534,7 +534,9 @@ fn answer(story: &Story, command: &str) -> String {
                 None => writeln!(out, "then: done").unwrap(),
             }
         }
-        "run" => return crate::executor::tests::run(story, &story.run),
+        run if let Some(times) = run.strip_prefix("run") => {
+            return crate::executor::tests::run(story, &story.run, times.trim().parse().unwrap_or(1));
+        }
         other => panic!("unknown command {other:?}"),
     }
     out
