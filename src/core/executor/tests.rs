@@ -21,7 +21,7 @@ fn name(op: OpId) -> char {
 }
 
 fn declared(words: &[&str], known: &BTreeMap<&str, Arc<Intent>>) -> Arc<Intent> {
-    let named = |keyword| Vec::from_iter(after(words, keyword).map(|name| Arc::clone(&known[name])));
+    let named = |keyword| after(words, keyword).map(|name| Arc::clone(&known[name])).collect::<Vec<_>>();
     let (closed, bodies) = (named("closes"), named(if words.contains(&"with") { "with" } else { "closes" }));
     let member = || words[3].parse().unwrap();
     let change = |change, operation| (IntentKind::Change(change), operation);
@@ -54,7 +54,9 @@ fn declared(words: &[&str], known: &BTreeMap<&str, Arc<Intent>>) -> Arc<Intent> 
 /// The list after a call.
 fn applied(list: &MemberList, call: &Call) -> MemberList {
     let mut members: Vec<_> = list.iter().filter(|m| *call != Call::Remove(m.id)).cloned().collect();
-    members.iter_mut().for_each(|m| m.learner &= *call != Call::Promote(m.id));
+    for m in &mut members {
+        m.learner &= *call != Call::Promote(m.id);
+    }
     if let Call::AddLearner(url) = call {
         let peer_url = PeerUrl::clone(url);
         members.push(ListedMember { id: MemberId(9), name: "".into(), peer_url, learner: true });
@@ -104,7 +106,7 @@ fn records(story: &Story, lines: &[Vec<&str>]) -> BTreeMap<SiteName, Record> {
         }
     }
     for words in lines.iter().filter(|words| words[0] == "rebuilt") {
-        let others = Vec::from_iter(records.values().cloned());
+        let others = records.values().cloned().collect::<Vec<_>>();
         records.extend(
             Record::recover(key(), &site(words[1]), &others, (Epoch(1), Seq(5))).map(|r| (site(words[1]), r)),
         );
@@ -170,9 +172,9 @@ impl Stage<'_> {
         Some((site.clone(), sent))
     }
 
-    fn answer(&mut self, effect: Effect) -> Result<Answer, Outcome> {
-        let (sites, me) = (Vec::from_iter(self.records.keys().cloned()), self.view.me.clone());
-        Ok(match effect {
+    fn answer(&mut self, effect: Effect) -> Option<Answer> {
+        let (sites, me) = (self.records.keys().cloned().collect::<Vec<_>>(), self.view.me.clone());
+        Some(match effect {
             Effect::ProveRole => {
                 self.roles += 1;
                 Answer::Role(self.role())
@@ -204,12 +206,13 @@ impl Stage<'_> {
             Effect::Wait(_) => Answer::Waited,
             Effect::Tell(resolution, _) => {
                 let told = sites.iter().filter(|site| self.answers(site));
-                let told =
-                    Vec::from_iter(told.map(|site| (site.clone(), self.records[site].resolve(&resolution))));
+                let told = told
+                    .map(|site| (site.clone(), self.records[site].resolve(&resolution)))
+                    .collect::<Vec<_>>();
                 self.records.extend(told);
                 Answer::Told
             }
-            Effect::Finish(outcome) => return Err(outcome),
+            Effect::Finish(_) => return None,
         })
     }
 }
@@ -224,7 +227,7 @@ fn shown(effect: &Effect) -> String {
                 name(r.op),
                 r.seq,
                 r.state,
-                String::from_iter(r.closed.iter().copied().map(name))
+                r.closed.iter().copied().map(name).collect::<String>()
             )
         }
         Effect::MarkSent(_, sent) => format!("sent={sent} "),
@@ -255,8 +258,8 @@ pub(crate) fn run(story: &Story, facts: &[String], runs: u8) -> String {
             }
         }
         stage.fresh = OpId((b'n' + number).into());
-        let (mut machine, mut next) = (Executor::new(id.clone()), Ok(Answer::Start));
-        while let Ok(answer) = next {
+        let (mut machine, mut next) = (Executor::new(id.clone()), Some(Answer::Start));
+        while let Some(answer) = next {
             let effect = machine.step(answer);
             out += &shown(&effect);
             next = stage.answer(effect);
@@ -264,7 +267,7 @@ pub(crate) fn run(story: &Story, facts: &[String], runs: u8) -> String {
     }
     for (site, record) in &stage.records {
         let pending =
-            String::from_iter(record.intent.iter().flat_map(|held| held.unended()).map(|i| name(i.op)));
+            record.intent.iter().flat_map(|held| held.unended()).map(|i| name(i.op)).collect::<String>();
         out.extend((!pending.is_empty()).then(|| format!("{site} holds {pending}; ")));
     }
     let lines = out.lines().map(|line| line.trim_end_matches([' ', ';'])).filter(|line| !line.is_empty());

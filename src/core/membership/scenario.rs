@@ -178,7 +178,7 @@ impl Story {
                 self.exception = Some(Override { rule, operation: rest[1].to_owned(), by: "ann".to_owned() });
             }
             "intent" | "open" | "sent" | "applied" | "void" | "rebuilt" | "odd" => {
-                self.run.push(format!("{verb} {}", rest.join(" ")))
+                self.run.push(format!("{verb} {}", rest.join(" ")));
             }
             other => panic!("unknown fact {other:?}"),
         }
