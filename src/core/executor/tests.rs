@@ -75,6 +75,7 @@ fn proposal(i: &Intent, sites: &[SiteName]) -> String {
         ("lost", join(i.lost_members.iter().map(ToString::to_string).collect())),
         ("exception", i.exception.iter().map(|exception| exception.rule.to_string()).collect()),
         ("spec", i.spec.iter().map(|spec| spec.clusters.len().to_string()).collect()),
+        ("fence", format!("{}/{}", i.term, &i.list.to_string()[..4])),
         ("to", sites_of(sites)),
     ];
     let parts =
@@ -182,8 +183,10 @@ impl Stage<'_> {
             Effect::Collect(_) => Answer::Records(sites.iter().map(|site| self.summary(site)).collect()),
             Effect::Look => {
                 let raw = if self.odd("look", "blind") { Vec::new() } else { self.story.raw() };
-                let view = View { own_leads: !self.odd("look", "follows"), ..self.view.clone() };
-                let (wish, spec) = (self.story.wish(), activation("east").spec.clone());
+                let mut view = View { own_leads: !self.odd("look", "follows"), ..self.view.clone() };
+                view.sites.retain(|site| !self.odd(site.name.as_str(), "unseen"));
+                let wish = self.story.wish();
+                let spec = activation("east").spec.clone().filter(|_| wish.pending.is_some());
                 Answer::Looked(Box::new(Look { view, wish, raw, spec, fresh: self.fresh, at_ms: 10_000 }))
             }
             Effect::Propose(intent, _) => {
@@ -232,7 +235,9 @@ fn shown(effect: &Effect) -> String {
         }
         Effect::MarkSent(_, sent) => format!("sent={sent} "),
         Effect::Finish(Outcome::Applied(kind, _)) => format!("\napplied: {}\n", kind.name()),
-        Effect::Finish(Outcome::Voided(_, reason)) => format!("\ngiven up: {reason}\n"),
+        Effect::Finish(Outcome::Voided(_, reason)) => {
+            format!("\ngiven up: {reason} (member {:?})\n", reason.member)
+        }
         Effect::Finish(Outcome::Interrupted(reason)) => format!("\ninterrupted: {reason}\n"),
         Effect::Finish(Outcome::Decided(d)) => {
             format!("\ndecided: {:?}\n", d.step().map(|step| step.kind.name()))

@@ -16,6 +16,8 @@ struct Volume {
     dir: DirFacts,
     grant: Grant,
     fenced: bool,
+    /// Whether `incarnation.json` and `desired.json` exist.
+    files: (bool, bool),
 }
 
 impl Volume {
@@ -55,15 +57,35 @@ impl Volume {
             dir: DirFacts::Present { cluster, member, term: Term(2), index: Index(6) },
             grant,
             fenced: false,
+            files: (true, true),
         }
     }
 
-    fn start(change: impl FnOnce(&mut Self)) -> Result<Start, Code> {
+    /// Before its first start.
+    fn unstarted(&mut self, state: IncarnationState, outside: IncarnationState) {
+        (self.incarnation.state, self.incarnation.mark, self.grant.mark) =
+            (state, Mark::default(), Mark::default());
+        self.outside = Some(OutsideMark { incarnation: ONE, state: outside, mark: Mark::default() });
+        (self.dir, self.grant.kind) = (DirFacts::Empty, GrantKind::Join);
+    }
+
+    fn verdict(change: impl FnOnce(&mut Self)) -> Start {
         let mut volume = Self::new();
         change(&mut volume);
-        let Self { incarnation, outside, dir, grant, fenced } = &volume;
-        let (incarnation, outside, grant) = (Some(incarnation), outside.as_ref(), Some(grant));
-        match decide(Evidence { incarnation, outside, dir, grant, seen: Mark::default(), fenced: *fenced }) {
+        let Self { incarnation, outside, dir, grant, fenced, files } = &volume;
+        let (incarnation, grant) = (files.0.then_some(incarnation), files.1.then_some(grant));
+        decide(Evidence {
+            incarnation,
+            outside: outside.as_ref(),
+            dir,
+            grant,
+            seen: Mark::default(),
+            fenced: *fenced,
+        })
+    }
+
+    fn start(change: impl FnOnce(&mut Self)) -> Result<Start, Code> {
+        match Self::verdict(change) {
             Start::Await(reason) | Start::Refuse(reason) => Err(reason.code),
             start => Ok(start),
         }
@@ -71,10 +93,53 @@ impl Volume {
 }
 
 #[test]
+fn an_empty_directory_is_started_only_if_nothing_shows_an_earlier_start() {
+    use IncarnationState::{Added, Removed, Started, Voter};
+    let start = |state, outside, change: fn(&mut Volume)| {
+        Volume::start(|v| {
+            v.unstarted(state, outside);
+            change(v);
+        })
+    };
+    assert_eq!(start(Added, Started, |_| {}), Err(Code::DataLost));
+    assert_eq!(start(Added, Started, |v| v.files.0 = false), Ok(Start::Join));
+    assert_eq!(start(Added, Voter, |v| v.files.0 = false), Err(Code::DataLost));
+    assert_eq!(start(Removed, Added, |v| v.incarnation.id = IncarnationId(2)), Ok(Start::Join));
+    // A seed that has served no client begins again. No other member does.
+    let torn = |v: &mut Volume| v.dir = DirFacts::Unreadable(String::new());
+    assert_eq!(start(Started, Started, torn), Err(Code::DataLost));
+    assert_eq!(
+        start(Started, Started, |v| (v.incarnation.seed, v.incarnation.cluster) = (true, None)),
+        Ok(Start::New)
+    );
+    let seed = |v: &mut Volume| {
+        (v.incarnation.seed, v.incarnation.cluster, v.dir) = (true, None, DirFacts::Unreadable(String::new()))
+    };
+    assert_eq!(start(Started, Started, seed), Ok(Start::ClearAndStart));
+    // A log needs a start that was permitted.
+    let log = |v: &mut Volume| v.dir = Volume::new().dir;
+    assert_eq!(
+        [start(Added, Added, log), start(Started, Started, log)],
+        [Err(Code::DataLost), Ok(Start::Resume)]
+    );
+}
+
+#[test]
+fn without_a_grant_only_a_member_that_has_run_is_lost() {
+    let lost = Volume::verdict(|v| v.files.1 = false);
+    assert!(matches!(lost, Start::Refuse(reason) if reason.member == Some(MemberId(3))));
+    let planned = Volume::verdict(|v| (v.files.1, v.incarnation.state) = (false, IncarnationState::Planned));
+    assert_eq!(planned, Start::Await(Code::AwaitingGrant.into()));
+    assert_eq!(Volume::verdict(|v| v.files = (false, false)), Start::Await(Code::DataLost.into()));
+}
+
+#[test]
 fn a_directory_is_started_only_if_nothing_at_all_speaks_against_it() {
     assert_eq!(Volume::start(|_| {}), Ok(Start::Resume));
     assert_eq!(Volume::start(|v| v.fenced = true), Err(Code::DataLost));
     assert_eq!(Volume::start(|v| v.outside = None), Err(Code::HighWaterMissing));
+    let of_another = |v: &mut Volume| v.outside.as_mut().unwrap().incarnation = IncarnationId(2);
+    assert_eq!(Volume::start(of_another), Err(Code::HighWaterMissing));
     let removing = |v: &mut Volume| v.outside.as_mut().unwrap().state = IncarnationState::Removing;
     assert_eq!(Volume::start(removing), Err(Code::DataLost));
     assert_eq!(Volume::start(|v| v.outside.as_mut().unwrap().mark = mark(7)), Err(Code::DataLost));

@@ -1,6 +1,6 @@
 //! Concurrent, repeated and late proposals: each history once broke a rule of docs/design/agreement.md.
 
-use crate::federation::change::Change::{AddLearner, Promote, Remove};
+use crate::federation::change::Change::{Promote, Remove};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::*;
@@ -8,7 +8,6 @@ use crate::federation::track::{Frame, Tracker};
 use crate::federation::view::View;
 use crate::id::*;
 use crate::intent::record::{Record, Witness};
-use crate::intent::resolve::{self, Ending, Evidence};
 use crate::intent::*;
 use crate::membership::scenario::Story;
 use crate::membership::{plan, step::Decision};
@@ -59,42 +58,6 @@ fn with_own_intent(view: &mut View, h: &Held) {
 fn act(r: &Record, name: &str, i: &Arc<Intent>) -> Result<Record, crate::reason::Code> {
     r.propose(i, Witness { site: &site(name), record_missing: false, exception: None, lost_members: &[] })
         .map_err(|e| e.code)
-}
-
-/// Before "remove learner" is repeated, it is checked what the member is by now.
-#[test]
-fn a_closing_removal_of_a_learner_that_became_a_voter_is_judged() {
-    // Promote(3) arrived late; voter 2 is unreachable: 2 of 3 alive, margin 0.
-    let story =
-        Story::read("wish east west north\nmember 1 east leader\nmember 2 west unknown\nmember 3 north");
-    let (view, wish) = (story.view(), story.wish());
-    let i = intent(
-        6,
-        2,
-        IntentKind::Change(Remove { member: MemberId(3), learner: true }),
-        "east",
-        OperationKind::DropLearner,
-    );
-    let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, true)).summary()))];
-    let list = view.list.clone().unwrap();
-    let e = resolve::ending(&i, Evidence { list: &list, records: &records, view: &view, wish: &wish });
-    assert!(matches!(e, Ending::Wait(_) | Ending::Voidable), "removes alive voter 3 at margin 0: {e:?}");
-}
-
-/// A promotion that a rule blocks stays pending, and the reason names the rule.
-#[test]
-fn an_open_intent_waits_for_the_rule_that_stands_against_it() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\nelections 2",
-    );
-    let (view, wish) = (story.view(), story.wish());
-    let kind = IntentKind::Change(Promote { member: MemberId(3) });
-    let i = intent(6, 2, kind, "east", OperationKind::ScaleUp);
-    let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, true)).summary()))];
-    let list = view.list.clone().unwrap();
-    let e = resolve::ending(&i, Evidence { list: &list, records: &records, view: &view, wish: &wish });
-    let Ending::Wait(reason) = e else { panic!("{e:?}") };
-    assert_eq!(reason.code, crate::reason::Code::LeaderUnstable, "{reason}");
 }
 
 /// Number 5: the spec of three sites becomes effective.
@@ -245,42 +208,16 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
     assert!(counted < 2, "{counted} planned moves freeze this agent for five minutes");
 }
 
-/// A freeze alone does not turn a pending promotion into the removal of a healthy learner.
+/// A rebuilt record only may have acknowledged a step. That doubt ends with the step, or when it is acknowledged.
 #[test]
-fn a_freeze_does_not_turn_a_promotion_into_a_removal() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\ndrift west\nelections 2\nchanged 100",
-    );
-    let (view, wish) = (story.view(), story.wish());
-    let i = intent(6, 2, IntentKind::Change(Promote { member: MemberId(3) }), "west", OperationKind::ScaleUp);
-    let list = view.list.clone().unwrap();
-    let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, false)).summary()))];
-    let e = resolve::ending(&i, Evidence { list: &list, records: &records, view: &view, wish: &wish });
-    assert!(!matches!(e, Ending::Instead(_)), "I9 and I2 hold, only I13 does not: {e:?}");
-}
-
-/// I13: closing steps are not sent under a NOSPACE or CORRUPT alarm either.
-#[test]
-fn no_membership_call_under_an_alarm_also_for_closing_moves() {
-    let story = Story::read(
-        "wish east west north\nmember 1 east leader alarm\nmember 2 west alarm\nmember 3 north learner",
-    );
-    let (view, wish) = (story.view(), story.wish());
-    let i = intent(
-        6,
-        2,
-        IntentKind::Change(AddLearner {
-            slot: wish.slots[2].clone(),
-            peer_url: PeerUrl("https://main-west-0.other.test:2380".into()),
-            incarnation: IncarnationId(1),
-        }),
-        "west",
-        OperationKind::ScaleUp,
-    );
-    let list = view.list.clone().unwrap();
-    let records = vec![(site("east"), Some(rec(held(&i, IntentState::Open, false)).summary()))];
-    let e = resolve::ending(&i, Evidence { list: &list, records: &records, view: &view, wish: &wish });
-    assert!(!matches!(e, Ending::Again(_)), "a second learner, under an alarm: {e:?}");
+fn a_rebuilt_record_becomes_a_witness_by_its_own_acknowledgement() {
+    let remove = IntentKind::Change(Remove { member: MemberId(3), learner: false });
+    let step = |seq, op| intent(seq, op, remove.clone(), "east", OperationKind::ReplaceLive);
+    for (state, op) in [(IntentState::Open, 1), (IntentState::Void, 2)] {
+        let doubtful = HeldIntent { perhaps: vec![OpId(1)], ..HeldIntent::new(step(5, 1), state, false) };
+        let next = act(&rec(Some(Arc::new(doubtful))), "west", &step(6, op)).unwrap();
+        assert_eq!(next.intent.unwrap().perhaps, []);
+    }
 }
 
 /// I18: a resolution must not lift a site into a higher epoch.

@@ -117,6 +117,19 @@ mod tests {
     }
 
     #[test]
+    fn an_alarm_permits_only_the_removal_of_its_member_and_only_an_alive_one_of_three_is_replaced() {
+        let story = |last: &str| Story::read(&format!("wish east west north\nmember 1 east leader\n{last}"));
+        let view = story("member 2 west\nmember 3 north corrupt").view();
+        let remove = |id| {
+            permits(&view, view.alarms[0], &StepKind::Change(Remove { member: MemberId(id), learner: false }))
+        };
+        assert_eq!([remove(2), remove(3)], [false, true]);
+        for other in [story("member 2 west corrupt"), story("member 2 west\nmember 3 north corrupt dead")] {
+            assert_eq!(replacement(&other.view(), &other.wish()), None);
+        }
+    }
+
+    #[test]
     fn where_etcd_names_nobody_it_is_the_one_that_all_others_contradict() {
         let nobody = Some(Alarm { member: MemberId(0), kind: AlarmKind::Corrupt });
         let said = |facts: &str| done(facts, nobody);
@@ -127,6 +140,10 @@ mod tests {
         assert_eq!(step, "MoveLeader 2 ReplaceLive/1");
         let (unclear, _) = said(&format!("{two}member 3 north uncompared"));
         assert!(!unclear.starts_with("Remove") && !unclear.starts_with("MoveLeader"), "{unclear}");
+        let five = "member 3 north different\nmember 4 south\nmember 5 centre uncompared";
+        for unclear in [format!("{two}{five}"), "member 1 east leader\nmember 2 west different".to_owned()] {
+            assert_eq!(contradicted(&Story::read(&unclear).view()), None, "{unclear}");
+        }
         // Each of them has different data: only the operator can choose.
         let story = Story::read(
             "wish east west north\nmember 1 east leader\nmember 2 west different\nmember 3 north different",

@@ -322,10 +322,33 @@ mod tests {
                 remove(2),
                 Violation::TooFew,
             ),
+            (
+                "I16: a URL changed while another voter is silent",
+                format!("{three}member 3 north unknown"),
+                StepKind::Change(UpdateUrl {
+                    member: MemberId(2),
+                    peer_url: PeerUrl("https://other:2380".into()),
+                }),
+                Violation::HealthyRemoval(MemberId(2)),
+            ),
             ("a URL added twice", format!("{three}member 3 north"), add("north"), Violation::UrlInUse),
         ];
         for (name, story, step, violation) in cases {
             assert_eq!(Story::read(&story).check(&step), Err(violation), "{name}");
+        }
+    }
+
+    #[test]
+    fn corruption_permits_only_the_removal_of_the_member_that_differs() {
+        let four = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south different";
+        for named in [4, 0] {
+            let story = Story::read(four);
+            let mut raw = story.raw();
+            let status =
+                std::sync::Arc::make_mut(&mut raw[0].1.observation).members[0].status.as_mut().unwrap();
+            status.alarms = vec![Alarm { member: MemberId(named), kind: AlarmKind::Corrupt }];
+            let verdict = |id| verify(&raw, &raw[0].0, &story.wish(), &remove(id), false);
+            assert_eq!([verdict(3), verdict(4)], [Err(Violation::Alarm), Ok(())], "{named}");
         }
     }
 

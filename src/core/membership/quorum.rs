@@ -144,7 +144,6 @@ mod tests {
 
     use super::*;
     use crate::federation::observed::Placed;
-    use crate::id::Slot;
 
     #[test]
     fn the_heaviest_domain_is_a_site_or_a_zone_of_one() {
@@ -158,21 +157,19 @@ mod tests {
     }
 
     #[test]
-    fn two_of_three_voters_on_one_node_are_told() {
-        let mut view = crate::membership::scenario::Story::read(
-            "wish a\nmember 1 a/x leader\nmember 2 a/x-1\nmember 3 a/x-2",
-        )
-        .view();
-        let slots: Vec<Slot> = view.members.iter().filter_map(|m| m.slot.clone()).collect();
-        let mut on = |nodes: [&str; 3]| {
-            let observation = view.sites.iter_mut().find_map(|site| site.observation.as_mut()).unwrap();
+    fn a_node_is_told_if_its_voters_are_several_and_needed() {
+        let on = |nodes: &[&str], last: &str| {
+            let members: Vec<_> = (1..=nodes.len()).map(|n| format!("member {n} a/x-{n}")).collect();
+            let mut view = crate::membership::scenario::Story::read(&(members.join("\n") + last)).view();
+            let slots = view.members.iter().filter_map(|m| m.slot.clone());
             let placed =
-                slots.iter().cloned().zip(nodes).map(|(slot, node)| Placed { slot, node: node.to_owned() });
-            Arc::make_mut(observation).nodes = placed.collect();
+                slots.zip(nodes).map(|(slot, node)| Placed { slot, node: (*node).to_owned() }).collect();
+            Arc::make_mut(view.sites[0].observation.as_mut().unwrap()).nodes = placed;
             crowded(&view).map(|(_, node, alive)| (node.to_owned(), alive))
         };
-        assert_eq!(on(["n1", "n2", "n3"]), None);
-        assert_eq!(on(["n1", "n2", "n2"]), Some(("n2".to_owned(), 2)));
+        assert_eq!(on(&["n1", "n2", "n2"], ""), Some(("n2".to_owned(), 2)));
+        assert_eq!(on(&["n1", "n2", "n3"], " unknown"), None);
+        assert_eq!(on(&["n1", "n2", "n2", "n3", "n4"], ""), None);
     }
 
     #[test]

@@ -24,6 +24,8 @@ struct World {
     layout: Layout,
     records: Vec<Record>,
     observations: Vec<SiteObservation>,
+    /// The site whose observation is just too old.
+    silent: &'static str,
 }
 
 fn spec(more: &serde_json::Value) -> Arc<Spec> {
@@ -52,6 +54,7 @@ impl World {
             digest: spec.digest(&key()),
             spec,
             layout,
+            silent: "",
             records: SITES.map(|_| Record::new(key())).into(),
             observations: SITES.map(|name| SiteObservation::empty(SiteName::new(name).unwrap())).into(),
         };
@@ -92,7 +95,10 @@ impl World {
         let one = |(record, seen): (&Record, &SiteObservation)| {
             let record = Arc::new(RecordSummary { ..record.summary() });
             let observation = Arc::new(SiteObservation { spec: Some(self.digest), record, ..seen.clone() });
-            (seen.site.clone(), Heard { observation, age_ms: 0 })
+            (
+                seen.site.clone(),
+                Heard { observation, age_ms: if seen.site.as_str() == self.silent { HEARD_MS } else { 0 } },
+            )
         };
         self.records.iter().zip(&self.observations).map(one).collect()
     }
@@ -148,6 +154,8 @@ fn one_seed_begins_with_the_backup_after_the_last_member_is_fenced() {
     let source = Source::Snapshot { chain: "c".into(), revision: Revision(20) };
     assert_eq!((ballot.restore.as_ref(), &ballot.seed), (Some(&source), &w.layout.slots[2]));
     assert_eq!(w.vote(2, &ballot).unwrap_err().code, Code::VoteRefused);
+    assert_eq!(w.refused(1), Code::WaitingForClusters, "only the coordinator mints");
+    w.records[0] = w.vote(0, &ballot).unwrap();
     assert_eq!(w.next(2), BallotMove::Fence);
     w.archive();
     for site in 0..3 {
@@ -168,7 +176,17 @@ fn nothing_is_fenced_while_nothing_is_lost_or_nothing_could_be_restored() {
     let member = w.observations[2].members[0].clone();
     w.observations[1].members.push(member.clone());
     assert_eq!(w.refused(2), Code::MembersSurvive);
-    w.observations[1].members.clear();
+    assert!(matches!(w.next(0), BallotMove::Mint { .. }), "a site without data leaves that to the others");
+    for (learner, next) in [
+        (false, BallotMove::Wait(Reason::new(Code::MembersSurvive).numbers(2, 2))),
+        (true, BallotMove::Fence),
+    ] {
+        let status = Some(crate::federation::observed::Status { learner, ..Default::default() });
+        w.observations[1].members =
+            vec![LocalMember { state: IncarnationState::Started, status, ..member.clone() }];
+        assert_eq!(w.next(2), next);
+    }
+    assert!(!fenced(&Record { seeded: None, ..w.records[2].clone() }), "only a seed may be unrecorded");
 
     let claim = LeaderClaim {
         member: MemberId(3),
@@ -179,7 +197,15 @@ fn nothing_is_fenced_while_nothing_is_lost_or_nothing_could_be_restored() {
     };
     w.observations[2].leader = Some(claim);
     assert_eq!(w.refused(2), Code::StillQuorate);
-    w.observations[2].leader = None;
+    (w.observations[1].leader, w.silent) = (w.observations[2].leader.take(), "north");
+    let spec = std::mem::replace(
+        &mut w.spec,
+        spec(
+            &serde_json::json!({"restore": {"mode": "Snapshot", "confirm": CONFIRM, "lostSites": ["north"]}}),
+        ),
+    );
+    assert_eq!(w.next(2), BallotMove::Fence, "the last claim of a lost site is no quorum");
+    (w.spec, w.observations[1].leader, w.silent) = (spec, None, "");
 
     let backup = w.observations[2].backup.take();
     assert_eq!(w.refused(2), Code::BackupMissing);
@@ -198,6 +224,49 @@ fn nothing_is_fenced_while_nothing_is_lost_or_nothing_could_be_restored() {
 }
 
 #[test]
+fn the_newest_backup_of_a_reachable_site_is_restored() {
+    let chosen = |revisions: [u64; 3], silent| {
+        let mut w = World { silent, ..World::new(CONFIRM) };
+        let west = w.observations[2].backup.clone().unwrap();
+        for (site, last) in w.observations.iter_mut().zip(revisions) {
+            site.backup = Some(Copies { last: Revision(last.cast_signed()), ..west.clone() });
+        }
+        w.at(0, snapshot).unwrap().0.site.to_string()
+    };
+    assert_eq!(
+        [chosen([20, 30, 25], ""), chosen([30, 30, 25], ""), chosen([20, 30, 25], "north")],
+        ["north", "east", "west"]
+    );
+}
+
+#[test]
+fn a_restore_has_begun_only_under_its_uid_and_in_its_epoch() {
+    for (uid, epoch, joins) in [(7, 2, true), (7, 1, false), (8, 2, false)] {
+        let mut w = World::new(CONFIRM);
+        let effective = Activated { digest: w.digest, ..w.records[2].effective.as_deref().unwrap().clone() };
+        let seeded = Some(Seeded { epoch: Epoch(epoch), cluster: ClusterId(9), member: MemberId(9) });
+        w.records[0] = Record {
+            uid: Some(Uid(uid)),
+            seeded,
+            effective: Some(Arc::new(effective)),
+            ..Record::new(key())
+        };
+        assert_eq!(w.at(2, |s| begun(s, s.spec.restore.as_ref().unwrap())).is_some(), joins);
+    }
+}
+
+#[test]
+fn a_cluster_that_serves_conflicts_with_a_newer_epoch_of_its_own_federation() {
+    let mut view =
+        crate::membership::scenario::Story::read("wish east west\nmember 1 east leader\nother west 3 d")
+            .view();
+    assert_eq!(conflict(&view).map(|reason| reason.code), Some(Code::EpochConflict));
+    let west = Arc::make_mut(view.sites[1].observation.as_mut().unwrap());
+    Arc::make_mut(&mut west.record).uid = Some(Uid(8));
+    assert_eq!(conflict(&view), None);
+}
+
+#[test]
 fn of_what_members_have_left_the_log_that_goes_furthest_counts() {
     let mut w = World::with("Survivors", CONFIRM);
     w.observations[2].backup = None;
@@ -208,6 +277,9 @@ fn of_what_members_have_left_the_log_that_goes_furthest_counts() {
         site.left = Some(Vec::new());
     }
     assert_eq!(w.refused(0), Code::NothingSurvives);
+    w.silent = "west";
+    assert_eq!(w.at(0, survivor).unwrap_err().code, Code::WaitingForClusters);
+    w.silent = "";
     let left = |slot: &Slot, epoch, term, index| Left {
         slot: slot.clone(),
         member: MemberId(3),
@@ -338,6 +410,8 @@ fn slots_that_were_given_up_are_not_waited_for() {
     let silent = MemberReport { process: Process::Unknown, ..report.clone() };
     assert_eq!(left_of(record, &[silent]), None, "it may have more");
     assert_eq!(left_of(record, &[]), None);
+    record.removed.insert(member);
+    assert_eq!(left_of(record, &reports), Some(Vec::new()), "it lacks what was written after its removal");
     record.removed.clear();
     assert_eq!(left_of(record, &[report]), None, "a member that was lost with its site's other one");
 }

@@ -36,6 +36,10 @@ fn a_learner_is_promoted_only_if_nothing_at_all_is_wrong_with_it() {
     assert_eq!(said(|m| m.linked_ms = PROVEN_MS - 1), Err(Code::LearnerUnreachable));
     assert_eq!(said(|m| m.certificates_good = false), Err(Code::CertificateExpiring));
     assert_eq!(said(|m| m.version.as_mut().unwrap().minor -= 1), Err(Code::LearnerTooOld));
+    assert_eq!(said(|m| m.learner = false), Err(Code::LearnerNotAlive));
+    let of_another =
+        verdict(i9_promotable, &PROMOTE, |view, _| view.learner.as_mut().unwrap().member = MemberId(9));
+    assert_eq!(of_another, Err(Code::LearnerLagging));
     let removed = verdict(i6_no_id_reuse, &PROMOTE, |view, _| view.removed = Arc::new([MemberId(3)].into()));
     assert_eq!(removed, Err(Code::IdRemoved));
 }
@@ -141,7 +145,45 @@ fn a_missing_quorum_names_who_is_missing() {
 #[test]
 fn what_a_layout_promises_is_counted_from_three_domains_on() {
     let promised = |wish: &str| wished_concentration(&Story::read(&format!("wish {wish}")).wish(), false);
-    assert_eq!([promised("a b"), promised("a b c"), promised("a b c d e")], [None, Some(0), Some(-1)]);
+    assert_eq!([promised("a a-1 b"), promised("a b c"), promised("a b c d e")], [None, Some(0), Some(-1)]);
+}
+
+#[test]
+fn a_removal_may_keep_a_concentration_that_no_other_removal_would_end() {
+    let story = Story::read("wish a b c\nmember 1 a leader\nmember 2 a-1\nmember 3 b\nmember 4 b-1");
+    let kind = &StepKind::Change(Remove { member: MemberId(4), learner: false });
+    assert_eq!(
+        i4_domain_bound(Proposed { view: &story.view(), wish: &story.wish(), kind, operation: OPERATION }),
+        Ok(())
+    );
+}
+
+#[test]
+fn a_follower_tells_whether_it_hears_the_executor() {
+    let said = |age_ms| {
+        verdict(
+            |p| i8_only_the_executor(p.view),
+            &PROMOTE,
+            |view, _| (view.own_leads, view.sites[0].age_ms) = (false, age_ms),
+        )
+    };
+    assert_eq!([said(Some(0)), said(None)], [Err(Code::NotExecutor), Err(Code::ExecutorUnavailable)]);
+}
+
+#[test]
+fn only_corruption_excuses_a_voter_that_is_not_ready() {
+    let said = |kind| {
+        let alarms = vec![crate::federation::observed::Alarm { member: MemberId(2), kind }];
+        verdict(
+            |p| i15_settled(p.view),
+            &PROMOTE,
+            |view, _| (view.members[1].ready, view.alarms) = (false, alarms),
+        )
+    };
+    assert_eq!(
+        [said(AlarmKind::Corrupt), said(AlarmKind::NoSpace)],
+        [Ok(()), Err(Code::PromotionNotSettled)]
+    );
 }
 
 #[test]
