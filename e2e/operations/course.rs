@@ -57,6 +57,13 @@ impl Course {
     /// before the first of them exists. Margin and steps count from there on.
     pub(crate) async fn begin(field: Arc<Field>, spec: &str, slots: &[&str]) -> Result<Self> {
         let course = Self::born(field, spec, slots).await?;
+        // The list shows the last promotion before its event, which would count as a step of the case. An executor that
+        // was interrupted logs none.
+        let promoted =
+            |course: &Self| course.steps().iter().filter(|step| *step == "LearnerPromoted").count();
+        let logged = course
+            .for_a("the last promotion", |course| Ok((promoted(course) + 1 >= slots.len()).then_some(())));
+        let _ = tokio::time::timeout(Duration::from_secs(5), logged).await;
         course.field.watch.from_now();
         course.pulse.forget();
         let mut course = Self { planned: None, ..course };

@@ -42,6 +42,8 @@ struct Run {
     target: Option<Slot>,
     /// Effects so far.
     effects: u32,
+    /// The step that it was last seen to be for: the decision may become a wait while the run goes on.
+    planned: Option<&'static str>,
     /// It has sent a move of leadership.
     moving: bool,
 }
@@ -137,7 +139,8 @@ impl Controller {
         };
         let before = arithmetic(view).to_string();
         let (machine, waits) = (Executor::new(id), Waits::Answered(Answer::Start));
-        let run = Run { machine, slot, before, waits, target: None, effects: 0, moving: false };
+        let run =
+            Run { machine, slot, before, waits, target: None, effects: 0, planned: None, moving: false };
         self.run.current = Some(Box::new(run));
         self.continue_run();
     }
@@ -184,7 +187,8 @@ impl Controller {
             // Once it is sent, its effect may already change the decision before its answer arrives.
             run.moving |= matches!(**effect, Effect::Send { .. }) && intent.is_none();
         }
-        let planned = if run.moving { Some("MoveLeader") } else { planned };
+        run.planned = planned.or(run.planned);
+        let planned = if run.moving { Some("MoveLeader") } else { run.planned };
         let (step, number) = (intent.or(held).or(planned).unwrap_or("none"), run.effects);
         self.note(Note::Moment(step, number, moment));
     }
