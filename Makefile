@@ -1,6 +1,6 @@
 # The front door: `make` prints what there is. Each target says what it needs and installs it (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test operations compat scenarios reports bad-input hostile test-snapshot test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-stall bench-backup fuzz lint fmt gen check-gen etcd images \
+.PHONY: help setup demo test operations day2 compat scenarios reports bad-input hostile test-snapshot test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-stall bench-backup fuzz lint fmt gen check-gen etcd images \
   kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup test-rbac lint-charts dist test-dist clean
 
 # Arguments of the program behind a target, the number of simulated histories, the minors of etcd to build.
@@ -29,6 +29,9 @@ test: ## Every test, with a real etcd; the last line is JSON. A part: make test 
 
 operations: ## Every operation on every minor of etcd, with a writer: make operations ARGS="-E 'test(swap)'"
 	@e2e/stack/suite.sh operations $(ARGS)
+
+day2: ## Upgrades and downgrades of a running etcd, with a writer; the last line is JSON
+	@e2e/stack/suite.sh day2 $(ARGS)
 
 compat: ## The released program at one site and today's at the others; the last line is JSON
 	@e2e/stack/suite.sh compat $(ARGS)

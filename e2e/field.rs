@@ -106,11 +106,21 @@ pub async fn binary() -> Result<PathBuf> {
 
 /// The folder with this minor version of etcd. It is built if necessary, so that no test is ever skipped.
 pub async fn etcd(minor: Minor) -> Result<PathBuf> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/stack/etcd.sh");
-    let minor = minor.to_string();
-    let output = Command::new("bash").arg(script).arg(&minor).stderr(Stdio::inherit()).output().await?;
+    folder_of("etcd.sh", &minor.to_string()).await
+}
+
+/// The same for one of the further releases that are pinned in `e2e/stack`.
+pub async fn built(version: &str) -> Result<PathBuf> {
+    folder_of("build.sh", version).await
+}
+
+async fn folder_of(script: &str, version: &str) -> Result<PathBuf> {
+    let path = format!("{}/stack/{script}", env!("CARGO_MANIFEST_DIR"));
+    let output = Command::new("bash").arg(path).arg(version).stderr(Stdio::inherit()).output().await?;
     if !output.status.success() {
-        bail!("e2e/stack/etcd.sh {minor} gave no etcd; set QUORATE_ETCD_DIR to a folder with it");
+        bail!(
+            "e2e/stack/{script} {version} gave no etcd; for a minor, QUORATE_ETCD_DIR may name a folder with it"
+        );
     }
     Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
 }

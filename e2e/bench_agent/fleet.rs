@@ -233,6 +233,7 @@ impl Federation {
             list: Some(self.list.digest()),
             ready: true,
             downgrading: false,
+            storage: None,
         }
     }
 

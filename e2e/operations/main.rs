@@ -18,6 +18,7 @@ mod restart;
 mod size;
 mod swap;
 mod timing;
+mod upgrade;
 
 use std::process::ExitCode;
 
@@ -27,6 +28,11 @@ use quorate_e2e::suite::{self, Case};
 fn main() -> Result<ExitCode> {
     if std::env::var_os(compat::RELEASED).is_some() {
         return suite::main("compat", compat::CASES, &[]);
+    }
+    // The short form has cases of both suites.
+    let full = std::env::var_os("QUORATE_SUITE").is_some_and(|suite| suite == "full");
+    if std::env::var_os("QUORATE_DAY2").is_some() {
+        return suite::main("day2", upgrade::CASES, &[]);
     }
     let cases: Vec<Case> = [
         birth::CASES,
@@ -44,6 +50,7 @@ fn main() -> Result<ExitCode> {
         delete::CASES,
         adopt::CASES,
         how_to::CASES,
+        if full { &[] } else { upgrade::CASES },
     ]
     .concat();
     suite::main("operations", cases.leak(), &[])

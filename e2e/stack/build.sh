@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # build.sh [--print-dir] NAME...: builds the named programs into the cache, once, from the pinned Go modules beside this
 # script, and prints the folder of each. With --print-dir it prints and builds nothing. Names are 3.5, 3.6 and 3.7
-# (etcd, etcdctl and etcdutl of that minor), kubernetes, coredns, helm, promtool, gofakes3 (an S3 server), bbolt,
-# etcdbrctl, bench-backup and linear. A folder's name contains a hash of the input: a new pin or Go gets its own.
+# (etcd, etcdctl and etcdutl of that minor), 3.6.17 and 3.7.4 (etcd, for upgrades), kubernetes, coredns, helm, promtool,
+# gofakes3 (an S3 server), bbolt, etcdbrctl, bench-backup and linear.
+# A folder's name contains a hash of the input: a new pin or Go gets its own.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -25,6 +26,7 @@ version_of() { # MODULE PACKAGE -> v1.36.3
 build() { # MODULE FOLDER
   local module=$1 out=$2 number=0 program package flags='-s -w' start=$SECONDS programs=()
   case $module in
+    etcd-*.*.*) programs=("etcd go.etcd.io/etcd/server/v3") ;;
     etcd-*)
       for program in etcd:server etcdctl:etcdctl etcdutl:etcdutl; do
         programs+=("${program%:*} go.etcd.io/etcd/${program#*:}/v3")

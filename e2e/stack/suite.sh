@@ -16,6 +16,10 @@ if [[ $suite == compat ]]; then
   QUORATE_RELEASED=$("$stack/released.sh")
   export QUORATE_RELEASED
   program=operations
+elif [[ $suite == day2 ]]; then
+  "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
+  export QUORATE_DAY2=1
+  program=operations
 fi
 say "$suite: building"
 # The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.

@@ -54,10 +54,23 @@ fn main() -> Result<ExitCode> {
             "pending": expected.pending.len(), "minors": minors, "tests_passed": passed, "tests_failed": failed,
             "lost": lost,
         }),
+        "day2" => {
+            let mut gaps: BTreeMap<&str, Option<u64>> = BTreeMap::new();
+            for ((name, _), outcome) in expected.cases.iter().zip(&outcomes) {
+                let gap = gaps.entry(name.split("::").next().unwrap_or(name)).or_default();
+                *gap = outcome.as_ref().and_then(|outcome| outcome.planned_gap_ms).max(*gap);
+            }
+            json!({
+                "tests": outcomes.len(), "passed": passed, "failed": failed, "lost": lost,
+                "cluster_ids": outcomes.iter().flatten().map(|outcome| outcome.cluster_ids).max(), "longest_gap_ms": gaps,
+            })
+        }
         "reports" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),
         "compat" => json!({ "tests": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),
         "bad-input" | "hostile" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed }),
-        other => bail!("no suite {other}: operations, scenarios, reports, compat, bad-input or hostile"),
+        other => {
+            bail!("no suite {other}: operations, day2, scenarios, reports, compat, bad-input or hostile")
+        }
     };
     println!("{line}");
     Ok(if failed == 0 && passed > 0 && lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -325,6 +325,12 @@ impl EtcdPorts {
         ended.inspect_err(|error| tracing::warn!(%slot, ?alarm, %error, "cannot disarm the alarm")).is_ok()
     }
 
+    /// Enables a downgrade to a minor, or cancels it.
+    pub async fn downgrade(&self, slot: &Slot, minor: Option<u16>) -> Result<(), String> {
+        let client = self.client(slot).await.ok_or("there is no client for the local etcd")?;
+        client.downgrade(minor.map(|minor| format!("3.{minor}"))).await.map_err(|error| error.to_string())
+    }
+
     /// Compacts the history before a revision; also false if that was done already.
     pub async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
         let Some(client) = self.client(slot).await else { return false };

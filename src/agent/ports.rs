@@ -11,7 +11,7 @@ pub use quorate_core::controller::{
     DataHash, Loaded, Others, Parting, Publication, Sender, Serving, Supervised, Target,
 };
 use quorate_core::federation::member::{Grant, OutsideMark};
-use quorate_core::federation::observed::{MemberEndpoint, Placed};
+use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{PeerUrl, SiteName, Slot};
 use quorate_core::intent::record::Record;
 use quorate_core::reason::Reason;
@@ -38,6 +38,8 @@ pub trait Runtime: Send + Sync + 'static {
     fn resume(&self) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Sends a grant. A running etcd is restarted if the grant has other settings.
     fn grant(&self, grant: &Grant) -> impl Future<Output = Result<(), Fault>> + Send;
+    /// Runs the program that a member of this version would be started with, and returns the version that it reports.
+    fn inspect(&self, version: &str) -> impl Future<Output = Result<Version, Reason>> + Send;
     /// Stops the supervisor of a slot.
     fn retire(&self, slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Stops all supervisors and their etcds, unless they are pods; deletes nothing.

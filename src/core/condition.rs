@@ -8,14 +8,14 @@ use crate::federation::change::Change::AddLearner;
 use crate::federation::member::Process;
 use crate::federation::observed::{LocalMember, SiteObservation};
 pub use crate::federation::status::{
-    ArithmeticStatus, BackupStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus,
+    ArithmeticStatus, BackupStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus, UpdateStatus,
 };
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
-use crate::membership::disruption;
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{arithmetic, at_risk, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
+use crate::membership::{disruption, upgrade};
 use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
 use crate::timing;
@@ -164,6 +164,9 @@ pub struct Status {
     /// The running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
+    /// The change of etcd's version that is under way, or blocked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update: Option<UpdateStatus>,
     /// The planned steps.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub plan: Vec<PlanLine>,
@@ -355,7 +358,9 @@ fn members_ready(view: &View, wish: &Wish) -> Condition {
 
 fn members_updated(view: &View, wish: &Wish) -> Condition {
     use ConditionType::AllMembersUpdated;
-    if let Some(m) = disruption::outdated(view, &wish.options) {
+    if let Some(m) =
+        disruption::outdated(view, &wish.options).or_else(|| upgrade::behind(view, wish).first().copied())
+    {
         let reason = Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site());
         return from_reason(AllMembersUpdated, false, &reason);
     }

@@ -25,6 +25,7 @@ pub mod joiner;
 pub mod lease;
 pub mod membership;
 pub mod node;
+pub mod progress;
 pub mod reason;
 pub mod recovery;
 pub mod report;

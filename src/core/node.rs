@@ -441,6 +441,7 @@ mod tests {
             left: None,
             hindered: None,
             asks: false,
+            granted: None,
         }
     }
     fn list(ids: &[(u64, &str, bool)]) -> MemberList {

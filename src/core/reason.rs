@@ -257,7 +257,7 @@ codes! {
         "see runbooks/alarm";
     /// Alive members run different minors, or a downgrade is enabled.
     MixedVersions, Some(Rule::I13), "members run different minors; {member} at site {site} differs",
-        "install the same minor at the named site and restart that member, or end the downgrade (etcdctl downgrade cancel)";
+        "none needed while spec.version is being changed; else install the same minor at the named site and restart that member, or end the downgrade (etcdctl downgrade cancel)";
     /// There were two or more unplanned leader changes in five minutes.
     LeaderUnstable, Some(Rule::I13), "{have} unplanned leader changes in five minutes",
         "check disk latency, CPU and round-trip times";
@@ -384,6 +384,39 @@ codes! {
     /// A voter still runs with older settings than the effective ones.
     RestartPending, None, "member {member} at site {site} does not run with the effective settings yet",
         "none needed: members are restarted one at a time, the leader last";
+    /// A change of etcd's version goes on only while every voter is healthy.
+    HealthUnproven, None, "member {member} at site {site} is not healthy: {place}",
+        "none needed after its restart; if it does not start with the new version, set spec.version back";
+    /// All voters have to be healthy for some time before the next one changes its version.
+    Soaking, None, "member {member} at site {site} is next, once all voters have been healthy for {need} s",
+        "wait, or lower spec.update.soakSeconds";
+    /// All checks for the next restart have passed, and the spec says to stop.
+    UpdatePaused, None, "member {member} at site {site} is next, but spec.update.pause is set",
+        "remove spec.update.pause in every cluster";
+    /// No member changes its version before every site has run the new program.
+    VersionUnchecked, None, "site {site} has not checked its etcd {place} yet",
+        "none needed if its agent is reachable and up to date; else upgrade quorate there";
+    /// The change involves a version of etcd with a known defect.
+    VersionUnsafe, None, "member {member} at site {site} does not change its version: {place}",
+        "install the newest patch of that minor at every site";
+    /// etcd changes by one minor at a time.
+    UpgradeSkipsMinor, None, "member {member} at site {site} cannot go from {place} in one step",
+        "set spec.version to the minor in between first";
+    /// If the new minor does not start on a single voter, no quorum is left that could take the change back.
+    UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor",
+        "scale up to three voters first, or set spec.version back";
+    /// On Kubernetes the version of running members is not changed.
+    UpgradeUnavailable, None, "site {site} runs its members as pods, which do not change their version",
+        "set spec.version back; for a new patch release change members.etcdImages in the chart";
+    /// A supervisor keeps running when quorate is upgraded. One from before upgrades of etcd could not take one back.
+    SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old to change the version of its etcd",
+        "while all voters are healthy, end its process `quorate member`: the agent starts the new one; one site at a time";
+    /// All voters have run a newer minor than the spec names.
+    DowngradeNotAllowed, None, "member {member} at site {site} runs a newer minor than {place}",
+        "set spec.version back, or set spec.update.allowDowngrade";
+    /// etcd changes the format of its data some seconds after the last member of an upgrade, or the start of a downgrade.
+    StorageVersionPending, None, "etcd at site {site} has not changed the format of its data yet",
+        "wait; a downgrade that is no longer wanted is cancelled if spec.update.allowDowngrade is set";
     /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
     PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
@@ -443,7 +476,7 @@ codes! {
         "install the newest patch of that minor there";
     /// The installed etcd is another version than the spec names.
     EtcdOtherVersion, None, "etcd is another version than spec.version at site {site}: {place}",
-        "install that version in etcd-<minor> beside it, or change spec.version";
+        "install that version in etcd-<version> beside it, or change spec.version";
     /// A joining member cannot resolve the name of another member; etcd would retry for half a minute and exit.
     PeerDNSUnresolved, None, "the name of a member does not resolve at site {site}: {place}",
         "make the name resolve there; the join continues automatically";

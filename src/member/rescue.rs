@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::reason::{Code, Reason};
 use quorate_link::causes::chain;
+use quorate_link::etcd::program::{self, Program};
 use quorate_link::host;
 use quorate_link::options::Options;
 use quorate_snapshot::{seal, wal};
@@ -84,7 +85,7 @@ pub(crate) async fn replayed(
     });
     let facts = copied.await.map_err(|error| error.to_string()).flatten().map_err(&failed)?;
     let last = facts.ok_or_else(|| failed("it has no log".to_owned()))?.index;
-    let (etcd, minor) = command::find(&options.etcd_dir, &permit.grant.settings.version)
+    let Program { path: etcd, minor, .. } = program::find(&options.etcd_dir, &permit.grant.settings.version)
         .await
         .map_err(|error| error.trouble())?;
     let args = command::arguments(options, &scratch.0, minor, permit).map_err(|error| error.trouble())?;

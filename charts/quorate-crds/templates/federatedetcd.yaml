@@ -786,8 +786,33 @@ spec:
                 - Cluster
                 nullable: true
                 type: string
+              update:
+                description: How another version reaches the members.
+                nullable: true
+                properties:
+                  allowDowngrade:
+                    description: Permits the previous minor after all members have run the newer one.
+                    nullable: true
+                    type: boolean
+                  pause:
+                    description: >-
+                      Stops before the next member. All checks still run, so the status shows whether
+                      the change could go on.
+                    nullable: true
+                    type: boolean
+                  soakSeconds:
+                    description: |-
+                      Seconds for which all voters must be healthy after the first member, and again before the last member of an
+                      upgrade to another minor. Absent: 60.
+                    format: int32
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               version:
-                description: "Version of etcd: a minor (`\"3.6\"`) or an exact version (`\"3.6.16\"`), in quotes. Absent: 3.6."
+                description: |-
+                  Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
+                  members on machines are restarted with it, one at a time.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -1157,6 +1182,35 @@ spec:
                 description: The federation's uid, created by the bootstrap ballot.
                 nullable: true
                 type: string
+              update:
+                description: The change of etcd's version that is under way, or blocked.
+                nullable: true
+                properties:
+                  done:
+                    description: Voters that are alive with it.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                  kind:
+                    description: "`Downgrade` while a voter runs a newer minor than the spec names, else `Upgrade`."
+                    type: string
+                  member:
+                    description: The member that is away, or else the next one.
+                    nullable: true
+                    type: string
+                  of:
+                    description: All voters.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                  version:
+                    description: The version that the spec names.
+                    type: string
+                  waitsFor:
+                    description: What blocks the next restart.
+                    nullable: true
+                    type: string
+                type: object
             type: object
         required:
         - spec

@@ -4,9 +4,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::backup;
 use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
 use quorate_core::executor::{Call, CallResult};
+use quorate_core::federation::observed::Installed;
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
+use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
 use crate::ports::{Fault, Records, Runtime};
@@ -54,6 +57,14 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Disarm(slot, alarm) => {
                 self.spawn(|io| async move { Input::Disarmed(alarm, io.etcd.disarm(&slot, alarm).await) });
+            }
+            Command::Inspect(version) => self.spawn(|io| async move {
+                let late = |_| Err(Reason::new(Code::HostFault).place(format!("etcd {version} does not answer to --version")));
+                let found = tokio::time::timeout(ACTION, Box::pin(io.runtime.inspect(&version))).await.unwrap_or_else(late);
+                Input::Inspected(Box::new(Installed { version, found }))
+            }),
+            Command::Downgrade(slot, minor) => {
+                self.spawn(|io| async move { Input::Downgraded(minor, io.etcd.downgrade(&slot, minor).await) });
             }
             Command::ProveRole(slot) => {
                 self.spawn(|io| async move { Input::Role(reads::role(&io.etcd, &slot).await) });
@@ -121,6 +132,10 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Publish(publication) => self.ports.peers.publish(*publication),
             Command::Back(revision) => self.vault.iter().for_each(|vault| vault.refresh(revision)),
+            Command::BackFully(epoch, revision) => {
+                let wanted = backup::Wanted::until(epoch, revision, backup::Work::Full);
+                self.vault.iter().for_each(|vault| vault.want(wanted));
+            }
             Command::Show => {
                 let snapshot = self.controller.snapshot(self.notes.events.clone(), &self.ports.etcd.endpoints());
                 self.notes.metrics.federation(&snapshot.status);

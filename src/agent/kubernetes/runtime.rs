@@ -12,8 +12,9 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::{Grant, Origin};
-use quorate_core::federation::observed::{MemberEndpoint, Placed};
+use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
+use quorate_core::reason::{Code, Reason};
 use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::pki::ForeignPeers;
@@ -540,6 +541,11 @@ impl Runtime for KubernetesRuntime {
             *place = shared.supervisors.bring(&grant.slot, file).await?;
         }
         shared.supervisors.grant(&grant).await
+    }
+
+    /// An image is only proven by a pod that has run it, and the agent may not create pods.
+    async fn inspect(&self, _: &str) -> Result<Version, Reason> {
+        Err(Code::UpgradeUnavailable.into())
     }
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {

@@ -16,10 +16,12 @@ use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_api::text;
 use quorate_core::federation::member::Grant;
-use quorate_core::federation::observed::MemberEndpoint;
+use quorate_core::federation::observed::{MemberEndpoint, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
+use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
+use quorate_link::etcd::program;
 use quorate_link::pki::{ForeignPeers, SitePki};
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
@@ -235,6 +237,11 @@ impl Runtime for ProcessRuntime {
         // The volume may have been emptied since its supervisor was started.
         slot::prepared(&self.shared, &wanted).await?;
         self.shared.supervisors.grant(grant).await
+    }
+
+    async fn inspect(&self, version: &str) -> Result<Version, Reason> {
+        let found = program::find(&slot::etcd_dir(&self.shared.site), version).await;
+        found.map(|program| program.version).map_err(|error| error.trouble())
     }
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {

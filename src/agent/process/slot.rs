@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::config::SiteConfig;
 use quorate_core::id::Slot;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::{durable, host};
@@ -35,6 +36,11 @@ pub(super) async fn prepared(shared: &Arc<Shared>, wanted: &Supervised) -> Resul
     made.map_err(|error| Fault::from_error(&error))?
 }
 
+/// The folder with etcd's programs.
+pub(super) fn etcd_dir(site: &SiteConfig) -> PathBuf {
+    site.etcd_dir.clone().unwrap_or_else(on_path)
+}
+
 fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     let volume = shared.volume(&wanted.slot);
     durable::create_folder(&volume).map_err(|error| Fault::from_error(&error))?;
@@ -57,7 +63,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         uid: wanted.uid,
         slot: wanted.slot.clone(),
         outside_mark: crate::store::mark_path(&shared.folder, &slot_name),
-        etcd_dir: site.etcd_dir.clone().unwrap_or_else(on_path),
+        etcd_dir: etcd_dir(site),
         bind,
         ports,
         peer_url,

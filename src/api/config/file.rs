@@ -45,7 +45,7 @@ struct File {
     /// further federation 100. Existing members keep their ports, which are stored in
     /// `<stateDir>/federations/*/addresses.json`.
     ports: PortsFile,
-    /// The folder with `etcd`, or with `etcd-<minor>/etcd`. Default: the `etcd` on the PATH.
+    /// The folder with `etcd`, `etcd-<minor>/etcd` or `etcd-<version>/etcd`. Default: the `etcd` on the PATH.
     etcd_dir: Option<String>,
     /// The agents of the other sites. A change requires a restart of the agent; members keep running.
     peers: Option<Vec<PeerFile>>,

@@ -91,6 +91,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         clusters,
         survive,
         version,
+        update,
         etcd,
         allow_single_voter,
         bootstrap,
@@ -106,6 +107,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         clusters: clusters.iter().enumerate().filter_map(|(i, c)| cluster(i, c, &mut errors)).collect(),
         survive: *survive,
         version: version.clone(),
+        update: update.clone(),
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {

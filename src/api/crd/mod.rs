@@ -15,7 +15,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::{CustomResource, CustomResourceExt as _};
-use quorate_core::federation::spec::{BackupSpec, EtcdSettings, RestoreMode, Survive};
+use quorate_core::federation::spec::{BackupSpec, EtcdSettings, RestoreMode, Survive, UpdateSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -74,10 +74,14 @@ pub struct FederatedEtcdSpec {
     /// The failure that must not stop writes. Absent: the best that the number of clusters and zones allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<Survive>,
-    /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6.
+    /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
+    /// members on machines are restarted with it, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = rules::version()))]
     pub version: Option<String>,
+    /// How another version reaches the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<UpdateSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]

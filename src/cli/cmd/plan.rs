@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use quorate_core::condition::{MemberStatus, PlanLine, Status};
+use quorate_core::condition::{MemberStatus, PlanLine, Status, UpdateStatus};
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason, Rule};
 use serde_json::json;
@@ -108,7 +108,10 @@ pub(super) fn paste(status: &Status) -> Option<Paste> {
     if status.reason.as_ref().is_some_and(|reason| reason.code == Code::QuorumLost) {
         return restore(status);
     }
-    let planned = status.plan.first().map(|line| line.operation.as_str());
+    // No exception applies to a change of the version.
+    let operations = status.plan.iter().map(|line| line.operation.as_str());
+    let planned =
+        operations.take(1).find(|name| ![UpdateStatus::UPGRADE, UpdateStatus::DOWNGRADE].contains(name));
     paste_for(status.reason.as_ref()?, &status.members, planned.or(status.operation.as_deref()))
 }
 
@@ -145,6 +148,9 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             let there = |m: &&MemberStatus| m.site == site && m.role == "voter";
             let ids: Vec<&str> = members.iter().filter(there).map(|m| m.id.as_str()).collect();
             lost(site, &ids)
+        }
+        Code::MixedVersions if let Some(dead) = members.iter().find(|m| m.state == "dead" && m.role == "voter") => {
+            exception(&format!("ReplaceDead/{}", dead.id), Rule::I13)
         }
         Code::SingleVoterNotAllowed => Some(Paste {
             when: "If you want a single voter, which has no fault tolerance, add to the FederatedEtcd in every cluster:".into(),

@@ -359,6 +359,10 @@ fn next(status: &Status) -> String {
         }
         (None, None) => field("next", &status.decision),
     };
+    if let Some(update) = &status.update {
+        let progress = format!("to etcd {}: {} of {} voters", update.version, update.done, update.of);
+        text.insert_str(0, &field(&update.kind.to_lowercase(), &progress));
+    }
     if status.plan.len() > 1 {
         text.push_str(&field(
             "then",

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::{Failure, Question, Reply, RequestId, RoundId, Sender};
 use crate::adopt::CertificateRequest;
 use crate::comparison::Way;
@@ -9,7 +11,9 @@ use crate::executor::{Call, Effect};
 use crate::federation::member::{Grant, Mark, OutsideMark};
 use crate::federation::observed::{Alarm, SiteObservation};
 use crate::federation::spec::AdoptSpec;
-use crate::id::{ClusterId, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Uid};
+use crate::id::{
+    ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Uid,
+};
 use crate::intent::record::Record;
 use crate::intent::retirement::Retired;
 use crate::membership::check::Violation;
@@ -60,6 +64,10 @@ pub enum Command {
     Compact(Slot, Revision),
     /// Disarms an alarm: `Disarmed`.
     Disarm(Slot, Alarm),
+    /// Runs the program of this version with `--version`: `Inspected`.
+    Inspect(SmolStr),
+    /// Enables a downgrade to this minor, or cancels it: `Downgraded`.
+    Downgrade(Slot, Option<u16>),
     /// Reads the status of a local member, then the linearizable list: `Role`.
     ProveRole(Slot),
     /// Asks local voters in turn for their leader's entry in the linearizable list, for at most so many ms: `Leader`.
@@ -108,6 +116,8 @@ pub enum Command {
     Publish(Box<Publication>),
     /// Requests a backup up to a revision, because a removal waits for it (rule I17).
     Back(Revision),
+    /// Requests a full backup from a revision on, so that a restore needs no other version than the members run.
+    BackFully(Epoch, Revision),
     /// A new [`snapshot`](super::Controller::snapshot) is due.
     Show,
     /// A reconcile is over: the [routes](super::Controller::other_members) of clients and members may have changed.

@@ -91,13 +91,15 @@ impl Controller {
     pub(super) fn decide(&mut self) {
         self.note_distance();
         let rests = self.at_rest();
-        if let Some(wish) = self.wish().filter(|_| !rests) {
+        if let Some(mut wish) = self.wish().filter(|_| !rests) {
             let view = Arc::new(self.merge(&wish));
             self.drains.tokens.note(&view, self.now);
+            self.updating.note(&view, &mut wish, self.now);
             let decision = self.explained(plan::next(&view, &wish), &view);
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
-            self.last.attention = self.wants(&view, &wish);
             self.set_view(Some(Arc::clone(&view)));
+            self.update(&view, &wish);
+            self.last.attention = self.wants(&view, &wish);
             self.execute(&view, &wish);
         } else {
             self.set_view(None);
@@ -180,6 +182,7 @@ impl Controller {
             deadline_ms: self.deadline_ms(),
             options: self.options()?,
             restarting: self.drains.tokens.running(self.now),
+            update: self.updating.wish(&effective.spec, self.now),
         })
     }
 
@@ -293,11 +296,13 @@ impl Controller {
                 .voters()
                 .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot)))
             && view.learners().next().is_none();
-        let decided = !view.own_leads || matches!(self.last.decision, Decision::Done);
+        let blocked = self.updating.blocked && self.last.decision.step().is_none();
+        let decided = !view.own_leads || blocked || matches!(self.last.decision, Decision::Done);
         !as_wished
             || wish.pending.is_some()
             || view.open.is_some()
             || self.run.active()
+            || self.updating.active()
             || self.look.links.cut_off()
             || !decided
     }

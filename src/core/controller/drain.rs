@@ -210,7 +210,7 @@ impl Controller {
             let effective = EtcdOptions { peer_ports: serving.ports.clone(), trusts, ..effective.clone() };
             let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
             view.member(member).filter(|m| !m.learner)?;
-            let to = disruption::next_options(&from, &effective, others);
+            let to = self.updated(member, &from, disruption::next_options(&from, &effective, others));
             let purpose = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to.clone()) };
             (to != from).then(|| Due { incarnation: i.clone(), member, purpose })
         };
@@ -383,7 +383,7 @@ impl Controller {
 
 /// The changed options, for the event.
 fn change(from: &EtcdOptions, to: &EtcdOptions) -> String {
-    let EtcdOptions { version: _, heartbeat_ms, election_ms, quota_bytes, peer_ports, trusts, flags } = to;
+    let EtcdOptions { version, heartbeat_ms, election_ms, quota_bytes, peer_ports, trusts, flags } = to;
     let parts = [
         ("heartbeat", u64::from(from.heartbeat_ms), u64::from(*heartbeat_ms), "ms"),
         ("election timeout", u64::from(from.election_ms), u64::from(*election_ms), "ms"),
@@ -392,6 +392,9 @@ fn change(from: &EtcdOptions, to: &EtcdOptions) -> String {
     let changed = parts.iter().filter(|(_, old, new, _)| old != new);
     let mut words: Vec<String> =
         changed.map(|(name, old, new, unit)| format!("{name} from {old} to {new} {unit}")).collect();
+    if from.version != *version {
+        words.insert(0, format!("etcd from {} to {version}", from.version));
+    }
     if from.peer_ports != *peer_ports {
         let numbers: Vec<String> = peer_ports.iter().map(ToString::to_string).collect();
         words.push(match numbers.as_slice() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Question, Reply, RequestId, RoundId};
 use crate::executor::CallResult;
-use crate::federation::observed::{Alarm, ListedMember, MemberList, SiteObservation, Status};
+use crate::federation::observed::{Alarm, Installed, ListedMember, MemberList, SiteObservation, Status};
 use crate::federation::spec::Spec;
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use crate::intent::record::Record;
@@ -86,6 +86,10 @@ pub enum Input {
     Compacted(Revision, bool),
     /// Of `Disarm`: whether it succeeded.
     Disarmed(Alarm, bool),
+    /// Of `Inspect`.
+    Inspected(Box<Installed>),
+    /// Of `Downgrade`, with etcd's refusal.
+    Downgraded(Option<u16>, Result<(), String>),
     /// Of `ProveRole`, with the term of the list.
     Role(Option<Box<(Status, MemberList, Term)>>),
     /// Of `FindLeader`.

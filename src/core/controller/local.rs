@@ -8,6 +8,7 @@ use crate::federation::member::{
 };
 use crate::federation::observed::Seeded;
 use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
+use crate::membership::upgrade;
 use crate::node::{self, Local, LocalAction};
 use crate::reason::Code;
 
@@ -102,7 +103,13 @@ impl Controller {
             LocalAction::Supervise(slot) => {
                 self.act(Done::Other("supervise"), Action::Supervise(Supervised { uid, slot }));
             }
-            LocalAction::Grant(grant) => self.grant(*grant),
+            LocalAction::Grant(mut grant) => {
+                let listed = self.view().and_then(|view| Some((view, view.member(grant.member?)?)));
+                if let Some(((view, m), wish)) = listed.zip(self.wish()) {
+                    grant.settings.version = upgrade::for_new_member(view, &wish, m);
+                }
+                self.grant(*grant);
+            }
             LocalAction::Archive(id, reason) => {
                 let Some(slot) = self.record.incarnation(id).map(|i| i.slot.clone()) else { return };
                 self.event("Archiving", format!("incarnation {id} of {slot}: {reason}"));

@@ -36,6 +36,7 @@ mod rounds;
 mod routes;
 mod specs;
 mod status;
+mod update;
 mod upkeep;
 mod vouch;
 mod watermark;
@@ -178,6 +179,7 @@ pub struct Controller {
     local: local::Doing,
     vouching: vouch::Vouching,
     drains: drain::Drains,
+    updating: update::Updating,
     run: execute::Runs,
     last: desired::Last,
 }
@@ -222,6 +224,7 @@ impl Controller {
             local: local::Doing::default(),
             vouching: vouch::Vouching::default(),
             drains: drain::Drains::default(),
+            updating: update::Updating::default(),
             run: execute::Runs::default(),
             last: desired::Last::new(now),
         }
@@ -261,6 +264,8 @@ impl Controller {
             Input::Compared(hashes) => self.compared(hashes),
             Input::Compacted(revision, done) => self.compacted(revision, done),
             Input::Disarmed(alarm, done) => self.disarmed(alarm, done),
+            Input::Inspected(installed) => self.inspected(installed),
+            Input::Downgraded(minor, result) => self.downgraded(minor, result),
             Input::Role(read) => self.proved(read),
             Input::Called(result) => self.run.answer(crate::executor::Answer::Sent(result)),
             Input::SteppedAside(result) => self.stepped_aside(&result),

@@ -218,6 +218,7 @@ impl Controller {
             backup: self.facts.backups.clone(),
             left: self.left(),
             nodes: self.facts.nodes.clone(),
+            installed: self.updating.installed.clone(),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::intent::record::Record;
 use crate::membership::plan;
 use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
-use crate::timing;
+use crate::{progress, timing};
 
 use super::Names;
 
@@ -135,7 +135,8 @@ pub(super) fn living(
         },
         leader: view.leader.map(|id| id.to_string()),
         executor: view.leader.and_then(|id| view.site_of(id)).map(ToString::to_string),
-        plan: condition::plan_lines(&plan),
+        plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, wish)].concat(),
+        update: progress::status(&names.federation, view, wish),
         decision: match decision {
             Decision::Step(step) => step.to_string(),
             Decision::Wait(reason) | Decision::Refuse(reason) => reason.to_string(),

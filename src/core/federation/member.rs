@@ -296,6 +296,9 @@ pub struct MemberReport {
     /// The options of the running etcd; none if it does not run.
     #[serde(default)]
     pub options: Option<EtcdOptions>,
+    /// The version of etcd that it has started last, or has tried to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub granted: Option<SmolStr>,
     /// The last line that etcd wrote before it ended.
     pub last_words: Option<String>,
     /// Directories in the archive.
@@ -322,6 +325,7 @@ impl MemberReport {
             pid: None,
             starts: 0,
             options: None,
+            granted: None,
             last_words: None,
             archived: Vec::new(),
             left: None,

@@ -97,7 +97,7 @@ impl From<MemberList> for Vec<ListedMember> {
     }
 }
 
-/// A version of etcd. Decisions depend only on major and minor.
+/// A version of etcd.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     /// Major.
@@ -137,6 +137,9 @@ pub struct Status {
     pub db_size: u64,
     /// The version of its binary.
     pub version: Version,
+    /// The format of its data, which follows the version of the whole cluster (from 3.6).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Version>,
     /// Whether it reports that it is a learner.
     pub learner: bool,
     /// A NOSPACE or CORRUPT alarm is active (rule I13), whichever member raised it.
@@ -462,6 +465,18 @@ pub struct SiteObservation {
     /// The nodes on which its members run, if the site has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Placed>,
+    /// Its check of etcd's program, while the version of the spec is not that of all voters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installed: Option<Box<Installed>>,
+}
+
+/// What a site has found when it ran the program of a version with `--version`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Installed {
+    /// The version as the spec names it.
+    pub version: SmolStr,
+    /// The exact version, or why no member could be started with it.
+    pub found: Result<Version, Reason>,
 }
 
 /// On which node a member runs.
@@ -524,6 +539,7 @@ impl SiteObservation {
             backup: None,
             left: None,
             nodes: Vec::new(),
+            installed: None,
         }
     }
 

@@ -30,6 +30,9 @@ pub struct Spec {
     /// Version of etcd: a minor (`3.6`) or an exact version (`3.6.16`). Default: 3.6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// How another version reaches the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<UpdateSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
@@ -83,6 +86,29 @@ pub enum Survive {
     Zone,
     /// Any one cluster.
     Cluster,
+}
+
+/// How another version reaches the members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct UpdateSpec {
+    /// Stops before the next member. All checks still run, so the status shows whether the change could go on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<bool>,
+    /// Seconds for which all voters must be healthy after the first member, and again before the last member of an
+    /// upgrade to another minor. Absent: 60.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
+    pub soak_seconds: Option<u32>,
+    /// Permits the previous minor after all members have run the newer one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_downgrade: Option<bool>,
+}
+
+impl UpdateSpec {
+    /// Default of `soakSeconds`.
+    pub const SOAK_S: u32 = 60;
 }
 
 /// Settings of etcd itself.

@@ -74,6 +74,35 @@ pub struct MemberStatus {
     pub leader: bool,
 }
 
+/// A change of etcd's version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UpdateStatus {
+    /// `Downgrade` while a voter runs a newer minor than the spec names, else `Upgrade`.
+    pub kind: String,
+    /// The version that the spec names.
+    pub version: String,
+    /// Voters that are alive with it.
+    #[schemars(extend("format" = "int32"))]
+    pub done: usize,
+    /// All voters.
+    #[schemars(extend("format" = "int32"))]
+    pub of: usize,
+    /// The member that is away, or else the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
+    /// What blocks the next restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+}
+
+impl UpdateStatus {
+    /// A value of `kind`, and the operation of its lines in the plan.
+    pub const UPGRADE: &str = "Upgrade";
+    /// The other one.
+    pub const DOWNGRADE: &str = "Downgrade";
+}
+
 /// One line of the plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

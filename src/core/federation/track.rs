@@ -473,6 +473,7 @@ impl Tracker {
             ready: status.is_some_and(|s| s.ready),
             downgrading: status.is_some_and(|s| s.downgrading),
             version: status.map(|s| s.version),
+            storage: status.and_then(|s| s.storage),
             certificates_good: fresh.is_some_and(|m| m.certificates_good),
             incarnation: local.map(|(_, m)| m.incarnation),
             linked_ms,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::federation::distance;
 use crate::federation::member::EtcdOptions;
 use crate::federation::observed::{Alarm, DataCheck, MemberList, SiteObservation, Version};
-use crate::federation::spec::Override;
+use crate::federation::spec::{Override, Spec, UpdateSpec};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::HeldIntent;
 use crate::reason::{Code, Reason};
@@ -67,6 +67,9 @@ pub struct MemberView {
     pub downgrading: bool,
     /// Its version.
     pub version: Option<Version>,
+    /// The format of its data.
+    #[serde(default)]
+    pub storage: Option<Version>,
     /// Its certificates are valid for long enough.
     pub certificates_good: bool,
     /// The incarnation behind it, if its agent reports one.
@@ -168,6 +171,37 @@ pub struct Wish {
     pub options: EtcdOptions,
     /// A planned restart that blocks everything else.
     pub restarting: Option<Reason>,
+    /// How the version in `options` reaches the voters.
+    #[serde(default)]
+    pub update: Update,
+}
+
+/// `spec.update`, and what this agent has seen of a change of etcd's version.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Update {
+    /// No further member is restarted.
+    pub pause: bool,
+    /// How long all voters have to be healthy after the first restart, and before the point of no return, ms.
+    pub soak_ms: u64,
+    /// etcd's data may be lowered to the previous minor.
+    pub allow_downgrade: bool,
+    /// How long all voters have been alive, each with its present version, ms.
+    pub calm_ms: u64,
+    /// It has begun: it is over only when every voter is back.
+    pub begun: bool,
+}
+
+impl Update {
+    /// That of a spec, before anything was seen.
+    pub fn of(spec: &Spec) -> Self {
+        let UpdateSpec { pause, soak_seconds, allow_downgrade } = spec.update.clone().unwrap_or_default();
+        Self {
+            pause: pause.unwrap_or(false),
+            soak_ms: u64::from(soak_seconds.unwrap_or(UpdateSpec::SOAK_S)) * 1_000,
+            allow_downgrade: allow_downgrade.unwrap_or(false),
+            ..Self::default()
+        }
+    }
 }
 
 /// A spec that is not effective yet, from the CRs of a quorum or from the local one.

@@ -113,9 +113,11 @@ fn an_empty_directory_is_started_only_if_nothing_shows_an_earlier_start() {
         Ok(Start::New)
     );
     let seed = |v: &mut Volume| {
-        (v.incarnation.seed, v.incarnation.cluster, v.dir) = (true, None, DirFacts::Unreadable(String::new()))
+        (v.incarnation.seed, v.incarnation.cluster, v.dir) =
+            (true, None, DirFacts::Unreadable(String::new()));
     };
     assert_eq!(start(Started, Started, seed), Ok(Start::ClearAndStart));
+    assert_eq!(start(Started, Started, |v| v.incarnation.seed = true), Err(Code::DataLost));
     // A log needs a start that was permitted.
     let log = |v: &mut Volume| v.dir = Volume::new().dir;
     assert_eq!(

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::federation::change::Change::{Remove, UpdateUrl};
 use crate::federation::member::EtcdOptions;
+use crate::federation::observed::MemberList;
 use crate::federation::view::{MemberView, View};
 use crate::id::{MemberId, SiteName, Term};
 use crate::membership::quorum::arithmetic;
-use crate::membership::safety::{i8_only_the_executor, i11_quorum_lost_hands_off};
+use crate::membership::safety::{TRANSFEREE_LAG, i8_only_the_executor, i11_quorum_lost_hands_off, is_ready};
 use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
 
@@ -87,10 +88,13 @@ impl Tokens {
         }
         let over = now.saturating_sub(token.granted_at) >= TOKEN_MS;
         let back = match view.member(token.member) {
-            // Back means restarted, or that the holder let the token expire. A member that its host may still evict is
+            // Back means healthy, and restarted or that the holder let the token expire. A member that its host may still evict is
             // not back, however long ago that was permitted.
             Some(m) if m.admitted => m.life.dead(),
-            Some(m) if m.life.alive() => over || (m.options.is_some() && m.options != token.before),
+            Some(m) if m.life.alive() => {
+                (over || (m.options.is_some() && m.options != token.before))
+                    && (token.spare || sound(view, m).is_ok())
+            }
             Some(m) => m.life.dead(),
             None => true,
         };
@@ -199,7 +203,24 @@ impl Tokens {
     }
 }
 
-fn nothing_in_flight(view: &View, busy: bool) -> Result<(), Reason> {
+/// The proof of health of a member: what it lacks to carry its part of the load and of the quorum.
+pub fn sound(view: &View, m: &MemberView) -> Result<(), Reason> {
+    let lacks = if !m.life.alive() {
+        "it is not alive"
+    } else if !is_ready(view, m) {
+        "it is not ready"
+    } else if m.list != view.list.as_ref().map(MemberList::digest) {
+        "its member list is not the leader's"
+    } else if m.lag.is_none_or(|lag| lag > TRANSFEREE_LAG) {
+        "it has not caught up"
+    } else {
+        return Ok(());
+    };
+    Err(Reason::new(Code::HealthUnproven).member(m.id).maybe_site(m.site()).place(lacks))
+}
+
+/// Whether no membership change is under way. `busy`: a step runs or is planned.
+pub fn nothing_in_flight(view: &View, busy: bool) -> Result<(), Reason> {
     if let Some((site, held)) = &view.open {
         return Err(Reason::new(Code::IntentUnresolved).site(site).numbers(held.intent.seq.0, 0));
     }
@@ -210,7 +231,7 @@ fn nothing_in_flight(view: &View, busy: bool) -> Result<(), Reason> {
 }
 
 /// The options for the next restart of a voter on the way to the effective ones; its own ones if there is nothing to do
-/// now. The version stays: another one is an upgrade, which takes more than a restart.
+/// now. The version stays: [`super::upgrade`] decides on that.
 ///
 /// Timers change in an order in which the heartbeats of any leader always suffice for its followers: a larger election
 /// timeout on all voters first, then the heartbeat; a smaller one only after the heartbeat (docs/concepts/distance.md).
@@ -249,12 +270,13 @@ pub fn due(view: &View, effective: &EtcdOptions, member: MemberId) -> Option<Etc
     (next != *own).then_some(next)
 }
 
-/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first.
-pub fn leader_is_next(view: &View, effective: &EtcdOptions) -> bool {
+/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first. `upgraded`: it
+/// is the next to change its version.
+pub fn leader_is_next(view: &View, effective: &EtcdOptions, upgraded: bool) -> bool {
     let Some(leader) = view.leader else { return false };
     let now = arithmetic(view);
     let due = |m: &MemberView| m.restart || due(view, effective, m.id).is_some();
-    now.alive > now.quorum && view.voters().all(|m| due(m) == (m.id == leader))
+    now.alive > now.quorum && view.voters().all(|m| if m.id == leader { upgraded || due(m) } else { !due(m) })
 }
 
 /// A voter that does not run with the effective options yet, even if its restart is blocked.
@@ -402,6 +424,23 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_member_keeps_the_token_until_it_is_healthy() {
+        let kept = |spare, change: fn(&mut View)| {
+            let (mut tokens, mut view) = (settled(), Story::read(THREE).view());
+            tokens.grant(&view, DrainRequest { member: MemberId(2), spare }, false, TOKEN_MS).unwrap();
+            change(&mut view);
+            tokens.note(&view, 3 * TOKEN_MS);
+            tokens.out.is_some()
+        };
+        assert!(kept(false, |view| view.members[1].ready = false));
+        assert!(kept(false, |view| view.members[1].list = None));
+        assert!(kept(false, |view| view.members[1].lag = Some(TRANSFEREE_LAG + 1)));
+        assert!(!kept(false, |view| view.members[1].lag = Some(TRANSFEREE_LAG)));
+        // A turn that stayed out would hold up the removal that ends a CORRUPT alarm.
+        assert!(!kept(true, |view| view.members[1].list = None));
+    }
+
+    #[test]
     fn who_may_be_taken_away_is_out_until_it_may_not_any_more() {
         let now = TOKEN_MS;
         let mut away = Story::read(THREE).view();
@@ -476,14 +515,14 @@ mod tests {
         let mut view = Story::read(THREE).view();
         let current = view.members[0].options.clone().unwrap();
         let wished = EtcdOptions { quota_bytes: current.quota_bytes + 1, ..current.clone() };
-        assert!(!leader_is_next(&view, &current) && outdated(&view, &current).is_none());
-        assert!(!leader_is_next(&view, &wished));
+        assert!(!leader_is_next(&view, &current, false) && outdated(&view, &current).is_none());
+        assert!(!leader_is_next(&view, &wished, false));
         assert_eq!(due(&view, &wished, MemberId(2)), Some(wished.clone()));
         for i in [1, 2] {
-            assert!(!leader_is_next(&view, &wished));
+            assert!(!leader_is_next(&view, &wished, false));
             view.members[i].options = Some(wished.clone());
         }
-        assert!(leader_is_next(&view, &wished));
+        assert!(leader_is_next(&view, &wished, false));
         assert_eq!(outdated(&view, &wished).unwrap().id, MemberId(1));
     }
 }

@@ -15,5 +15,6 @@ pub mod safety;
 pub(crate) mod scenario;
 pub mod spare;
 pub mod step;
+pub mod upgrade;
 #[cfg(test)]
 mod worlds;

@@ -3,12 +3,13 @@
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{DataCheck, ListedMember, MemberList, SiteObservation, SlotOffer};
-use crate::federation::view::{LearnerTrack, Life, MemberView, Pending, SiteView, View, Wish};
+use crate::federation::view::{LearnerTrack, Life, MemberView, Pending, SiteView, Update, View, Wish};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{Domain, after, arithmetic, at_risk, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
+use crate::membership::upgrade::{self, Move};
 use crate::membership::{alarm, disruption};
 use crate::reason::{Code, Reason};
 use crate::recovery;
@@ -52,7 +53,14 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
         Goal::Wait(reason) => Decision::Wait(reason),
         Goal::Reached => match view.voters().find(|m| !m.life.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
-            None => Decision::Done,
+            None => match upgrade::next(view, wish) {
+                None => Decision::Done,
+                Some(Err(reason)) => instead(view, wish, reason),
+                Some(Ok(Move::Restart(id))) => {
+                    Decision::Wait(Reason::new(Code::RestartPending).member(id).maybe_site(view.site_of(id)))
+                }
+                Some(Ok(_)) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
+            },
         },
     }
 }
@@ -100,6 +108,13 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
             Some(StepKind::MoveLeader { to: to.id })
         }
         Code::BackupTooOld => Some(StepKind::Snapshot),
+        // The change of the version ends this freeze.
+        Code::MixedVersions => match hand_over_to_restart(view, wish) {
+            Some(Goal::Step(kind, operation)) => return judge(view, wish, kind, operation),
+            _ => upgrade::next(view, wish)
+                .is_some_and(|next| next.is_err_and(|reason| reason.code == Code::BackupTooOld))
+                .then_some(StepKind::Snapshot),
+        },
         _ => None,
     };
     match cure {
@@ -128,24 +143,25 @@ pub fn snapshot(view: &View) -> Step {
 
 /// Whether waiting alone can end it.
 const fn passes(code: Code) -> bool {
-    !matches!(
-        code,
-        Code::NewQuorumNotAlive
-            | Code::RemovalWhileDegraded
-            | Code::LostMemberUnconfirmed
-            | Code::SingleVoterNotAllowed
-            | Code::DomainBound
-            | Code::AlarmActive
-            | Code::MixedVersions
-            | Code::IdRemoved
-            | Code::UpdateOfLearner
-            | Code::UpdateUnproven
-            | Code::LearnerTooOld
-            | Code::CertificateExpiring
-            | Code::TooFar
-            | Code::AdoptOtherCluster
-            | Code::AdoptUnfinished
-    )
+    !upgrade::lasts(code)
+        && !matches!(
+            code,
+            Code::NewQuorumNotAlive
+                | Code::RemovalWhileDegraded
+                | Code::LostMemberUnconfirmed
+                | Code::SingleVoterNotAllowed
+                | Code::DomainBound
+                | Code::AlarmActive
+                | Code::MixedVersions
+                | Code::IdRemoved
+                | Code::UpdateOfLearner
+                | Code::UpdateUnproven
+                | Code::LearnerTooOld
+                | Code::CertificateExpiring
+                | Code::TooFar
+                | Code::AdoptOtherCluster
+                | Code::AdoptUnfinished
+        )
 }
 
 fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::Arithmetic {
@@ -269,7 +285,8 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
-    let due = disruption::leader_is_next(view, &wish.options);
+    let upgraded = view.leader.is_some_and(|id| upgrade::next(view, wish) == Some(Ok(Move::Restart(id))));
+    let due = disruption::leader_is_next(view, &wish.options, upgraded);
     let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
     let operation = Operation { kind: OperationKind::Restart, source: view.leader, new: Some(to) };
     Some(Goal::Step(StepKind::MoveLeader { to }, operation))
@@ -508,6 +525,11 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
     let mut waits: Vec<Reason> = next(view, &wish).reason().cloned().into_iter().collect();
     // Any site may ask what will happen, not only the executor.
     model.own_leads = model.leader.is_some();
+    // The restarts for another version have their own lines (`crate::progress`).
+    wish.update = Update::default();
+    for options in model.members.iter_mut().filter_map(|m| m.options.as_mut()) {
+        options.version.clone_from(&wish.options.version);
+    }
     loop {
         settle(&mut model, &mut wish);
         match next(&model, &wish) {
@@ -680,6 +702,7 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
                 says_learner: Some(true),
                 ready: true,
                 downgrading: false,
+                storage: None,
                 version: model.members.first().and_then(|m| m.version),
                 certificates_good: true,
                 incarnation: Some(*incarnation),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::federation::layout::Layout;
 use crate::federation::observed::{ListedMember, MemberList, SiteObservation, SlotOffer, Version};
 use crate::federation::spec::Spec;
-use crate::federation::view::{Life, MemberView, Pending, SiteView, View, Wish};
+use crate::federation::view::{Life, MemberView, Pending, SiteView, Update, View, Wish};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::membership::safety::PROVEN_MS;
 use crate::node;
@@ -35,6 +35,7 @@ pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
     probed(&mut view);
     wish.lost_members = spec.lost_members().collect();
     wish.exception.clone_from(&spec.exception);
+    (wish.options.version, wish.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
         let listed = wish.lost_members.contains(&member.id);
         member.life = match member.life {
@@ -105,6 +106,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         says_learner: Some(false),
         ready: true,
         downgrading: false,
+        storage: None,
         version: Some(Version::default()),
         certificates_good: true,
         incarnation: None,
@@ -167,6 +169,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         deadline_ms: 0,
         options,
         restarting: None,
+        update: Update::default(),
     };
     (view, wish)
 }

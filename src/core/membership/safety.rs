@@ -77,7 +77,25 @@ impl Proposed<'_> {
 
     /// The operator may override I3, I13 and I17 for one operation.
     fn overridable(self, rule: Rule, verdict: Verdict) -> Verdict {
-        if verdict.is_err() && self.exempt(rule) { Ok(()) } else { verdict }
+        if self.excuses(rule, &verdict) { Ok(()) } else { verdict }
+    }
+
+    fn excuses(self, rule: Rule, verdict: &Verdict) -> bool {
+        verdict
+            .as_ref()
+            .is_err_and(|reason| self.exempt(rule) || (reason.code == Code::MixedVersions && self.refills()))
+    }
+
+    /// Whether this step fills the gap of a dead voter whose removal the exception has permitted despite rule I13. With
+    /// two minors the voters that are left could neither be restarted nor get a third one.
+    fn refills(self) -> bool {
+        let exception = self.wish.exception.as_ref().filter(|e| e.rule == Rule::I13);
+        let removed = exception.and_then(|e| e.operation.strip_prefix("ReplaceDead/")?.parse().ok());
+        let last = |id| last_change(self.view).is_some_and(|change| change.kind.target() == Some(id));
+        // An exception that was left in the spec must not excuse a later scale-up.
+        let gap = self.view.voters().count().is_multiple_of(2) || self.view.learners().next().is_some();
+        matches!(self.operation.kind, OperationKind::ScaleUp | OperationKind::DropLearner)
+            && removed.is_some_and(|id| self.view.member(id).is_none() && (gap || last(id)))
     }
 
     /// Whether the exception in the CR names this rule and this operation.
@@ -90,7 +108,7 @@ impl Proposed<'_> {
 
     /// Whether the step is permitted only thanks to the exception.
     pub fn needs_exception(self) -> bool {
-        let broken = |rule: Rule, verdict: Verdict| verdict.is_err() && self.exempt(rule);
+        let broken = |rule: Rule, verdict: Verdict| self.excuses(rule, &verdict);
         self.kind.changes_membership()
             && (broken(Rule::I13, i13_freeze(self))
                 || broken(Rule::I3, i3_no_healthy_removal_while_degraded(self))
@@ -475,9 +493,6 @@ pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
         let site = view.site_of(raised.member);
         return Err(Reason::new(Code::AlarmActive).member(raised.member).maybe_site(site));
     }
-    if let Some(m) = mixed_versions(view) {
-        return Err(about(Code::MixedVersions, m));
-    }
     if view.leader_changes >= 2 {
         return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));
     }
@@ -491,10 +506,12 @@ pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     if view.since_change_ms < view.settle_ms {
         return Err(Reason::new(Code::TooSoon).numbers(view.since_change_ms, view.settle_ms));
     }
-    Ok(())
+    // Last, so that an exception for this alone hides no other condition.
+    mixed_versions(view).map_or(Ok(()), |m| Err(about(Code::MixedVersions, m)))
 }
 
-fn mixed_versions(view: &View) -> Option<&MemberView> {
+/// An alive member that runs another minor than the others, or on which a downgrade is enabled.
+pub fn mixed_versions(view: &View) -> Option<&MemberView> {
     let mut alive = view.members.iter().filter(|m| m.life.alive());
     let minor = |m: &MemberView| m.version.map(|v| (v.major, v.minor));
     let first = alive.clone().next().and_then(minor);
@@ -525,6 +542,11 @@ fn fresh_matrix(view: &View) -> Verdict {
     Ok(())
 }
 
+/// While there is a CORRUPT alarm etcd reports no member as ready.
+pub fn is_ready(view: &View, m: &MemberView) -> bool {
+    m.ready || view.alarms.iter().any(|raised| raised.kind == AlarmKind::Corrupt)
+}
+
 /// I15: the last step is complete: every alive voter returns the leader's list itself, a promoted one reports that it
 /// is a voter and ready, and its data were compared once more (I9).
 pub fn i15_settled(view: &View) -> Verdict {
@@ -540,9 +562,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
         if voter.list != Some(list.digest()) {
             return Err(about(Code::NotSettled, voter));
         }
-        // While there is a CORRUPT alarm etcd reports no member as ready.
-        let ready = voter.ready || view.alarms.iter().any(|raised| raised.kind == AlarmKind::Corrupt);
-        if voter.says_learner == Some(true) || !ready {
+        if voter.says_learner == Some(true) || !is_ready(view, voter) {
             return Err(about(Code::PromotionNotSettled, voter));
         }
     }

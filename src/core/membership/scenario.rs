@@ -13,7 +13,7 @@ use crate::federation::observed::{
     Seeded, SiteObservation, SlotOffer, Status, Version,
 };
 use crate::federation::spec::Override;
-use crate::federation::view::{LearnerTrack, Life, MemberView, SiteView, View, Wish};
+use crate::federation::view::{LearnerTrack, Life, MemberView, SiteView, Update, View, Wish};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot,
     Term, Uid, ZoneName,
@@ -392,6 +392,7 @@ impl Story {
             says_learner: a.life.alive().then_some(a.learner),
             ready: a.life.alive(),
             downgrading: false,
+            storage: None,
             version: a.life.alive().then_some(Version { major: 3, minor: a.minor, patch: 16 }),
             certificates_good: true,
             incarnation: None,
@@ -474,6 +475,7 @@ impl Story {
             deadline_ms: 7_000,
             options: self.wished.clone().unwrap_or_default(),
             restarting: None,
+            update: Update::default(),
         }
     }
 

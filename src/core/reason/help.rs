@@ -179,6 +179,18 @@ impl Code {
                  timeout on all members first, then the heartbeat, shorter ones in reverse order; leadership is moved away \
                  before the leader is restarted"
             }
+            Self::HealthUnproven | Self::Soaking | Self::StorageVersionPending | Self::VersionUnchecked => {
+                "no other member changes its version; the change goes on by itself afterwards"
+            }
+            Self::UpdatePaused
+            | Self::VersionUnsafe
+            | Self::UpgradeSkipsMinor
+            | Self::UpgradeOfSingleVoter
+            | Self::UpgradeUnavailable
+            | Self::SupervisorOutdated
+            | Self::DowngradeNotAllowed => {
+                "the members keep their versions, and new ones get the minor of the oldest voter"
+            }
             Self::PeerRootsUnread => {
                 "no learner is added at the new site; etcd reads peer roots only at its start, so members are restarted one at a \
                  time, the leader last and after leadership was moved away, and then the learner is added"
@@ -299,6 +311,11 @@ impl Code {
             | Self::LeaderInTheWay
             | Self::RestartRunning
             | Self::RestartPending
+            | Self::HealthUnproven
+            | Self::VersionUnchecked
+            | Self::SupervisorOutdated
+            | Self::VersionUnsafe
+            | Self::StorageVersionPending
             | Self::PeerRootsUnread => Topic::Member,
             Self::WaitingForClusters
             | Self::BallotConflict
@@ -352,6 +369,12 @@ impl Code {
             | Self::FenceFailed
             | Self::StepTooSlow
             | Self::EtcdRefused
+            | Self::Soaking
+            | Self::UpdatePaused
+            | Self::UpgradeSkipsMinor
+            | Self::UpgradeOfSingleVoter
+            | Self::UpgradeUnavailable
+            | Self::DowngradeNotAllowed
             | Self::OutcomeUnknown
             | Self::OtherStepPending
             | Self::UpdateOfLearner

@@ -86,6 +86,8 @@ pub enum Fault {
     Maintenance(usize, u64),
     /// The etcd of the site is older for so long.
     OlderEtcd(usize, u64),
+    /// The user wants another version of etcd. After so long that is taken back, and after so long a disk is lost.
+    Update(usize, Option<u64>, Option<u64>),
     /// The certificates of the site end soon, for so long.
     CertificatesEnd(usize, u64),
     /// The site is permanently lost; the operator declares this later.
@@ -135,6 +137,18 @@ pub fn operations(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed>
         faults.push(Fault::Forge(pick(rng), rng.next()));
     }
     faults.into_iter().map(|fault| Timed { at: rng.range(from, to), fault }).collect()
+}
+
+/// Changes of etcd's version, some of which are taken back after a while.
+pub fn updates(rng: &mut Rng, from: u64, to: u64) -> Vec<Timed> {
+    let (at, back) = (rng.range(from, to), rng.range(5_000, 120_000));
+    let version = usize::try_from(rng.range(1, 4)).unwrap_or(1);
+    let fault = Fault::Update(
+        version,
+        rng.chance(40).then_some(back),
+        rng.chance(30).then(|| rng.range(30_000, 100_000)),
+    );
+    rng.chance(10).then_some(Timed { at, fault }).into_iter().collect()
 }
 
 fn draw(rng: &mut Rng, sites: usize) -> Fault {

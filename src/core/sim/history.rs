@@ -16,7 +16,7 @@ const FAULTS_MS: u64 = 22_000;
 /// Everything that can be repaired is repaired at this time.
 const HEAL_MS: u64 = 28_000;
 /// So long after the repair the operator checks whether something needs a decision.
-const PERSON_MS: u64 = 120_000;
+pub(super) const PERSON_MS: u64 = 120_000;
 /// After the repair the world must reach the desired state within this time: unstable leaders block changes for five
 /// minutes, and the operator may be needed before and after.
 const PATIENCE_MS: u64 = 900_000;
@@ -70,6 +70,7 @@ pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
         faults.push(Timed { at: liar.range(from, to), fault: lie });
     }
     faults.extend(faults::operations(&mut Rng::new(seed, 9), sites, from, to));
+    faults.extend(faults::updates(&mut Rng::new(seed, 10), from, to));
     faults.sort_by_key(|timed| timed.at);
     faults
 }

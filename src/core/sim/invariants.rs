@@ -192,7 +192,9 @@ pub fn unsettled(w: &World) -> Option<String> {
         let timers = cr.spec.etcd.as_ref().and_then(|etcd| etcd.election_ms).unwrap_or(1_000);
         let runs =
             volume.running.as_ref().is_some_and(|o| o.election_ms == timers && o.peer_ports.is_empty());
-        if !runs || volume.leaving || volume.listed != volume.url {
+        let version = cr.spec.version.as_deref().unwrap_or(crate::federation::spec::DEFAULT_VERSION);
+        let updated = volume.running.as_ref().is_some_and(|o| o.version == version);
+        if !runs || !updated || volume.leaving || volume.listed != volume.url {
             return Some(format!("voter {} waits for a restart or its new address", node.id));
         }
         slots.push(volume.slot.clone());

@@ -2,10 +2,12 @@
 
 use super::etcd::{At, Cluster};
 use super::rng::Rng;
+use super::versions::program;
 use super::world::{Event, World};
 use crate::federation::member::{
     DirFacts, EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, Process,
 };
+use crate::federation::spec::DEFAULT_VERSION;
 use crate::id::{ClusterId, Index, MemberId, Term};
 use crate::identity::{self, Evidence, Start};
 
@@ -164,13 +166,27 @@ impl World {
 
     fn start_etcd(&mut self, s: usize, v: usize) {
         let Some((cluster, at)) = self.sites[s].volumes[v].node else { return };
+        let version = self.sites[s].volumes[v]
+            .grant
+            .as_ref()
+            .map_or_else(|| DEFAULT_VERSION.into(), |grant| grant.settings.version.clone());
+        // With a downgrade enabled, etcd's check of a joiner's version fails whichever program that runs.
+        let barred = self.clusters[cluster].downgrading && !self.clusters[cluster].nodes[at].started;
+        if barred
+            || !self.clusters[cluster].suits(&version)
+            || self.sites[s].setup.broken_etcd == Some(&version)
+        {
+            let volume = &mut self.sites[s].volumes[v];
+            (volume.process, volume.running) = (Process::Exited, None);
+            return self.etcd_ended(s, v);
+        }
         self.note(|| format!("etcd of volume {v} starts"), Some(s));
         // There is nothing with which the data of a seed could be compared.
         let fresh = at > 0 && self.fresh_storage_fault(s);
         let cluster = &mut self.clusters[cluster];
         cluster.advance(self.now);
         let node = &mut cluster.nodes[at];
-        node.site = s;
+        (node.site, node.version) = (s, program(&version));
         if fresh && !node.started {
             node.corrupt = true;
         }
@@ -219,12 +235,18 @@ impl World {
     pub fn granted(&mut self, s: usize, v: usize, grant: Grant) {
         let volume = &mut self.sites[s].volumes[v];
         let other = volume.process == Process::Running && volume.running.as_ref() != Some(&grant.settings);
-        let EtcdOptions { heartbeat_ms, election_ms, peer_ports, .. } =
+        let EtcdOptions { version, heartbeat_ms, election_ms, peer_ports, .. } =
             volume.grant.insert(grant).settings.clone();
         if other {
             let leads = self.leading(s).is_some_and(|node| self.sites[s].volumes[v].node == Some(node));
             let who = if leads { " as leader" } else { "" };
             self.note(|| format!("restarts with {heartbeat_ms} {election_ms} {peer_ports:?}{who}"), Some(s));
+            if self.sites[s].volumes[v].node.is_some_and(|(c, _)| !self.clusters[c].suits(&version)) {
+                self.violate(
+                    "version",
+                    format!("site {} stops a member for {version}, which cannot start", self.names[s]),
+                );
+            }
             self.interrupt(s, v, RESTART_MS);
         } else {
             self.supervise(s, v);

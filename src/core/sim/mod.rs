@@ -32,4 +32,5 @@ mod strike;
 #[cfg(test)]
 mod tests;
 pub mod truth;
+mod versions;
 pub mod world;

@@ -82,7 +82,7 @@ impl World {
     pub(super) fn status(&self, cluster: usize, at: At) -> Option<Status> {
         let cluster = &self.clusters[cluster];
         let node = cluster.nodes.get(at).filter(|n| n.running)?;
-        let minor = if self.sites[node.site].older_etcd { 5 } else { 6 };
+        let minor = node.version.minor - u16::from(self.sites[node.site].older_etcd);
         Some(Status {
             cluster: cluster.id,
             member: node.id,
@@ -92,14 +92,15 @@ impl World {
             applied: Index(node.applied() as u64),
             revision: Revision(node.revision()),
             db_size: 1 << 20,
-            version: Version { major: 3, minor, patch: 16 },
+            version: Version { minor, ..node.version },
+            storage: Some(Version { major: 3, minor: cluster.format, patch: 0 }),
             learner: node.conf().has(at) && !node.conf().is_voter(at),
             alarm: cluster.no_space || self.setup.alarm.is_some(),
             alarms: self.setup.alarm.into_iter().collect(),
             faulty: node.leader().is_none(),
             list: cluster.local_list(at).map(crate::federation::observed::MemberList::digest),
             ready: node.leader().is_some(),
-            downgrading: false,
+            downgrading: cluster.downgrading,
         })
     }
 

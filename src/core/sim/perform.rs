@@ -42,6 +42,8 @@ impl World {
             // The model has no history, and its alarms stay.
             Command::Compact(_, revision) => Input::Compacted(revision, false),
             Command::Disarm(_, alarm) => Input::Disarmed(alarm, false),
+            Command::Inspect(version) => Input::Inspected(Box::new(self.inspect(s, version))),
+            Command::Downgrade(slot, to) => Input::Downgraded(to, self.downgrade(s, &slot, to)),
             Command::ProveRole(slot) => {
                 let read = |(c, at)| {
                     let (term, list) = self.clusters.get::<usize>(c)?.linearizable_list(at)?;
@@ -85,7 +87,7 @@ impl World {
             }
             Command::Reply(id, reply) => return self.reply(s, agent, id, reply),
             Command::Publish(publication) => return agent.mailbox.publish(publication),
-            Command::Back(_) => return self.take_backup(s),
+            Command::Back(_) | Command::BackFully(..) => return self.take_backup(s),
             Command::Note(note) => return self.take_note(s, agent, note),
             Command::Renew | Command::Show | Command::Route => return,
         };

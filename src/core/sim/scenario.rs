@@ -15,13 +15,14 @@ use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };
 use crate::federation::observed::Seeded;
-use crate::federation::spec::{AdoptSpec, ClusterSpec, Spec};
+use crate::federation::spec::{AdoptSpec, ClusterSpec, Override, Spec};
 use crate::id::{
     Epoch, FederationKey, Generation, IncarnationId, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot,
     Term, Uid, ZoneName,
 };
 use crate::intent::record::{Activated, Record};
 use crate::node::etcd_name;
+use crate::reason::Rule;
 
 /// Worlds start a little after the bootstrap of their etcd.
 pub const BEGIN_MS: u64 = 10_000;
@@ -73,6 +74,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         clusters: clusters.iter().filter_map(cluster).collect(),
         survive: None,
         version: None,
+        update: None,
         etcd: None,
         allow_single_voter: single.then_some(true),
         bootstrap: None,
@@ -355,7 +357,7 @@ impl World {
 
     pub(super) fn apply_spec(&mut self, cr: Arc<Cr>) {
         self.note(|| format!("the user wants {} voters: {:?}", cr.layout.voters(), cr.layout.slots), None);
-        self.scenario.current = Some(cr);
+        self.scenario.current = Some(self.versioned(cr));
         for s in 0..self.sites.len() {
             let ms = self.clients.below(2_500);
             self.schedule(ms, Event::Apply(s));
@@ -407,15 +409,20 @@ impl World {
                 self.apply_fault(super::faults::Fault::CrashAgent(s));
             }
         }
-        let (Some(stuck), Some(cr)) = (self.open_removal(), self.scenario.current.clone()) else { return };
-        let mut spec = cr.spec.as_ref().clone();
-        spec.exception = Some(crate::federation::spec::Override {
-            rule: crate::reason::Rule::I3,
+        if self.setup.version.is_some() {
+            self.schedule(super::history::PERSON_MS, Event::Person);
+        }
+        let removal = self.open_removal().map(|stuck| Override {
+            rule: Rule::I3,
             operation: stuck.operation.to_string(),
             by: "a person".to_owned(),
         });
-        if let Some(cr) = Cr::new(spec, &self.key) {
-            self.note(|| format!("the user overrides I3 for {}", stuck.operation), None);
+        let Some((exception, cr)) = self.lost_between_minors().or(removal).zip(self.scenario.current.clone())
+        else {
+            return;
+        };
+        self.note(|| format!("the user overrides {} for {}", exception.rule, exception.operation), None);
+        if let Some(cr) = Cr::new(Spec { exception: Some(exception), ..Spec::clone(&cr.spec) }, &self.key) {
             self.apply_spec(cr);
         }
     }

@@ -19,6 +19,8 @@ pub struct Setup {
     pub alarm: Option<Alarm>,
     /// A write is applied after the next comparison of data.
     pub late_write: bool,
+    /// The version of etcd that the user has changed to; histories set this too.
+    pub version: Option<&'static str>,
 }
 
 impl Setup {
@@ -37,6 +39,7 @@ impl Default for Setup {
             unreachable: Vec::new(),
             alarm: None,
             late_write: false,
+            version: None,
         }
     }
 }
@@ -47,6 +50,10 @@ impl Default for Setup {
 pub struct SiteSetup {
     /// Its agent neither sends nor receives; its members do.
     pub agent_cut: bool,
+    /// It has only the etcd that its members run.
+    pub lacks_etcd: bool,
+    /// The version that exits at its start here.
+    pub broken_etcd: Option<&'static str>,
     /// Its record cannot be written.
     pub unwritable: bool,
     /// Its record was deleted under the running agent: whether another replica may have written a newer one, or why it

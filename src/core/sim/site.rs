@@ -156,6 +156,7 @@ impl Volume {
             pid: None,
             starts: self.starts,
             options: self.running.clone(),
+            granted: self.grant.as_ref().map(|grant| grant.settings.version.clone()),
             last_words: None,
             archived: Vec::new(),
             left: None,

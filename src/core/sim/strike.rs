@@ -125,6 +125,19 @@ impl World {
                 self.schedule(ms, Event::Ease(s));
                 true
             }
+            Fault::Update(version, back_ms, wipe_ms) => {
+                let wanted = self.want_version(super::versions::WANTED[version]);
+                let later = [
+                    back_ms.map(|ms| (ms, Event::Version(super::versions::WANTED[0]))),
+                    wipe_ms.map(|ms| (ms, Event::Wipe(version % self.sites.len()))),
+                ];
+                later
+                    .into_iter()
+                    .flatten()
+                    .filter(|_| wanted)
+                    .for_each(|(ms, event)| self.schedule(ms, event));
+                wanted
+            }
             Fault::OlderEtcd(s, ms) => {
                 self.sites[s].older_etcd = true;
                 self.schedule(ms, Event::Ease(s));

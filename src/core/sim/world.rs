@@ -57,6 +57,10 @@ pub enum Event {
     SameSpec(usize),
     /// The user applies the present spec at a site.
     Apply(usize),
+    /// The user wants this version of etcd.
+    Version(&'static str),
+    /// A voter's disk is lost, whether or not the other faults are over.
+    Wipe(usize),
     /// The quota is raised.
     Space,
     /// Slowness, maintenance, old versions, expiring certificates and lies of a site are over.
@@ -287,6 +291,8 @@ impl World {
             Event::SameSpec(s) | Event::Apply(s) => {
                 (self.sites[s].cr, self.sites[s].deleted) = (self.scenario.current.clone(), false);
             }
+            Event::Version(version) => drop(self.want_version(version)),
+            Event::Wipe(s) => drop(self.apply_fault(Fault::Wipe(s))),
             Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = false),
             Event::Ease(s) => self.ease(s),
             Event::KillNow(s, v) => self.kill_now(s, v),
@@ -325,6 +331,7 @@ impl World {
         if let Some((c, at)) = running {
             self.clusters[c].call(at, &Request::Put, 5_000, 0);
         }
+        self.clusters.iter_mut().for_each(Cluster::follow_versions);
         self.schedule(1_700, Event::Write);
     }
 

@@ -357,6 +357,12 @@ impl EtcdClient {
         self.call(self.services.maintenance.clone().move_leader(target)).await.map(drop)
     }
 
+    /// Enables a downgrade to a minor such as `3.5`, or cancels it.
+    pub async fn downgrade(&self, to: Option<String>) -> Result<(), Error> {
+        let options = to.map_or(etcd_client::DowngradeOptions::Cancel, etcd_client::DowngradeOptions::Enable);
+        self.call(self.services.maintenance.clone().downgrade(options)).await.map(drop)
+    }
+
     /// The hash of the keyspace up to `revision` (0: all of it). Not answered by a learner: see
     /// [`PeerPort`](super::PeerPort).
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {

@@ -10,6 +10,7 @@ pub mod error;
 pub mod flags;
 pub mod history;
 pub mod peer_port;
+pub mod program;
 pub mod remembered;
 pub mod sampler;
 mod wire;

@@ -40,6 +40,7 @@ pub fn status(status: &client::Status, list: Option<&client::MemberList>, ready:
         revision: Revision(status.header.revision),
         db_size: u64::try_from(status.db_size).unwrap_or(0),
         version: version(&status.version),
+        storage: (!status.storage_version.is_empty()).then(|| version(&status.storage_version)),
         learner: status.is_learner,
         alarm: !alarms.is_empty(),
         faulty: alarms.len() < status.errors.len(),

@@ -1,8 +1,6 @@
-//! Which etcd binary is started, and with which arguments.
+//! The arguments with which etcd is started.
 
-use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 
 use quorate_core::comparison;
 use quorate_core::federation::{self, member::EtcdOptions};
@@ -11,7 +9,6 @@ use quorate_link::etcd::flags::{self, ClientTls, Flags, Minor, PeerTls, Start};
 use quorate_link::host;
 use quorate_link::options::Options;
 use quorate_link::pki::peer_common_name;
-use tokio::process::Command;
 
 use crate::guard::{How, Permit};
 use crate::root;
@@ -23,43 +20,6 @@ pub enum Error {
     /// There is no free loopback port.
     #[error("cannot find a free loopback port for the first start of a seed")]
     PrivatePort(#[source] std::io::Error),
-    /// This version of etcd is not installed.
-    #[error("no etcd {version} in {}; install it there, or name another folder in etcdDir", folder.display())]
-    NoBinary {
-        /// The requested version.
-        version: String,
-        /// The folder that was searched.
-        folder: PathBuf,
-    },
-    /// The program does not report its version.
-    #[error("{} does not run", path.display())]
-    Version {
-        /// The program.
-        path: PathBuf,
-        /// The I/O error.
-        #[source]
-        source: io::Error,
-    },
-    /// The program is another version.
-    #[error("{} is etcd {found}, {wanted} was asked for; install that version, or change spec.version", path.display())]
-    OtherVersion {
-        /// The program.
-        path: PathBuf,
-        /// The version that it reports.
-        found: String,
-        /// The requested version.
-        wanted: String,
-    },
-    /// The version lacks required fixes.
-    #[error("{} is etcd {found}, which is too old; install {oldest} or a later patch of it", path.display())]
-    TooOld {
-        /// The program.
-        path: PathBuf,
-        /// The version that it reports.
-        found: String,
-        /// The oldest supported patch release.
-        oldest: String,
-    },
     /// The arguments cannot be rendered.
     #[error(transparent)]
     Flags(#[from] flags::Error),
@@ -68,47 +28,8 @@ pub enum Error {
 impl Error {
     /// The reason that the status shows for the host of this site.
     pub fn trouble(&self) -> Reason {
-        match self {
-            Self::NoBinary { version, folder } => {
-                Reason::new(Code::EtcdMissing).place(format!("{version} in {}", folder.display()))
-            }
-            Self::OtherVersion { path, found, wanted } => Reason::new(Code::EtcdOtherVersion)
-                .place(format!("{} is {found}, {wanted} is asked for", path.display())),
-            Self::TooOld { path, found, oldest } => Reason::new(Code::EtcdTooOld)
-                .place(format!("{} is {found}, the oldest that will do is {oldest}", path.display())),
-            Self::Version { .. } | Self::PrivatePort(_) | Self::Flags(_) => {
-                let other = || Reason::new(Code::HostFault).place(self.to_string());
-                host::trouble(self).unwrap_or_else(other)
-            }
-        }
+        host::trouble(self).unwrap_or_else(|| Reason::new(Code::HostFault).place(self.to_string()))
     }
-}
-
-/// Finds the etcd of a version (`3.6` or `3.6.16`): `<folder>/etcd-<minor>/etcd`, then `<folder>/etcd`.
-pub async fn find(folder: &Path, version: &str) -> Result<(PathBuf, Minor), Error> {
-    let wanted: Minor = version.parse()?;
-    let candidates = [folder.join(format!("etcd-{wanted}")).join("etcd"), folder.join("etcd")];
-    let Some(path) = candidates.into_iter().find(|path| path.is_file()) else {
-        return Err(Error::NoBinary { version: version.to_owned(), folder: folder.to_owned() });
-    };
-    let output = Command::new(&path).arg("--version").env_clear().kill_on_drop(true).output().await;
-    let output = output.map_err(|source| Error::Version { path: path.clone(), source })?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let found = text.lines().find_map(|line| line.strip_prefix("etcd Version:")).unwrap_or_default().trim();
-    let fits = found.parse::<Minor>().is_ok_and(|minor| minor == wanted)
-        && (version.split('.').count() < 3 || version == found);
-    let found = found.to_owned();
-    if !fits {
-        return Err(Error::OtherVersion { path, found, wanted: version.to_owned() });
-    }
-    let oldest = wanted.oldest_patch();
-    // A pre-release such as 3.6.0-rc.1 is older than the patch itself. Its patch does not parse as a number, so it is
-    // refused.
-    let number = found.splitn(3, '.').nth(2).and_then(|patch| patch.parse::<u32>().ok());
-    if number.is_none_or(|number| number < oldest) {
-        return Err(Error::TooOld { path, found, oldest: format!("{wanted}.{oldest}") });
-    }
-    Ok((path, wanted))
 }
 
 /// Checks that the ports of this start are free: etcd itself would only exit with a line in its log.

@@ -24,6 +24,7 @@ use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::ClientPort;
+use quorate_link::etcd::program::{self, Program};
 use quorate_link::identity::Identity;
 use quorate_link::lock::{self, Lock};
 use quorate_link::options::Options;
@@ -219,6 +220,8 @@ struct Supervisor {
     /// The most recent data in the archive.
     left: Option<Left>,
     starts: u64,
+    /// The options of the last start, or of the last attempt.
+    granted: Option<EtcdOptions>,
     last_words: Option<String>,
     /// The fault of this host that prevents etcd from running.
     hindered: Option<Reason>,
@@ -256,6 +259,7 @@ impl Supervisor {
             incarnation: None,
             dir: None,
             starts: 0,
+            granted: None,
             last_words: None,
             hindered: None,
             nameless_since_ms: None,
@@ -420,9 +424,11 @@ impl Supervisor {
     }
 
     async fn spawn(&mut self, permit: &guard::Permit, looked_at: Option<(u64, u64)>) -> Result<(), Reason> {
-        let (etcd, minor) = command::find(&self.options.etcd_dir, &permit.grant.settings.version)
-            .await
-            .map_err(|error| error.trouble())?;
+        self.granted = Some(permit.grant.settings.clone());
+        let Program { path: etcd, minor, .. } =
+            program::find(&self.options.etcd_dir, &permit.grant.settings.version)
+                .await
+                .map_err(|error| error.trouble())?;
         let args = command::arguments(&self.options, &self.volume, minor, permit);
         let args = args.map_err(|error| error.trouble())?;
         command::ports_free(&self.options, permit)?;
@@ -691,6 +697,7 @@ impl Supervisor {
             pid: running.map(|running| running.child.pid()),
             starts: self.starts,
             options: running.map(|running| running.options.clone()),
+            granted: self.granted.as_ref().map(|options| options.version.clone()),
             last_words: self.last_words.clone(),
             archived: self.volume.archived().unwrap_or_default(),
             left: self.left.clone(),

@@ -134,7 +134,7 @@ pub(super) async fn look(args: &Args, site: &SiteConfig, agent: &Client) -> Resu
     let minor = seen.members.iter().find_map(|m| m.status.as_ref()).map(|s| s.version.clone());
     if let (Some(folder), Some(version)) = (&site.etcd_dir, minor) {
         let minor: Vec<&str> = version.split('.').take(2).collect();
-        let found = quorate_member::process::command::find(folder, &minor.join(".")).await;
+        let found = quorate_link::etcd::program::find(folder, &minor.join(".")).await;
         facts.no_binary = found.err().map(|error| error.to_string());
     }
     facts.seen = Some(seen);

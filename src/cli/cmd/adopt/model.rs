@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{PlanLine, plan_lines};
 use quorate_core::federation::observed::{DataCheck, Link, SiteObservation, SlotOffer};
-use quorate_core::federation::view::{Life, MemberView, SiteView, View, Wish};
+use quorate_core::federation::view::{Life, MemberView, SiteView, Update, View, Wish};
 use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::membership::plan;
 use quorate_core::membership::safety;
@@ -47,6 +47,7 @@ fn wish(wanted: &Manifest) -> Wish {
         url_changes: Vec::new(),
         leader: None,
         restarting: None,
+        update: Update::default(),
         deadline_ms: 7_000,
         options: node::options(&wanted.spec, None),
     }
@@ -72,6 +73,7 @@ fn view(seen: &Seen, wanted: &Manifest, site: &SiteName) -> View {
             says_learner: Some(m.learner),
             ready: true,
             downgrading: false,
+            storage: None,
             version: None,
             certificates_good: true,
             incarnation: None,

@@ -7,9 +7,10 @@ use quorate_core::condition::{self, PlanLine};
 use quorate_core::federation::spec::{Spec, Survive};
 use quorate_core::federation::view::HEARD_MS;
 use quorate_core::id::{Digest, FederationKey, SiteName, Slot};
-use quorate_core::membership::plan;
 use quorate_core::membership::preview::{self, Draft};
 use quorate_core::membership::step::Decision;
+use quorate_core::membership::{plan, upgrade};
+use quorate_core::progress;
 use quorate_core::reason::{Code, Reason};
 use quorate_core::report::{FederationReport, SiteReport};
 use serde_json::{Value, json};
@@ -67,7 +68,16 @@ impl Preview {
             None => preview::unborn(draft),
         };
         let (steps, end) = plan::plan(&view, &wish);
-        let plan = condition::plan_lines(&steps);
+        let plan = [condition::plan_lines(&steps), progress::plan(&key, &view, &wish)].concat();
+        // A version that is effective already does not hold up other changes.
+        let other = alive.is_some_and(|(_, now)| now.options.version != wish.options.version);
+        let end = match upgrade::refusal(&view, &wish) {
+            Some(reason) if other => Decision::Refuse(reason),
+            _ if other && matches!(place, Place::Clusters(_)) => {
+                Decision::Wait(Reason::new(Code::UpgradeUnavailable).site(&view.me))
+            }
+            _ => end,
+        };
         let status = report.map(|report| &report.status);
         let members = status.map(|status| status.members.as_slice()).unwrap_or_default();
         // The reason does not contain the refused operation, and an exception names exactly one.

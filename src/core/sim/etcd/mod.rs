@@ -141,6 +141,8 @@ pub struct Node {
     pub amnesia: bool,
     /// Its data differ from what the log says (a fault of the storage).
     pub corrupt: bool,
+    /// The program that it was started with last.
+    pub version: crate::federation::observed::Version,
     /// Entries that it accepts in one round; a slow member accepts few.
     pub intake: usize,
     /// It does not fsync at the moment.
@@ -239,6 +241,10 @@ pub struct Cluster {
     pub election_ms: u64,
     /// Whether a NOSPACE alarm is active.
     pub no_space: bool,
+    /// The minor of its data.
+    pub format: u16,
+    /// Whether a downgrade is enabled.
+    pub downgrading: bool,
     token: u64,
     entries: Vec<Logged>,
     /// `cut[a]` has bit `b`: nothing sent at site a arrives at site b.
@@ -293,6 +299,8 @@ impl Cluster {
             max_learners: 1,
             election_ms: 1_000,
             no_space: false,
+            format: 6,
+            downgrading: false,
             token,
             entries: Vec::new(),
             cut: [0; 16],
@@ -326,6 +334,7 @@ impl Cluster {
             behind: false,
             amnesia: false,
             corrupt: false,
+            version: super::versions::program(crate::federation::spec::DEFAULT_VERSION),
             intake: usize::MAX,
             slow_disk: false,
             log: Vec::new(),

@@ -8,6 +8,7 @@ mod leaving;
 mod peers;
 mod records;
 mod restarts;
+mod upgrades;
 
 use std::sync::Arc;
 

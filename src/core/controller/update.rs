@@ -1,0 +1,188 @@
+//! Performs a change of etcd's version as [`crate::membership::upgrade`] decides it. The restarts themselves go through
+//! [`super::drain`].
+
+use smol_str::SmolStr;
+
+use super::{Command, Controller};
+use crate::federation::member::{EtcdOptions, MemberReport, Process};
+use crate::federation::observed::Installed;
+use crate::federation::spec::Spec;
+use crate::federation::view::{Update, View, Wish};
+use crate::id::MemberId;
+use crate::membership::upgrade::{self, Move};
+use crate::reason::Code;
+
+/// Between two runs of the new program: the operator may install it meanwhile, or replace it.
+const INSPECT_MS: u64 = 5_000;
+/// Between two calls that enable or cancel a downgrade: meanwhile the members report its effect.
+const DOWNGRADE_MS: u64 = 5_000;
+
+/// An etcd that has merely crashed is back well before this, with its own version.
+const EXITED_MS: u64 = 10_000;
+
+/// What this agent has seen of the change.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "facts about one change, independent of each other")]
+pub(super) struct Updating {
+    /// The voter that is restarted next, once nothing blocks that.
+    next: Option<MemberId>,
+    begun: bool,
+    announced: bool,
+    /// It has seen a downgrade enabled: the permission for that lasts until the change is over or rolled back.
+    lowered: bool,
+    /// Only the operator can let it go on: meanwhile the federation may be idle.
+    pub(super) blocked: bool,
+    /// Since when a voter is not alive.
+    troubled: Option<u64>,
+    /// Since when all voters have been alive, and how many of them with the version of the spec.
+    calm: Option<(u64, usize)>,
+    pub(super) installed: Option<Box<Installed>>,
+    inspect_at: u64,
+    downgrade_at: u64,
+}
+
+impl Updating {
+    /// Whether a change is under way, or the program for one is being checked.
+    pub(super) const fn active(&self) -> bool {
+        (self.begun || self.inspect_at > 0) && !self.blocked
+    }
+
+    pub(super) fn wish(&self, spec: &Spec, now: u64) -> Update {
+        let calm_ms = self.calm.map_or(0, |(since, _)| now.saturating_sub(since));
+        let update = Update::of(spec);
+        Update {
+            calm_ms,
+            begun: self.begun,
+            allow_downgrade: update.allow_downgrade || self.lowered,
+            ..update
+        }
+    }
+
+    /// Tracks the health of the voters. To be called with each fresh view, before anything is decided on it.
+    pub(super) fn note(&mut self, view: &View, wish: &mut Wish, now: u64) {
+        let done = upgrade::done(view, wish);
+        let alive = view.leader.is_some() && view.voters().all(|m| m.life.alive());
+        self.lowered |= self.begun && view.voters().any(|m| m.downgrading);
+        self.troubled = (!alive).then(|| self.troubled.unwrap_or(now));
+        if !alive || self.calm.is_none_or(|(_, before)| before != done) {
+            self.calm = alive.then_some((now, done));
+            wish.update.calm_ms = 0;
+        }
+    }
+}
+
+impl Controller {
+    /// Takes the next move that is this site's.
+    pub(super) fn update(&mut self, view: &View, wish: &Wish) {
+        let (next, version) = (upgrade::next(view, wish), &wish.options.version);
+        let strays =
+            |report: &MemberReport| report.granted.as_ref().is_some_and(|granted| granted != version);
+        self.inspect((next.is_some() || self.facts.reports.iter().any(strays)).then_some(version));
+        self.take_back(view, wish);
+        self.announce(view, wish);
+        self.updating.next = None;
+        self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || reason.code == Code::UpdatePaused);
+        match next {
+            Some(Ok(step)) => self.go_on(view, wish, step),
+            // Without a leader the view has no members.
+            None if view.leader.is_some() && std::mem::take(&mut self.updating.begun) => {
+                (self.updating.announced, self.updating.lowered) = (false, false);
+                if view.own_leads {
+                    self.commands.push(Command::BackFully(self.record.epoch, self.newest_revision()));
+                }
+                self.event("UpdateFinished", format!("all voters run etcd {version}"));
+            }
+            Some(Err(_)) | None => {}
+        }
+    }
+
+    fn go_on(&mut self, view: &View, wish: &Wish, step: Move) {
+        let version = &wish.options.version;
+        if !std::mem::replace(&mut self.updating.begun, true) {
+            let (done, of) = (upgrade::done(view, wish), view.voters().count());
+            self.event("UpdateStarted", format!("to etcd {version}; {done} of {of} voters run it"));
+        }
+        let down = match step {
+            Move::Restart(member) => return self.updating.next = Some(member),
+            Move::EnableDowngrade => Some(upgrade::minor(version)),
+            Move::CancelDowngrade => None,
+        };
+        let due = view.own_leads && self.now >= self.updating.downgrade_at;
+        if let Some(slot) = self.look.leading().filter(|_| due).cloned() {
+            self.updating.downgrade_at = self.now + DOWNGRADE_MS;
+            self.commands.push(Command::Downgrade(slot, down));
+        }
+    }
+
+    /// Announces the last restart of an upgrade when the others are done, which is before its soak time.
+    fn announce(&mut self, view: &View, wish: &Wish) {
+        if upgrade::is_last_chance(view, wish) && !std::mem::replace(&mut self.updating.announced, true) {
+            let version = &wish.options.version;
+            let text =
+                format!("one voter is left; once it runs etcd {version}, only a downgrade can undo that");
+            self.event("PointOfNoReturn", text);
+        }
+    }
+
+    pub(super) fn downgraded(&mut self, minor: Option<u16>, result: Result<(), String>) {
+        self.look.soon();
+        let (kind, text) = match (result, minor) {
+            (Ok(()), Some(minor)) => ("DowngradeEnabled", format!("etcd lowers its data to 3.{minor}")),
+            (Ok(()), None) => ("DowngradeCancelled", "etcd keeps its minor for now".to_owned()),
+            (Err(why), _) => ("DowngradeWaits", why),
+        };
+        self.event(kind, text);
+    }
+
+    /// The options for the restart of a local voter, if it is the next to change its version. Another minor goes alone,
+    /// so that a failure has one cause; a patch shares the restart with the options that are `due`.
+    pub(super) fn updated(&self, member: MemberId, own: &EtcdOptions, due: EtcdOptions) -> EtcdOptions {
+        let Some(EtcdOptions { version, .. }) = self.options().filter(|_| self.updating.next == Some(member))
+        else {
+            return due;
+        };
+        let others = if upgrade::minor(&version) == upgrade::minor(&own.version) { due } else { own.clone() };
+        EtcdOptions { version, ..others }
+    }
+
+    /// Keeps checking the program of this version; none forgets the result.
+    fn inspect(&mut self, version: Option<&SmolStr>) {
+        let Some(version) = version else {
+            return (self.updating.installed, self.updating.inspect_at) = (None, 0);
+        };
+        if self.now >= self.updating.inspect_at {
+            self.updating.inspect_at = self.now + INSPECT_MS;
+            self.commands.push(Command::Inspect(version.clone()));
+        }
+    }
+
+    /// A supervisor that does not report its grant may not find the program, and could not be told to go back.
+    pub(super) fn inspected(&mut self, mut installed: Box<Installed>) {
+        if self.facts.reports.iter().any(|report| report.options.is_some() && report.granted.is_none()) {
+            installed.found = installed.found.and_then(|_| Err(Code::SupervisorOutdated.into()));
+        }
+        self.updating.installed = Some(installed);
+    }
+
+    /// Gives a local voter whose etcd keeps exiting a version that starts.
+    fn take_back(&mut self, view: &View, wish: &Wish) {
+        if self.updating.troubled.is_none_or(|since| self.now.saturating_sub(since) < EXITED_MS) {
+            return;
+        }
+        let grant = |report: &MemberReport| {
+            let life = self.record.incarnation(report.incarnation.as_ref()?.id)?;
+            let m = view.member(life.member?).filter(|m| !m.learner && life.state.may_have_run())?;
+            let version = upgrade::for_exited_member(view, wish, m, report.granted.as_ref()?)?;
+            self.resume_grant(life, EtcdOptions { version, ..wish.options.clone() })
+        };
+        let mut exited = self.facts.reports.iter().filter(|report| report.process == Process::Exited);
+        if let Some(grant) =
+            exited.find_map(grant).filter(|_| self.local.free(self.now) && self.writing.is_none())
+        {
+            let text =
+                format!("{}: its etcd has exited, and starts with {}", grant.slot, grant.settings.version);
+            self.event("Restarting", text);
+            self.grant(grant);
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Changes of etcd's version (docs/how-to/upgrade-etcd.md): whether one may go on, and with which member. Nothing of it
+//! is stored: every agent derives the same from the view, and each restart takes the token of [`super::disruption`].
+
+use smol_str::SmolStr;
+
+use crate::backup;
+use crate::federation::observed::Version;
+use crate::federation::view::{MemberView, View, Wish};
+use crate::id::MemberId;
+use crate::membership::{disruption, safety};
+use crate::reason::{Code, Reason};
+
+/// Before this patch, 3.7 panics at its start on a log that still has entries of 3.5, and nothing shows whether one has.
+const FIRST_TARGET_3_7: Version = Version { major: 3, minor: 7, patch: 4 };
+/// Before this patch, 3.7 cannot be downgraded.
+const FIRST_SOURCE_3_7: Version = Version { major: 3, minor: 7, patch: 2 };
+
+/// What happens next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Move {
+    /// This voter is restarted with the version of the spec.
+    Restart(MemberId),
+    /// etcd is told to lower its data to the minor of the spec.
+    EnableDowngrade,
+    /// That is taken back.
+    CancelDowngrade,
+}
+
+/// Whether only the operator can end this wait.
+pub const fn lasts(code: Code) -> bool {
+    matches!(
+        code,
+        Code::UpgradeSkipsMinor
+            | Code::UpgradeOfSingleVoter
+            | Code::UpgradeUnavailable
+            | Code::SupervisorOutdated
+            | Code::VersionUnsafe
+            | Code::DowngradeNotAllowed
+            | Code::EtcdMissing
+            | Code::EtcdOtherVersion
+            | Code::EtcdTooOld
+    )
+}
+
+/// The minor of `3.6` or `3.6.16`.
+pub fn minor(version: &str) -> u16 {
+    version.split('.').nth(1).and_then(|minor| minor.parse().ok()).unwrap_or_default()
+}
+
+/// The version that a member was started with; its supervisor has checked the program.
+fn runs(m: &MemberView) -> Option<&SmolStr> {
+    m.options.as_ref().map(|options| &options.version)
+}
+
+fn program(m: &MemberView) -> Option<u16> {
+    runs(m).map(|version| minor(version))
+}
+
+/// The oldest minor that starts on a member's data. 3.5 does not report it.
+fn storage(m: &MemberView) -> Option<u16> {
+    m.storage.map(|version| version.minor).or_else(|| program(m))
+}
+
+fn about(code: Code, m: &MemberView) -> Reason {
+    Reason::new(code).member(m.id).maybe_site(m.site())
+}
+
+/// The voters that are known to run another version than the spec names, in the order of their restarts.
+pub fn behind<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
+    let other = |m: &&MemberView| runs(m).is_some_and(|version| *version != wish.options.version);
+    let mut behind: Vec<_> = view.voters().filter(other).collect();
+    behind.sort_by_key(|m| view.leader == Some(m.id));
+    behind
+}
+
+/// How many voters are alive with the version of the spec.
+pub fn done(view: &View, wish: &Wish) -> usize {
+    view.voters().filter(|m| m.life.alive() && runs(m) == Some(&wish.options.version)).count()
+}
+
+/// Whether a voter runs a newer minor than the spec names.
+pub fn goes_down(view: &View, wish: &Wish) -> bool {
+    view.voters().filter_map(program).any(|own| own > minor(&wish.options.version))
+}
+
+/// Whether the next restart is the point of no return of an upgrade: etcd raises the format of its data after the last one.
+pub fn is_last_chance(view: &View, wish: &Wish) -> bool {
+    let older = view.voters().filter_map(program).filter(|own| *own < minor(&wish.options.version));
+    older.count() == 1 && done(view, wish) + 1 == view.voters().count()
+}
+
+/// The next move, or what blocks it; none if there is nothing to change.
+pub fn next(view: &View, wish: &Wish) -> Option<Result<Move, Reason>> {
+    let (target, update) = (minor(&wish.options.version), &wish.update);
+    let unwanted = |m: &MemberView| m.downgrading && storage(m) < Some(target);
+    // No member can join while a downgrade is enabled. It is enabled again when that one is there.
+    let gap = view.voters().any(|m| m.life.dead()) || view.voters().count() < wish.slots.len();
+    let in_the_way = |m: &MemberView| m.downgrading && gap;
+    if update.allow_downgrade && view.voters().any(|m| unwanted(m) || in_the_way(m)) {
+        return Some(agreed(view, wish).map(|()| Move::CancelDowngrade));
+    }
+    if let Some(first) = behind(view, wish).first() {
+        return Some(gate(view, wish, first));
+    }
+    let settled = |m: &MemberView| storage(m) == Some(target) && !m.downgrading;
+    let waits = view.voters().find(|m| !m.life.alive() || !settled(m)).filter(|_| update.begun)?;
+    Some(disruption::sound(view, waits).and_then(|()| Err(about(Code::StorageVersionPending, waits))))
+}
+
+/// Refusals that need the operator come before waits, and the pause after both: a paused change shows them all.
+fn gate(view: &View, wish: &Wish, first: &MemberView) -> Result<Move, Reason> {
+    way(view, wish)?;
+    agreed(view, wish)?;
+    view.voters().try_for_each(|m| installed(view, wish, m))?;
+    let step = direction(view, wish)?.unwrap_or(Move::Restart(first.id));
+    calm(view, wish)?;
+    if let Some(limit) = wish.max_backup_age_s {
+        let age = backup::age_s(view).unwrap_or(u64::MAX);
+        if age > limit {
+            return Err(Reason::new(Code::BackupTooOld).numbers(age, limit));
+        }
+    }
+    if wish.update.pause {
+        return Err(about(Code::UpdatePaused, first));
+    }
+    let retreats = goes_down(view, wish) && !view.voters().any(|m| m.downgrading);
+    let soaks = (done(view, wish) == 1 || is_last_chance(view, wish)) && !retreats;
+    let need_ms = view.settle_ms.max(if soaks { wish.update.soak_ms } else { 0 });
+    if wish.update.calm_ms < need_ms {
+        return Err(about(Code::Soaking, first).numbers(0, need_ms.div_ceil(1_000)));
+    }
+    Ok(step)
+}
+
+/// What refuses the change whatever the sites have installed.
+pub fn refusal(view: &View, wish: &Wish) -> Option<Reason> {
+    let lasting = direction(view, wish).err().filter(|reason| reason.code != Code::StorageVersionPending);
+    way(view, wish).err().or(lasting).filter(|_| !behind(view, wish).is_empty())
+}
+
+/// Whether any order of restarts leads to the version of the spec.
+fn way(view: &View, wish: &Wish) -> Result<(), Reason> {
+    let version = &wish.options.version;
+    for m in view.voters() {
+        if m.external() {
+            return Err(about(Code::AdoptUnfinished, m));
+        }
+        let Some(own) = runs(m) else { continue };
+        match minor(own).abs_diff(minor(version)) {
+            // If the new program does not start, no quorum is left that could agree on a rollback.
+            1 if view.voters().count() == 1 => return Err(about(Code::UpgradeOfSingleVoter, m)),
+            0 | 1 => {}
+            _ => return Err(about(Code::UpgradeSkipsMinor, m).place(format!("{own} to {version}"))),
+        }
+    }
+    Ok(())
+}
+
+fn agreed(view: &View, wish: &Wish) -> Result<(), Reason> {
+    safety::i13_spec_drift(view, wish)?;
+    if wish.pending.is_some() { Err(Code::StepsFirst.into()) } else { Ok(()) }
+}
+
+/// Whether the site of a voter has run the program of the spec, and that is a version to which members may change.
+fn installed(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
+    let told = m.site().and_then(|site| view.heard(site)?.installed.as_ref());
+    let Some(told) = told.filter(|told| told.version == wish.options.version) else {
+        return Err(about(Code::VersionUnchecked, m).place(wish.options.version.clone()));
+    };
+    let found = told.found.clone().map_err(|reason| reason.member(m.id).maybe_site(m.site()))?;
+    let in_use = view.voters().any(|other| other.version == Some(found));
+    if found.minor == FIRST_TARGET_3_7.minor && found < FIRST_TARGET_3_7 && !in_use {
+        let why = format!("{found} does not start on data that 3.5 has written; {FIRST_TARGET_3_7} does");
+        return Err(about(Code::VersionUnsafe, m).place(why));
+    }
+    Ok(())
+}
+
+/// Whether the data of all voters suit the program of the spec; else the move that makes them.
+fn direction(view: &View, wish: &Wish) -> Result<Option<Move>, Reason> {
+    let target = minor(&wish.options.version);
+    let downgrading = view.voters().find(|m| m.downgrading);
+    let Some(newer) = view.voters().find(|m| program(m) > Some(target)) else {
+        if let Some(m) = downgrading {
+            return Err(about(Code::MixedVersions, m));
+        }
+        // The upgrade before this one is not over.
+        let early = view.voters().find(|m| storage(m).is_some_and(|storage| storage + 1 < target));
+        return early.map_or(Ok(None), |m| Err(about(Code::StorageVersionPending, m)));
+    };
+    // etcd keeps the older format only while a voter runs the older program, or a downgrade is enabled.
+    if downgrading.is_some() || view.voters().any(|m| program(m) == Some(target)) {
+        let raised = view.voters().find(|m| storage(m) > Some(target));
+        return raised.map_or(Ok(None), |m| Err(about(Code::StorageVersionPending, m)));
+    }
+    if !wish.update.allow_downgrade {
+        return Err(about(Code::DowngradeNotAllowed, newer).place(wish.options.version.clone()));
+    }
+    let stuck = |v: &Version| v.minor == FIRST_SOURCE_3_7.minor && *v < FIRST_SOURCE_3_7;
+    match view.voters().find_map(|m| Some((m, m.version.filter(stuck)?))) {
+        Some((m, own)) => Err(about(Code::VersionUnsafe, m)
+            .place(format!("{own} cannot be downgraded; {FIRST_SOURCE_3_7} can"))),
+        None => Ok(Some(Move::EnableDowngrade)),
+    }
+}
+
+/// Whether every voter is healthy, and nothing else is under way.
+fn calm(view: &View, wish: &Wish) -> Result<(), Reason> {
+    if let Some(raised) = view.alarms.first() {
+        return Err(Reason::new(Code::AlarmActive)
+            .member(raised.member)
+            .maybe_site(view.site_of(raised.member)));
+    }
+    view.voters().try_for_each(|m| disruption::sound(view, m))?;
+    if let Some(m) = view.divergent().next() {
+        return Err(about(Code::DivergentData, m));
+    }
+    membership_rests(view, wish)
+}
+
+/// Two minors freeze the membership (rule I13): its changes come before the first restart, or after the last.
+fn membership_rests(view: &View, wish: &Wish) -> Result<(), Reason> {
+    let as_wished = view.voters().count() == wish.slots.len() && safety::leaving(view, wish).next().is_none();
+    disruption::nothing_in_flight(view, !as_wished && safety::mixed_versions(view).is_none())
+}
+
+/// The version for a member that has none yet: that of the oldest voter, and the change reaches it in its turn. Within
+/// the same minor it gets that of the spec at once, unless that is paused or its site has found it unfit.
+pub fn for_new_member(view: &View, wish: &Wish, m: &MemberView) -> SmolStr {
+    let wanted = &wish.options.version;
+    let oldest = view.voters().filter(|m| m.life.alive()).filter_map(runs).min_by_key(|own| minor(own));
+    let unfit = |reason: Reason| lasts(reason.code) && reason.code != Code::UpgradeUnavailable;
+    let waits = wish.update.pause || installed(view, wish, m).is_err_and(unfit);
+    oldest.filter(|own| minor(own) != minor(wanted) || waits).unwrap_or(wanted).clone()
+}
+
+/// Another version for a voter whose etcd keeps exiting with the `granted` one: the rollback of a member that does not
+/// start. It is down already, so it needs no token.
+pub fn for_exited_member(view: &View, wish: &Wish, m: &MemberView, granted: &str) -> Option<SmolStr> {
+    let wanted = &wish.options.version;
+    let alive = || view.voters().filter(|other| other.life.alive() && other.id != m.id);
+    // During a downgrade its data may have missed the lower format.
+    let format = alive().filter_map(storage).max().filter(|_| !alive().any(|m| m.downgrading))?;
+    if minor(granted) < format {
+        return Some(for_new_member(view, wish, m));
+    }
+    let checked = match minor(wanted).checked_sub(format)? {
+        0 => installed(view, wish, m).is_ok(),
+        1 => {
+            let reversible =
+                wish.update.allow_downgrade || alive().any(|other| program(other) == Some(format));
+            let ready = agreed(view, wish).and_then(|()| membership_rests(view, wish)).is_ok();
+            reversible && ready && view.voters().all(|m| installed(view, wish, m).is_ok())
+        }
+        _ => false,
+    };
+    (checked && granted != wanted && !wish.update.pause).then(|| wanted.clone())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Versions of etcd: which program starts on which data, when the format of the data changes, and what the user wants.
+
+use std::sync::Arc;
+
+use super::etcd::Cluster;
+use super::site::Cr;
+use super::world::World;
+use crate::federation::observed::{Installed, Version};
+use crate::federation::spec::{Override, Spec, UpdateSpec};
+use crate::id::Slot;
+use crate::intent::{Operation, OperationKind};
+use crate::membership::upgrade::minor;
+use crate::reason::{Code, Reason, Rule};
+
+/// The versions between which the user of a history changes.
+pub(super) const WANTED: [&str; 4] = ["3.6", "3.6.17", "3.7", "3.5"];
+
+/// The program that a version of the spec leads to.
+pub(super) fn program(version: &str) -> Version {
+    let patch = version.split('.').nth(2).and_then(|patch| patch.parse().ok()).unwrap_or(16);
+    Version { major: 3, minor: minor(version), patch }
+}
+
+impl Cluster {
+    /// Whether this program starts on the data.
+    pub(super) fn suits(&self, version: &str) -> bool {
+        (self.format..=self.format + 1).contains(&minor(version))
+    }
+
+    /// The leader raises the format, or ends a downgrade, once every listed member runs the same minor.
+    pub(super) fn follow_versions(&mut self) {
+        let Some(leader) = self.true_leader() else { return };
+        let goal = self.format + u16::from(!self.downgrading);
+        let runs = |(at, _): &(usize, bool)| self.nodes[*at].running && self.nodes[*at].version.minor == goal;
+        if self.nodes[leader].conf().members.iter().all(runs) {
+            (self.format, self.downgrading) = (goal, false);
+        }
+    }
+}
+
+impl World {
+    pub(super) fn inspect(&self, s: usize, version: smol_str::SmolStr) -> Installed {
+        let missing = Reason::new(Code::EtcdMissing).place(version.clone());
+        let found = if self.sites[s].setup.lacks_etcd { Err(missing) } else { Ok(program(&version)) };
+        Installed { version, found }
+    }
+
+    pub(super) fn downgrade(&mut self, s: usize, slot: &Slot, to: Option<u16>) -> Result<(), String> {
+        let (c, _) = self.running(s, slot).ok_or("no answer")?;
+        let cluster = &mut self.clusters[c];
+        cluster.true_leader().ok_or("no leader")?;
+        match to {
+            Some(to) if !cluster.downgrading && to + 1 == cluster.format => cluster.format = to,
+            None if cluster.downgrading => {}
+            _ => return Err("invalid downgrade".to_owned()),
+        }
+        cluster.downgrading = to.is_some();
+        Ok(())
+    }
+
+    /// The user wants another version, and keeps it in every later spec.
+    pub(super) fn want_version(&mut self, version: &'static str) -> bool {
+        let three = |cr: &Option<Arc<Cr>>| cr.as_ref().is_none_or(|cr| cr.layout.voters() >= 3);
+        let possible = !self.scenario.unborn && three(&self.scenario.first) && three(&self.scenario.wanted);
+        let current = self.scenario.current.clone().filter(|cr| possible && cr.layout.voters() >= 3);
+        let Some(cr) = current else { return false };
+        self.setup.version = Some(version);
+        self.apply_spec(cr);
+        true
+    }
+
+    /// A spec with the version that the user wants.
+    pub(super) fn versioned(&self, cr: Arc<Cr>) -> Arc<Cr> {
+        let Some(version) = self.setup.version else { return cr };
+        let update = Some(UpdateSpec { pause: None, soak_seconds: Some(0), allow_downgrade: Some(true) });
+        Cr::new(Spec { version: Some(version.to_owned()), update, ..Spec::clone(&cr.spec) }, &self.key)
+            .unwrap_or(cr)
+    }
+
+    /// The exception with which the operator has a voter replaced that was lost between two minors.
+    pub(super) fn lost_between_minors(&self) -> Option<Override> {
+        let controller = &self.agent(self.leading_site()?)?.controller;
+        controller.decision().reason().filter(|reason| reason.code == Code::MixedVersions)?;
+        let source = Some(controller.view()?.voters().find(|m| m.life.dead())?.id);
+        let operation = Operation { kind: OperationKind::ReplaceDead, source, new: None }.to_string();
+        Some(Override { rule: Rule::I13, operation, by: "a person".to_owned() })
+    }
+}
