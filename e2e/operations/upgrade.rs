@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::Status;
 use quorate_demo::watch::Statuses;
 use quorate_e2e::field::{Field, built, etcd};
+use quorate_e2e::page::{self, Runner};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 
 use crate::course::{Course, executes};
@@ -169,12 +170,31 @@ fn lost_disk(minor: Minor) -> Result<Outcome> {
     })
 }
 
+/// Runs the command of the how-to page at north.
+async fn ask(course: &Course, code: i32, words: &[&str]) -> Result<()> {
+    let site = course.field.site("north")?;
+    for line in page::commands("upgrade-etcd.md", Runner::Upgrade)? {
+        let mut command = course.field.mesh.command(site);
+        command.args(line.command.split_whitespace().skip(1)).arg("--state-dir").arg(site.state());
+        let output = tokio::process::Command::from(command).output().await?;
+        let said = String::from_utf8_lossy(&output.stdout);
+        println!("{said}");
+        let good = output.status.code() == Some(code) && words.iter().all(|word| said.contains(word));
+        ensure!(good, "{}: {output:?}", line.command);
+    }
+    Ok(())
+}
+
 fn checks(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let (unsafe_one, good) = (etcd(Minor::V3_7).await?, built("3.7.4").await?);
         let course = begin(field, minor).await?;
         let (etcds, begun) = (course.field.etcds(), course.now());
         install(&course.field, &["east", "north"], "3.7", &good)?;
+        ask(&course, 3, &["not possible", "EtcdMissing", "site west", "remedy"]).await?;
+        install(&course.field, &["west"], "3.7", &good)?;
+        ask(&course, 0, &["possible; set", "3.7.4", "3. Restart", "point of no return"]).await?;
+        std::fs::remove_file(programs(&course.field, "west").join("etcd-3.7"))?;
         want(&course, "3.7", &["update: {pause: true}"])?;
         course.said(&["EtcdMissing", "west"]).await?;
         install(&course.field, &["west"], "3.7", &unsafe_one)?;

@@ -82,6 +82,11 @@ impl Registry {
         self.handle(key)?.save(Work::Changes).await
     }
 
+    /// Has all sites of a federation check a version of etcd.
+    pub async fn check(&self, key: &FederationKey, version: &str) {
+        self.tell(key, Input::Check(version.into())).await;
+    }
+
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
         self.running.lock().get(key).map(|running| running.handle.clone())
     }

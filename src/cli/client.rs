@@ -99,6 +99,12 @@ impl Client {
         self.answer(&format!("/v1/federations/{namespace}/{name}/save"), true).await
     }
 
+    /// Has all sites of a federation check a version of etcd.
+    pub async fn check(&self, namespace: &str, name: &str, version: &str) -> Result<(), Failure> {
+        let answer = self.fetch(&format!("/v1/federations/{namespace}/{name}/check/{version}"), true).await?;
+        answer.map(drop).ok_or_else(|| self.other_version())
+    }
+
     /// The last transitions of one federation, as JSON.
     pub async fn events(&self, namespace: &str, name: &str) -> Result<Option<serde_json::Value>, Failure> {
         self.get(&format!("/v1/federations/{namespace}/{name}/events")).await

@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::backup;
 use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
 use quorate_core::executor::{Call, CallResult};
-use quorate_core::federation::observed::Installed;
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
@@ -61,7 +60,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::Inspect(version) => self.spawn(|io| async move {
                 let late = |_| Err(Reason::new(Code::HostFault).place(format!("etcd {version} does not answer to --version")));
                 let found = tokio::time::timeout(ACTION, Box::pin(io.runtime.inspect(&version))).await.unwrap_or_else(late);
-                Input::Inspected(Box::new(Installed { version, found }))
+                Input::Inspected(version, found)
             }),
             Command::Downgrade(slot, minor) => {
                 self.spawn(|io| async move { Input::Downgraded(minor, io.etcd.downgrade(&slot, minor).await) });

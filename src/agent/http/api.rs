@@ -1,4 +1,4 @@
-//! The JSON API: status, plan and events of each federation. The only action is a backup.
+//! The JSON API: status, plan and events of each federation. The only actions are a backup and a check.
 
 use std::sync::Arc;
 
@@ -26,6 +26,7 @@ pub fn router(registry: Arc<Registry>) -> Router {
         .route("/v1/federations/{namespace}/{name}/view", get(view))
         .route("/v1/federations/{namespace}/{name}/plan", get(plan))
         .route("/v1/federations/{namespace}/{name}/save", post(save))
+        .route("/v1/federations/{namespace}/{name}/check/{version}", post(check))
         .route("/v1/federations/{namespace}/{name}/events", get(events))
         .with_state(registry)
 }
@@ -126,6 +127,23 @@ async fn save(
     match registry.save(&key).await {
         Some(revision) => axum::Json(SaveReport { revision }).into_response(),
         None => problem(StatusCode::NOT_FOUND, format!("no backups of {key} at this site")),
+    }
+}
+
+/// Has all sites check a version of etcd for some seconds; the view shows what they find.
+async fn check(
+    State(registry): State<Arc<Registry>>,
+    Path((namespace, name, version)): Path<(String, String, String)>,
+) -> Response {
+    if let Err(expected) = quorate_core::federation::layout::supported(&version) {
+        return problem(StatusCode::BAD_REQUEST, expected);
+    }
+    match key(&namespace, &name).and_then(|key| find(&registry, &key).map(|_| key)) {
+        Ok(key) => {
+            registry.check(&key, &version).await;
+            axum::Json(version).into_response()
+        }
+        Err(response) => *response,
     }
 }
 

@@ -24,6 +24,7 @@ mod snapshot;
 mod snapshots;
 pub mod status;
 mod target;
+mod upgrade;
 mod validate;
 mod version;
 
@@ -55,6 +56,7 @@ enum Sub {
     Apply(apply::Args),
     Diff(diff::Args),
     Simulate(simulate::Args),
+    Upgrade(upgrade::Args),
     Snapshots(snapshots::Args),
     Recover(recover::Args),
     Explain(explain::Args),
@@ -120,6 +122,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Diff(args) => wait(diff::run(args)),
         Sub::Ask(args) => wait(ask::run(args)),
         Sub::Simulate(args) => wait(simulate::run(args)),
+        Sub::Upgrade(args) => wait(upgrade::run(args)),
         Sub::Snapshots(args) => wait(snapshots::run(args)),
         Sub::Recover(args) => wait(recover::run(args)),
         Sub::Doctor(args) => wait(doctor::run(args)),

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::{Question, Reply, RequestId, RoundId};
 use crate::executor::CallResult;
-use crate::federation::observed::{Alarm, Installed, ListedMember, MemberList, SiteObservation, Status};
+use crate::federation::observed::{Alarm, ListedMember, MemberList, SiteObservation, Status, Version};
 use crate::federation::spec::Spec;
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use crate::intent::record::Record;
@@ -58,6 +60,8 @@ pub enum Input {
         /// The request.
         question: Question,
     },
+    /// An operator asks whether etcd could change to this version.
+    Check(SmolStr),
     /// The reports of the supervisors have changed.
     Reported,
     /// All supervisors that the controller [listens to](super::Controller::listens_to) have sent a sample.
@@ -87,7 +91,7 @@ pub enum Input {
     /// Of `Disarm`: whether it succeeded.
     Disarmed(Alarm, bool),
     /// Of `Inspect`.
-    Inspected(Box<Installed>),
+    Inspected(SmolStr, Result<Version, Reason>),
     /// Of `Downgrade`, with etcd's refusal.
     Downgraded(Option<u16>, Result<(), String>),
     /// Of `ProveRole`, with the term of the list.

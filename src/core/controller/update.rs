@@ -4,19 +4,22 @@
 use smol_str::SmolStr;
 
 use super::{Command, Controller};
+use crate::federation::layout;
 use crate::federation::member::{EtcdOptions, MemberReport, Process};
-use crate::federation::observed::Installed;
+use crate::federation::observed::{Installed, Version};
 use crate::federation::spec::Spec;
 use crate::federation::view::{Update, View, Wish};
 use crate::id::MemberId;
 use crate::membership::upgrade::{self, Move};
-use crate::reason::Code;
+use crate::reason::{Code, Reason};
 
 /// Between two runs of the new program: the operator may install it meanwhile, or replace it.
 const INSPECT_MS: u64 = 5_000;
 /// Between two calls that enable or cancel a downgrade: meanwhile the members report its effect.
 const DOWNGRADE_MS: u64 = 5_000;
 
+/// How long all sites keep checking a version that an operator has asked about.
+const ASKED_MS: u64 = 20_000;
 /// An etcd that has merely crashed is back well before this, with its own version.
 const EXITED_MS: u64 = 10_000;
 
@@ -38,6 +41,8 @@ pub(super) struct Updating {
     calm: Option<(u64, usize)>,
     pub(super) installed: Option<Box<Installed>>,
     inspect_at: u64,
+    /// The version that an operator has asked about here, and until when that holds.
+    asked: Option<(SmolStr, u64)>,
     downgrade_at: u64,
 }
 
@@ -45,6 +50,10 @@ impl Updating {
     /// Whether a change is under way, or the program for one is being checked.
     pub(super) const fn active(&self) -> bool {
         (self.begun || self.inspect_at > 0) && !self.blocked
+    }
+
+    pub(super) fn ask(&mut self, version: SmolStr, now: u64) {
+        (self.asked, self.inspect_at) = (Some((version, now + ASKED_MS)), 0);
     }
 
     pub(super) fn wish(&self, spec: &Spec, now: u64) -> Update {
@@ -77,7 +86,9 @@ impl Controller {
         let (next, version) = (upgrade::next(view, wish), &wish.options.version);
         let strays =
             |report: &MemberReport| report.granted.as_ref().is_some_and(|granted| granted != version);
-        self.inspect((next.is_some() || self.facts.reports.iter().any(strays)).then_some(version));
+        let due = next.is_some() || self.facts.reports.iter().any(strays);
+        let asked = self.asked(view);
+        self.inspect(due.then_some(version).or(asked.as_ref()));
         self.take_back(view, wish);
         self.announce(view, wish);
         self.updating.next = None;
@@ -145,6 +156,16 @@ impl Controller {
         EtcdOptions { version, ..others }
     }
 
+    /// The version that an operator has asked about, here or at another site. It becomes part of a path.
+    fn asked(&mut self, view: &View) -> Option<SmolStr> {
+        self.updating.asked.take_if(|(_, until)| self.now >= *until);
+        let others = view.sites.iter().filter(|site| site.name != view.me);
+        let told =
+            others.filter_map(|site| view.heard(&site.name)?.installed.as_ref()).filter(|told| told.asks);
+        let own = self.updating.asked.iter().map(|(version, _)| version);
+        own.chain(told.map(|told| &told.version)).find(|version| layout::supported(version).is_ok()).cloned()
+    }
+
     /// Keeps checking the program of this version; none forgets the result.
     fn inspect(&mut self, version: Option<&SmolStr>) {
         let Some(version) = version else {
@@ -157,11 +178,12 @@ impl Controller {
     }
 
     /// A supervisor that does not report its grant may not find the program, and could not be told to go back.
-    pub(super) fn inspected(&mut self, mut installed: Box<Installed>) {
+    pub(super) fn inspected(&mut self, version: SmolStr, mut found: Result<Version, Reason>) {
         if self.facts.reports.iter().any(|report| report.options.is_some() && report.granted.is_none()) {
-            installed.found = installed.found.and_then(|_| Err(Code::SupervisorOutdated.into()));
+            found = found.and_then(|_| Err(Code::SupervisorOutdated.into()));
         }
-        self.updating.installed = Some(installed);
+        let asks = self.updating.asked.as_ref().is_some_and(|(asked, _)| *asked == version);
+        self.updating.installed = Some(Box::new(Installed { version, found, asks }));
     }
 
     /// Gives a local voter whose etcd keeps exiting a version that starts.

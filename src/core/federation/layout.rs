@@ -125,17 +125,24 @@ fn settings(spec: &Spec, errors: &mut Vec<SpecError>) {
 }
 
 fn version(spec: &Spec, errors: &mut Vec<SpecError>) {
-    let Some(version) = &spec.version else { return };
+    errors.extend(
+        spec.version.iter().filter_map(|version| Some(error("spec.version", supported(version).err()?))),
+    );
+}
+
+/// Whether a text names a supported minor of etcd, or a patch of one.
+///
+/// # Errors
+/// What is expected.
+pub fn supported(version: &str) -> Result<(), String> {
     let supported = ["3.5", "3.6", "3.7"];
     let parts: Vec<&str> = version.split('.').collect();
     let numeric = parts.iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()));
     let minor = parts.iter().take(2).copied().collect::<Vec<_>>().join(".");
     if !numeric || !(2..=3).contains(&parts.len()) || !supported.contains(&minor.as_str()) {
-        errors.push(error(
-            "spec.version",
-            format!("{version:?} must be a minor or an exact version of {}", supported.join(", ")),
-        ));
+        return Err(format!("{version:?} must be a minor or an exact version of {}", supported.join(", ")));
     }
+    Ok(())
 }
 
 fn overrides(spec: &Spec, errors: &mut Vec<SpecError>) {

@@ -465,7 +465,7 @@ pub struct SiteObservation {
     /// The nodes on which its members run, if the site has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Placed>,
-    /// Its check of etcd's program, while the version of the spec is not that of all voters.
+    /// Its check of etcd's program, while the version of the spec is not that of all voters, or on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub installed: Option<Box<Installed>>,
 }
@@ -473,10 +473,13 @@ pub struct SiteObservation {
 /// What a site has found when it ran the program of a version with `--version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
-    /// The version as the spec names it.
+    /// The version as the spec would name it.
     pub version: SmolStr,
     /// The exact version, or why no member could be started with it.
     pub found: Result<Version, Reason>,
+    /// An operator has asked this site whether that version would do: all others check it too.
+    #[serde(default)]
+    pub asks: bool,
 }
 
 /// On which node a member runs.

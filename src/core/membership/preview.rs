@@ -62,6 +62,15 @@ pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
     (view, wish)
 }
 
+/// The desired state with another version, once every wait that ends by itself is over.
+pub fn with_version(wish: &Wish, version: &str) -> Wish {
+    let update =
+        Update { calm_ms: u64::MAX, allow_downgrade: wish.update.allow_downgrade, ..Update::default() };
+    let mut wish = Wish { update, max_backup_age_s: None, ..wish.clone() };
+    wish.options.version = version.into();
+    wish
+}
+
 /// Members of an idle cluster are probed rarely, so the rows of the connectivity matrix are old. A pending change makes
 /// all agents probe every second: the rows are fresh before the first step.
 fn probed(view: &mut View) {

@@ -42,7 +42,7 @@ impl World {
             // The model has no history, and its alarms stay.
             Command::Compact(_, revision) => Input::Compacted(revision, false),
             Command::Disarm(_, alarm) => Input::Disarmed(alarm, false),
-            Command::Inspect(version) => Input::Inspected(Box::new(self.inspect(s, version))),
+            Command::Inspect(version) => Input::Inspected(version.clone(), self.inspect(s, &version)),
             Command::Downgrade(slot, to) => Input::Downgraded(to, self.downgrade(s, &slot, to)),
             Command::ProveRole(slot) => {
                 let read = |(c, at)| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::etcd::Cluster;
 use super::site::Cr;
 use super::world::World;
-use crate::federation::observed::{Installed, Version};
+use crate::federation::observed::Version;
 use crate::federation::spec::{Override, Spec, UpdateSpec};
 use crate::id::Slot;
 use crate::intent::{Operation, OperationKind};
@@ -39,10 +39,9 @@ impl Cluster {
 }
 
 impl World {
-    pub(super) fn inspect(&self, s: usize, version: smol_str::SmolStr) -> Installed {
-        let missing = Reason::new(Code::EtcdMissing).place(version.clone());
-        let found = if self.sites[s].setup.lacks_etcd { Err(missing) } else { Ok(program(&version)) };
-        Installed { version, found }
+    pub(super) fn inspect(&self, s: usize, version: &str) -> Result<Version, Reason> {
+        let missing = Reason::new(Code::EtcdMissing).place(version);
+        if self.sites[s].setup.lacks_etcd { Err(missing) } else { Ok(program(version)) }
     }
 
     pub(super) fn downgrade(&mut self, s: usize, slot: &Slot, to: Option<u16>) -> Result<(), String> {

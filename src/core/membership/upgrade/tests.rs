@@ -3,8 +3,8 @@ use std::sync::Arc;
 use super::*;
 use crate::federation::observed::{Alarm, AlarmKind, Installed};
 use crate::federation::view::{Life, Update};
-use crate::membership::plan;
 use crate::membership::scenario::Story;
+use crate::membership::{plan, preview};
 
 fn version(text: &str) -> Version {
     let patch = text.split('.').nth(2).map_or(16, |patch| patch.parse().unwrap());
@@ -38,7 +38,7 @@ impl Case {
     fn finds(&mut self, site: usize, found: Result<Version, Reason>) {
         let version = self.wish.options.version.clone();
         let told = Arc::make_mut(self.view.sites[site].observation.as_mut().unwrap());
-        told.installed = Some(Box::new(Installed { version, found }));
+        told.installed = Some(Box::new(Installed { version, found, asks: false }));
     }
 
     fn format(&mut self, minor: u16, downgrading: bool) {
@@ -102,6 +102,21 @@ fn each_check_alone_holds_up_the_first_restart() {
         case(OLD, "3.7").with(change).next()
     };
     assert_eq!([backed(900), backed(901)], ["Restart(2)", "BackupTooOld 0"]);
+}
+
+#[test]
+fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
+    let asked = |version, allow_downgrade| {
+        let mut case = case(OLD, version);
+        case.wish.options.version = "3.6".into();
+        case.wish.max_backup_age_s = Some(900);
+        case.wish.update = Update { pause: true, allow_downgrade, ..Update::default() };
+        case.wish = preview::with_version(&case.wish, version);
+        case.next()
+    };
+    assert_eq!(asked("3.7", false), "Restart(2)");
+    assert_eq!(asked("3.5", false), "DowngradeNotAllowed 1");
+    assert_eq!(asked("3.5", true), "EnableDowngrade");
 }
 
 #[test]
