@@ -25,7 +25,8 @@ pub(super) struct Comparisons {
     at: BTreeMap<Compared, u64>,
     /// How often each gave no result, and until when it is skipped for that.
     misses: BTreeMap<Compared, (u32, u64)>,
-    /// Voters whose data were once equal to the leader's.
+    /// Voters whose data were once equal to a leader's. Followers keep it too: as the next leader they would take a
+    /// later difference for a failed promotion, and remove that voter.
     equal_once: BTreeSet<MemberId>,
     under: Option<(MemberId, Term)>,
     /// Whether etcd has found a difference: a CORRUPT alarm is active.
@@ -52,6 +53,8 @@ impl Controller {
     /// member comes back, and every hour.
     pub(super) fn compare(&mut self) {
         let (now, all) = (self.now, &mut self.look.comparisons);
+        let told = self.last.view.iter().flat_map(|view| &view.checks);
+        all.equal_once.extend(told.filter(|c| c.as_voter && (c.equal || c.was_equal)).map(|c| c.member));
         if all.underway.is_some() || now < all.due {
             return;
         }

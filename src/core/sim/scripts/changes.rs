@@ -102,6 +102,29 @@ fn a_voter_whose_data_become_other_ones_is_found() {
     play.until(2_000, differs);
 }
 
+/// Only a voter that never had the right data is taken back. One of these two was promoted last.
+#[test]
+fn a_new_leader_does_not_take_an_older_difference_for_a_failed_promotion() {
+    for (damaged, next) in [("west", "north"), ("north", "west")] {
+        let mut play = Play::three(&THREE);
+        play.wait(30);
+        play.node(damaged).corrupt = true;
+        for _ in 0..20 {
+            let Some(old) = THREE.into_iter().find(|name| *name != next && play.leader() == Some(name))
+            else {
+                break;
+            };
+            play.end(old, Process::Exited);
+            play.until(30, |p| p.leader().is_some_and(|leader| leader != old));
+            play.returns(old);
+            play.wait(10);
+        }
+        assert_eq!(play.leader(), Some(next));
+        play.keeps(400, |p| p.calls().len() == 4);
+        assert_eq!(play.condition(next, ConditionType::DivergentData).status, ConditionStatus::True);
+    }
+}
+
 /// etcd 3.5 does not name the member with different data. If it is the leader, all others differ from it.
 #[test]
 fn a_corrupt_leader_is_found_although_the_last_write_comes_between_the_comparisons() {
