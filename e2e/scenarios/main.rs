@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use quorate_e2e::suite::{self, Case, Pending};
 
-const UPGRADE: &str = "needs an upgrade of etcd from one version to another";
+const UPGRADE: &str = "is not written yet; upgrades themselves run in make day2";
 const DEFRAGMENTATION: &str = "needs defragmentation by quorate";
 
 /// Rows that need a missing feature.
