@@ -17,6 +17,7 @@ fn full() -> Value {
             {"name": "west", "members": 1},
         ],
         "survive": "Member",
+        "update": {"pause": true, "soakSeconds": 5, "allowDowngrade": true},
         "version": "3.6",
         "etcd": {
             "quotaBytes": 1, "heartbeatMs": 100, "electionMs": 1000, "autoCompactionMode": "periodic",
