@@ -225,7 +225,7 @@ impl World {
         }
         let volume = &mut self.sites[s].volumes[v];
         volume.incarnation = None;
-        volume.grant = None;
+        (volume.grant, volume.running) = (None, None);
         (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
         volume.archived += 1;
         volume.process = Process::AwaitingGrant;

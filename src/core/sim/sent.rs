@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// Checks a planned restart or eviction: one at a time, and only while all other voters are alive.
+    /// Checks a planned restart or eviction: one at a time, and while another voter is missed only if a quorum stays.
     pub(super) fn judge_interruption(&mut self, s: usize, v: usize) {
         let Some((conf, (_, at))) = self.truth.conf.clone().zip(self.sites[s].volumes[v].node) else {
             return;
@@ -110,13 +110,15 @@ impl World {
         if !conf.is_voter(at) || !steady {
             return;
         }
+        let voters = conf.voters().count();
+        let alive = conf.voters().filter(|voter| self.truth.alive(*voter, self.now)).count();
         let mut volumes = self.sites.iter().flat_map(|site| &site.volumes);
         if volumes.any(|other| other.interrupted && other.node.is_some_and(|(_, at)| conf.is_voter(at))) {
             self.violate("interruption", format!("site {} stops a second voter", self.names[s]));
-        } else if conf.voters().any(|other| !self.truth.alive(other, self.now)) {
+        } else if alive < voters && alive <= voters / 2 + 1 {
             self.violate(
                 "interruption",
-                format!("site {} stops a voter while another is missed", self.names[s]),
+                format!("site {} stops a voter that the quorum needs", self.names[s]),
             );
         }
         self.sites[s].volumes[v].interrupted = true;
