@@ -119,7 +119,7 @@ members:
   etcdImages:
     "3.5": gcr.io/etcd-development/etcd:v3.5.35
     "3.6": gcr.io/etcd-development/etcd:v3.6.16
-    "3.7": gcr.io/etcd-development/etcd:v3.7.3
+    "3.7": gcr.io/etcd-development/etcd:v3.7.4
   storage:
     # -- The storage class of the members' volumes; empty = the cluster's default. A synced write should take well under 10 ms. With zones
     # its `volumeBindingMode` should be WaitForFirstConsumer.

@@ -52,6 +52,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn autoscaled(&self) -> bool {
         false
     }
+    /// Whether etcd's program comes with the image of the supervisor.
+    fn images(&self) -> bool {
+        false
+    }
     /// Permits the host to evict the member of this slot and of no other; none = of no slot.
     fn admit(&self, slot: Option<&Slot>) -> impl Future<Output = Result<(), Fault>> + Send;
     /// The addresses at which other sites reach the local members, where the peer URLs are not enough.

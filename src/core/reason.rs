@@ -394,8 +394,8 @@ codes! {
     UpdatePaused, None, "member {member} at site {site} is next, but spec.update.pause is set",
         "remove spec.update.pause in every cluster";
     /// No member changes its version before every site has run the new program.
-    VersionUnchecked, None, "site {site} has not checked its etcd {place} yet",
-        "none needed if its agent is reachable and up to date; else upgrade quorate there";
+    VersionUnchecked, None, "site {site} has not run the new etcd yet: {place}",
+        "none needed if its agent is reachable and up to date, else upgrade quorate there; on Kubernetes see the Job that the message names";
     /// The change involves a version of etcd with a known defect.
     VersionUnsafe, None, "member {member} at site {site} does not change its version: {place}",
         "install the newest patch of that minor at every site";
@@ -405,9 +405,6 @@ codes! {
     /// If the new minor does not start on a single voter, no quorum is left that could take the change back.
     UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor",
         "scale up to three voters first, or set spec.version back";
-    /// On Kubernetes the version of running members is not changed.
-    UpgradeUnavailable, None, "site {site} runs its members as pods, which do not change their version",
-        "set spec.version back; for a new patch release change members.etcdImages in the chart";
     /// A supervisor keeps running when quorate is upgraded. One from before upgrades of etcd could not take one back.
     SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old to change the version of its etcd",
         "while all voters are healthy, end its process `quorate member`: the agent starts the new one; one site at a time";
@@ -470,7 +467,7 @@ codes! {
         "stop that process; `ss -ltnp` on that host names it";
     /// The folder with etcd's programs has none of the minor that the spec names.
     EtcdMissing, None, "there is no etcd {place} at site {site}",
-        "install it there, or name another folder in etcdDir of the site's configuration";
+        "install it there, or name another folder in etcdDir of the site's configuration; on Kubernetes add its image to members.etcdImages";
     /// The etcd that is installed lacks fixes that quorate relies on.
     EtcdTooOld, None, "etcd is too old at site {site}: {place}",
         "install the newest patch of that minor there";

@@ -290,6 +290,10 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch, delete]
+- apiGroups: [batch]
+  resources: [jobs]
+  # One runs the image of another version of etcd before any member gets it.
+  verbs: [create]
 - apiGroups: [""]
   resources: [services]
   verbs: [list, watch, create, patch, delete]

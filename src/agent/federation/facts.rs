@@ -41,6 +41,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             addresses,
             leaving: runtime.leaving(),
             autoscaled: runtime.autoscaled(),
+            images: runtime.images(),
             // No runtime restores or defragments a member of a running cluster.
             maintenance: false,
             endpoints: runtime.endpoints(),

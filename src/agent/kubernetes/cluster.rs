@@ -78,7 +78,7 @@ pub(super) fn resource() -> ApiResource {
 /// The parts of a `FederatedEtcd` that the objects of its members depend on.
 #[derive(Default)]
 pub(super) struct Described {
-    owner: Option<OwnerReference>,
+    pub(super) owner: Option<OwnerReference>,
     version: Option<String>,
     /// None if the object is missing or invalid: then existing workloads stay unchanged.
     workloads: Option<Workloads>,
@@ -547,7 +547,7 @@ impl Cluster {
     }
 }
 
-fn found(section: &Kubernetes, version: &str) -> Result<String, Fault> {
+pub(super) fn found(section: &Kubernetes, version: &str) -> Result<String, Fault> {
     section.etcd_image(version).map(str::to_owned).ok_or_else(|| {
         let known: Vec<&str> = section.etcd_images.keys().map(String::as_str).collect();
         let known = known.join(", ");

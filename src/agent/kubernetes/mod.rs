@@ -3,6 +3,7 @@
 //! The rest of the agent works on records, grants and files, as with every runtime; here they are stored as Secrets,
 //! StatefulSets and Services. Pure functions in [`objects`] build what is applied.
 
+mod check;
 mod clients;
 mod cluster;
 mod declared;

@@ -14,13 +14,14 @@ use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::{Grant, Origin};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
-use quorate_core::reason::{Code, Reason};
+use quorate_core::reason::Reason;
 use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::pki::ForeignPeers;
 use quorate_link::repeats::Failing;
 use tokio::sync::watch;
 
+use super::check::Found;
 use super::cluster::{Cluster, Workload};
 use super::front::{Front, Known};
 use super::objects::port;
@@ -79,6 +80,8 @@ pub(super) struct Shared {
     shares: watch::Sender<Option<Vec<SiteName>>>,
     /// The published addresses of the local members.
     said: watch::Sender<Vec<MemberEndpoint>>,
+    /// The version that was checked last, and the result. The images only change with the agent's configuration.
+    checked: Mutex<Option<Box<(String, Found)>>>,
 }
 
 /// See the module.
@@ -119,6 +122,7 @@ impl KubernetesRuntime {
             leaves: watch::Sender::default(),
             shares: watch::Sender::default(),
             said: watch::Sender::default(),
+            checked: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -543,9 +547,18 @@ impl Runtime for KubernetesRuntime {
         shared.supervisors.grant(&grant).await
     }
 
-    /// An image is only proven by a pod that has run it, and the agent may not create pods.
-    async fn inspect(&self, _: &str) -> Result<Version, Reason> {
-        Err(Code::UpgradeUnavailable.into())
+    async fn inspect(&self, version: &str) -> Result<Version, Reason> {
+        let Shared { cluster, federation, site, section, checked, .. } = self.shared.as_ref();
+        if let Some((_, found)) = checked.lock().as_deref().filter(|(known, _)| known == version) {
+            return found.clone();
+        }
+        let found = cluster.check(federation, &site.config.site, section, version).await?;
+        *checked.lock() = Some(Box::new((version.to_owned(), found.clone())));
+        found
+    }
+
+    fn images(&self) -> bool {
+        true
     }
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {

@@ -75,7 +75,7 @@ pub struct FederatedEtcdSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<Survive>,
     /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
-    /// members on machines are restarted with it, one at a time.
+    /// members are restarted with it, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = rules::version()))]
     pub version: Option<String>,

@@ -5,6 +5,7 @@ mod agent;
 mod apply;
 mod ask;
 mod bundle;
+mod check_etcd;
 mod completion;
 mod crds;
 pub mod demo;
@@ -79,6 +80,8 @@ Examples:
     Install(install::Args),
     #[command(hide = true)]
     Ask(ask::Args),
+    #[command(hide = true)]
+    CheckEtcd(check_etcd::Args),
     Completion(completion::Args),
     Version(version::Args),
 }
@@ -121,6 +124,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Apply(args) => wait(apply::run(args)),
         Sub::Diff(args) => wait(diff::run(args)),
         Sub::Ask(args) => wait(ask::run(args)),
+        Sub::CheckEtcd(args) => wait(check_etcd::run(args)),
         Sub::Simulate(args) => wait(simulate::run(args)),
         Sub::Upgrade(args) => wait(upgrade::run(args)),
         Sub::Snapshots(args) => wait(snapshots::run(args)),

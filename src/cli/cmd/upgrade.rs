@@ -9,7 +9,7 @@ use quorate_core::federation::view::{View, Wish};
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_core::membership::{preview, upgrade};
 use quorate_core::progress;
-use quorate_core::reason::Reason;
+use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::Clock;
 use serde_json::json;
 
@@ -26,6 +26,8 @@ use crate::output::{Plain, json, print};
 const LOOK: Duration = Duration::from_millis(250);
 /// A refusal counts only after this: until then a site may still report what it found before its last repair.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The same while a site has not run the program: on Kubernetes its image is pulled first.
+const PULL: Duration = Duration::from_mins(1);
 
 /// Check whether etcd could change to another version; changes nothing
 ///
@@ -84,10 +86,15 @@ async fn checked(
     version: &str,
 ) -> Result<(View, Wish, Option<Reason>), Failure> {
     let (namespace, name) = (key.namespace.as_str(), key.name.as_str());
-    client.check(namespace, name, version).await?;
     let (clock, _spinner) =
         (Clock::start(), Spinner::start(&format!("{key}: the sites check etcd {version}")));
+    let mut ask_at = Duration::ZERO;
     loop {
+        // The sites soon forget the request.
+        if clock.elapsed() >= ask_at {
+            client.check(namespace, name, version).await?;
+            ask_at += PATIENCE;
+        }
         let known = client.view(namespace, name).await?.and_then(|report| report.view.zip(report.wish));
         let Some((view, wish)) = known.filter(|(view, _)| view.leader.is_some()) else {
             let failure = Failure::message(Exit::Unsafe, format!("{key} has no running etcd with a leader"));
@@ -95,7 +102,8 @@ async fn checked(
         };
         let wish = preview::with_version(&wish, version);
         let refusal = upgrade::next(&view, &wish).and_then(Result::err);
-        if refusal.is_none() || clock.elapsed() > PATIENCE {
+        let patience = |reason: &Reason| if reason.code == Code::VersionUnchecked { PULL } else { PATIENCE };
+        if refusal.as_ref().is_none_or(|reason| clock.elapsed() > patience(reason)) {
             return Ok((view, wish, refusal));
         }
         tokio::time::sleep(LOOK).await;

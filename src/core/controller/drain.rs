@@ -354,6 +354,7 @@ impl Controller {
             ""
         };
         self.event("Restarting", format!("{}: {}{gap}", incarnation.slot, change(from, to)));
+        self.updating.restarts(incarnation.slot.clone(), from.clone(), to.clone());
         self.grant(grant);
     }
 

@@ -22,6 +22,7 @@ pub type Needs = [(Slot, Option<PeerUrl>)];
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "facts about the host, independent of each other")]
 pub struct Facts {
     /// The wall clock, for what all sites do at the same time.
     pub unix_s: u64,
@@ -33,6 +34,9 @@ pub struct Facts {
     pub leaving: Vec<Slot>,
     /// The host only starts an eviction that is permitted already.
     pub autoscaled: bool,
+    /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be
+    /// sent again to the new supervisor.
+    pub images: bool,
     /// A local member is being restored or defragmented (rule I13).
     pub maintenance: bool,
     /// The addresses at which other sites reach the local members, where the peer URLs are not enough.

@@ -9,8 +9,9 @@ use crate::federation::member::{EtcdOptions, MemberReport, Process};
 use crate::federation::observed::{Installed, Version};
 use crate::federation::spec::Spec;
 use crate::federation::view::{Update, View, Wish};
-use crate::id::MemberId;
+use crate::id::{MemberId, Slot};
 use crate::membership::upgrade::{self, Move};
+use crate::node;
 use crate::reason::{Code, Reason};
 
 /// Between two runs of the new program: the operator may install it meanwhile, or replace it.
@@ -22,6 +23,8 @@ const DOWNGRADE_MS: u64 = 5_000;
 const ASKED_MS: u64 = 20_000;
 /// An etcd that has merely crashed is back well before this, with its own version.
 const EXITED_MS: u64 = 10_000;
+/// Between two grants for a voter that is down: meanwhile its report shows the effect.
+const GRANT_MS: u64 = 3_000;
 
 /// What this agent has seen of the change.
 #[derive(Debug, Default)]
@@ -44,6 +47,17 @@ pub(super) struct Updating {
     /// The version that an operator has asked about here, and until when that holds.
     asked: Option<(SmolStr, u64)>,
     downgrade_at: u64,
+    /// The last restart of a local voter for another version, until that voter runs again.
+    changing: Option<Box<Changing>>,
+    /// No voter that is down gets another grant before this.
+    grant_at: u64,
+}
+
+#[derive(Debug)]
+struct Changing {
+    slot: Slot,
+    from: EtcdOptions,
+    to: EtcdOptions,
 }
 
 impl Updating {
@@ -54,6 +68,11 @@ impl Updating {
 
     pub(super) fn ask(&mut self, version: SmolStr, now: u64) {
         (self.asked, self.inspect_at) = (Some((version, now + ASKED_MS)), 0);
+    }
+
+    /// A local voter is being restarted with other options.
+    pub(super) fn restarts(&mut self, slot: Slot, from: EtcdOptions, to: EtcdOptions) {
+        self.changing = (from.version != to.version).then(|| Box::new(Changing { slot, from, to }));
     }
 
     pub(super) fn wish(&self, spec: &Spec, now: u64) -> Update {
@@ -179,32 +198,72 @@ impl Controller {
 
     /// A supervisor that does not report its grant may not find the program, and could not be told to go back.
     pub(super) fn inspected(&mut self, version: SmolStr, mut found: Result<Version, Reason>) {
-        if self.facts.reports.iter().any(|report| report.options.is_some() && report.granted.is_none()) {
+        let outdated = |report: &MemberReport| report.options.is_some() && report.granted.is_none();
+        if !self.facts.images && self.facts.reports.iter().any(outdated) {
             found = found.and_then(|_| Err(Code::SupervisorOutdated.into()));
         }
         let asks = self.updating.asked.as_ref().is_some_and(|(asked, _)| *asked == version);
         self.updating.installed = Some(Box::new(Installed { version, found, asks }));
     }
 
-    /// Gives a local voter whose etcd keeps exiting a version that starts.
+    /// Gives a local voter that is down a version that starts.
     fn take_back(&mut self, view: &View, wish: &Wish) {
-        if self.updating.troubled.is_none_or(|since| self.now.saturating_sub(since) < EXITED_MS) {
+        let mut running = self.facts.reports.iter().filter(|report| report.process == Process::Running);
+        self.updating.changing.take_if(|changing| {
+            let runs = running
+                .find(|report| report.slot == changing.slot)
+                .and_then(|report| report.granted.as_ref());
+            runs.is_some_and(|runs| {
+                *runs == changing.to.version || wish.options.version != changing.to.version
+            })
+        });
+        if !self.local.free(self.now) || self.writing.is_some() || self.now < self.updating.grant_at {
             return;
         }
         let grant = |report: &MemberReport| {
-            let life = self.record.incarnation(report.incarnation.as_ref()?.id)?;
-            let m = view.member(life.member?).filter(|m| !m.learner && life.state.may_have_run())?;
-            let version = upgrade::for_exited_member(view, wish, m, report.granted.as_ref()?)?;
-            self.resume_grant(life, EtcdOptions { version, ..wish.options.clone() })
+            let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
+            let settings = self.remedy(view, wish, report, life.member?)?;
+            Some((report.granted.as_ref() != Some(&settings.version), self.resume_grant(life, settings)?))
         };
-        let mut exited = self.facts.reports.iter().filter(|report| report.process == Process::Exited);
-        if let Some(grant) =
-            exited.find_map(grant).filter(|_| self.local.free(self.now) && self.writing.is_none())
-        {
-            let text =
-                format!("{}: its etcd has exited, and starts with {}", grant.slot, grant.settings.version);
-            self.event("Restarting", text);
-            self.grant(grant);
+        let Some((other, grant)) = self.facts.reports.iter().find_map(grant) else { return };
+        self.updating.grant_at = self.now + GRANT_MS;
+        if other {
+            self.event("Starting", format!("{}: with etcd {}", grant.slot, grant.settings.version));
         }
+        self.grant(grant);
+    }
+
+    /// The options for a local voter that does not start with its present ones.
+    fn remedy(
+        &self,
+        view: &View,
+        wish: &Wish,
+        report: &MemberReport,
+        member: MemberId,
+    ) -> Option<EtcdOptions> {
+        let long = self.updating.troubled.is_some_and(|since| self.now.saturating_sub(since) >= EXITED_MS);
+        let changing = self.updating.changing.as_deref().filter(|changing| changing.slot == report.slot);
+        let wanted = |changing: &&Changing| changing.to.version == wish.options.version;
+        let hindered = report.hindered.as_ref().filter(|_| self.facts.images).map(|reason| reason.code);
+        if report.process != Process::Exited {
+            // The supervisor itself does not start with the image of a version that is no longer wanted.
+            let stranded = long && report.process == Process::Unknown && hindered.is_some();
+            return changing
+                .filter(|changing| stranded && !wanted(changing))
+                .map(|changing| changing.from.clone());
+        }
+        let granted = report
+            .granted
+            .as_ref()
+            .filter(|_| report.incarnation.as_ref().is_some_and(|i| i.state.may_have_run()))?;
+        let other_image = hindered == Some(Code::EtcdOtherVersion);
+        if let Some(changing) = changing.filter(|changing| other_image && wanted(changing)) {
+            return Some(changing.to.clone());
+        }
+        let voter = view.member(member).filter(|m| !m.learner && (long || other_image));
+        let version = voter.and_then(|m| upgrade::for_exited_member(view, wish, m, granted));
+        // Without a better one, the image of the version that it has run comes back.
+        let version = version.or_else(|| other_image.then(|| granted.clone()))?;
+        Some(EtcdOptions { version, ..wish.options.clone() })
     }
 }

@@ -32,7 +32,6 @@ pub const fn lasts(code: Code) -> bool {
         code,
         Code::UpgradeSkipsMinor
             | Code::UpgradeOfSingleVoter
-            | Code::UpgradeUnavailable
             | Code::SupervisorOutdated
             | Code::VersionUnsafe
             | Code::DowngradeNotAllowed
@@ -229,8 +228,7 @@ fn membership_rests(view: &View, wish: &Wish) -> Result<(), Reason> {
 pub fn for_new_member(view: &View, wish: &Wish, m: &MemberView) -> SmolStr {
     let wanted = &wish.options.version;
     let oldest = view.voters().filter(|m| m.life.alive()).filter_map(runs).min_by_key(|own| minor(own));
-    let unfit = |reason: Reason| lasts(reason.code) && reason.code != Code::UpgradeUnavailable;
-    let waits = wish.update.pause || installed(view, wish, m).is_err_and(unfit);
+    let waits = wish.update.pause || installed(view, wish, m).is_err_and(|reason| lasts(reason.code));
     oldest.filter(|own| minor(own) != minor(wanted) || waits).unwrap_or(wanted).clone()
 }
 

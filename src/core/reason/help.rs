@@ -146,7 +146,8 @@ impl Code {
             Self::WrongEpoch => "the message is rejected; the site in the older epoch catches up",
             Self::SlotNotReady => "the member is added as soon as that agent offers the slot",
             Self::DivergentData => {
-                "a member that was just promoted is removed again; otherwise no membership changes, and nothing is deleted"
+                "a promoted member whose data were never found equal is removed again; otherwise no membership changes, and \
+                 nothing is deleted"
             }
             Self::NonTransitivePartition => {
                 "a link counts as working only if both ends report so; nothing is removed"
@@ -186,7 +187,6 @@ impl Code {
             | Self::VersionUnsafe
             | Self::UpgradeSkipsMinor
             | Self::UpgradeOfSingleVoter
-            | Self::UpgradeUnavailable
             | Self::SupervisorOutdated
             | Self::DowngradeNotAllowed => {
                 "the members keep their versions, and new ones get the minor of the oldest voter"
@@ -373,7 +373,6 @@ impl Code {
             | Self::UpdatePaused
             | Self::UpgradeSkipsMinor
             | Self::UpgradeOfSingleVoter
-            | Self::UpgradeUnavailable
             | Self::DowngradeNotAllowed
             | Self::OutcomeUnknown
             | Self::OtherStepPending

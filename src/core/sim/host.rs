@@ -56,6 +56,7 @@ impl Env for Host<'_> {
             unix_s: world.now / 1_000,
             reports: followed.map(report).collect(),
             autoscaled: site.setup.autoscaled,
+            images: world.setup.images,
             record_gone: site.setup.record_gone.is_some(),
             addresses: needs.iter().filter_map(address).collect(),
             leaving: site
@@ -103,6 +104,9 @@ impl World {
     }
 
     pub(super) fn act(&mut self, s: usize, agent: &mut Agent, action: Action) -> Result<(), Failure> {
+        if matches!(&action, Action::Grant(grant) if self.replaces_image(s, grant)) {
+            return Err(Failure::new("the pod is replaced"));
+        }
         self.attempt(s, agent, |world, agent| match action {
             Action::Place(slots) => {
                 for slot in slots {

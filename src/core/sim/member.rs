@@ -10,6 +10,7 @@ use crate::federation::member::{
 use crate::federation::spec::DEFAULT_VERSION;
 use crate::id::{ClusterId, Index, MemberId, Term};
 use crate::identity::{self, Evidence, Start};
+use crate::reason::Code;
 
 /// A supervisor restarts an etcd that has ended after this time.
 const RESTART_MS: u64 = 1_000;
@@ -53,6 +54,9 @@ impl World {
         }
         if matches!(volume.process, Process::Quarantined(_)) {
             return;
+        }
+        if self.lacks_image(s, v) {
+            return self.schedule(RESTART_MS, Event::Supervise(s, v));
         }
         let dir = self.dir(s, v);
         let Some(seen) = self.seen_by_agent(s, v, &dir) else { return };
@@ -172,7 +176,11 @@ impl World {
             .map_or_else(|| DEFAULT_VERSION.into(), |grant| grant.settings.version.clone());
         // With a downgrade enabled, etcd's check of a joiner's version fails whichever program that runs.
         let barred = self.clusters[cluster].downgrading && !self.clusters[cluster].nodes[at].started;
+        let volume = &mut self.sites[s].volumes[v];
+        volume.hindered =
+            volume.image.as_ref().filter(|image| **image != version).map(|_| Code::EtcdOtherVersion);
         if barred
+            || volume.hindered.is_some()
             || !self.clusters[cluster].suits(&version)
             || self.sites[s].setup.broken_etcd == Some(&version)
         {
@@ -225,7 +233,7 @@ impl World {
         }
         let volume = &mut self.sites[s].volumes[v];
         volume.incarnation = None;
-        (volume.grant, volume.running) = (None, None);
+        (volume.grant, volume.running, volume.image, volume.hindered) = (None, None, None, None);
         (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
         volume.archived += 1;
         volume.process = Process::AwaitingGrant;

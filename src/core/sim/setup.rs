@@ -21,6 +21,8 @@ pub struct Setup {
     pub late_write: bool,
     /// The version of etcd that the user has changed to; histories set this too.
     pub version: Option<&'static str>,
+    /// etcd's program comes with the image of the supervisor, as on Kubernetes; histories set this too.
+    pub images: bool,
 }
 
 impl Setup {
@@ -40,6 +42,7 @@ impl Default for Setup {
             alarm: None,
             late_write: false,
             version: None,
+            images: false,
         }
     }
 }
@@ -54,6 +57,8 @@ pub struct SiteSetup {
     pub lacks_etcd: bool,
     /// The version that exits at its start here.
     pub broken_etcd: Option<&'static str>,
+    /// The version whose image cannot be pulled here.
+    pub broken_image: Option<&'static str>,
     /// Its record cannot be written.
     pub unwritable: bool,
     /// Its record was deleted under the running agent: whether another replica may have written a newer one, or why it

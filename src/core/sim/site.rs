@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::agent::Agent;
 use super::etcd::At;
 use super::faults::Armed;
@@ -15,6 +17,7 @@ use crate::federation::member::{
 use crate::federation::spec::Spec;
 use crate::id::{Digest, FederationKey, PeerUrl, SiteName, Slot};
 use crate::intent::record::Record;
+use crate::reason::Code;
 
 /// The `FederatedEtcd` of a site, with what follows from it.
 #[derive(Debug)]
@@ -88,6 +91,10 @@ pub struct Volume {
     pub starts: u64,
     /// The options of the running etcd.
     pub running: Option<EtcdOptions>,
+    /// The version of the supervisor's image, once that was replaced.
+    pub image: Option<SmolStr>,
+    /// Why its etcd does not start.
+    pub hindered: Option<Code>,
     /// The machine is off until this time.
     pub held_until: u64,
     /// The agent gets this older report until this time.
@@ -116,6 +123,8 @@ impl Volume {
             archived: 0,
             starts: 0,
             running: None,
+            image: None,
+            hindered: None,
             held_until: 0,
             stale: None,
         }
@@ -160,7 +169,7 @@ impl Volume {
             last_words: None,
             archived: Vec::new(),
             left: None,
-            hindered: None,
+            hindered: self.hindered.map(Into::into),
             asks: self.asks.is_some(),
         }
     }
@@ -240,12 +249,13 @@ impl Site {
                 volume.process == Process::Running,
                 volume.asks.is_some(),
                 volume.leaving,
+                volume.hindered.is_some(),
                 volume.url == volume.listed,
             ];
             let flags = flags.into_iter().fold(0, |all, flag| all << 1 | u64::from(flag));
             let refused =
                 u64::from(matches!(volume.process, Process::Quarantined(_) | Process::AwaitingGrant));
-            news.wrapping_mul(1_021).wrapping_add(volume.starts << 5 | refused << 4 | flags)
+            news.wrapping_mul(1_021).wrapping_add(volume.starts << 6 | refused << 5 | flags)
         })
     }
 }

@@ -126,6 +126,7 @@ impl World {
                 true
             }
             Fault::Update(version, back_ms, wipe_ms) => {
+                self.setup.images = self.seed.is_multiple_of(2);
                 let wanted = self.want_version(super::versions::WANTED[version]);
                 let later = [
                     back_ms.map(|ms| (ms, Event::Version(super::versions::WANTED[0]))),
@@ -232,6 +233,7 @@ impl World {
     pub(super) fn lose_volume(&mut self, s: usize, v: usize) {
         let volume = &mut self.sites[s].volumes[v];
         (volume.incarnation, volume.grant, volume.process) = (None, None, Process::AwaitingGrant);
+        (volume.image, volume.hindered) = (None, None);
         if let Some((c, at)) = volume.node.take() {
             self.clusters[c].wipe(at);
         }

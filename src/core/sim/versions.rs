@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::etcd::Cluster;
 use super::site::Cr;
 use super::world::World;
+use crate::federation::member::{Grant, GrantKind, Process};
 use crate::federation::observed::Version;
 use crate::federation::spec::{Override, Spec, UpdateSpec};
 use crate::id::Slot;
@@ -14,6 +15,9 @@ use crate::reason::{Code, Reason, Rule};
 
 /// The versions between which the user of a history changes.
 pub(super) const WANTED: [&str; 4] = ["3.6", "3.6.17", "3.7", "3.5"];
+
+/// How long the replacement of a pod takes.
+const POD_MS: u64 = 4_000;
 
 /// The program that a version of the spec leads to.
 pub(super) fn program(version: &str) -> Version {
@@ -42,6 +46,37 @@ impl World {
     pub(super) fn inspect(&self, s: usize, version: &str) -> Result<Version, Reason> {
         let missing = Reason::new(Code::EtcdMissing).place(version);
         if self.sites[s].setup.lacks_etcd { Err(missing) } else { Ok(program(version)) }
+    }
+
+    /// Whether a grant only replaces the supervisor of a member by one with the image of another version.
+    pub(super) fn replaces_image(&mut self, s: usize, grant: &Grant) -> bool {
+        let (v, version) = (self.volume(s, &grant.slot), &grant.settings.version);
+        let volume = &mut self.sites[s].volumes[v];
+        let image = volume.image.as_ref().or_else(|| volume.grant.as_ref().map(|old| &old.settings.version));
+        if !self.setup.images || grant.kind != GrantKind::Resume || image.is_none_or(|image| image == version)
+        {
+            return false;
+        }
+        (volume.image, volume.hindered) = (Some(version.clone()), None);
+        if volume.process == Process::Running {
+            self.interrupt(s, v, POD_MS);
+        } else {
+            volume.process = Process::Starting;
+        }
+        self.note(|| format!("replaces its pod for {version}"), Some(s));
+        true
+    }
+
+    /// Whether the supervisor does not run, because its image cannot be pulled.
+    pub(super) fn lacks_image(&mut self, s: usize, v: usize) -> bool {
+        let broken = self.sites[s].setup.broken_image;
+        let volume = &mut self.sites[s].volumes[v];
+        let lacks = broken.is_some() && volume.image.as_deref() == broken;
+        if lacks {
+            (volume.process, volume.running, volume.hindered) =
+                (Process::Unknown, None, Some(Code::HostFault));
+        }
+        lacks
     }
 
     pub(super) fn downgrade(&mut self, s: usize, slot: &Slot, to: Option<u16>) -> Result<(), String> {

@@ -120,18 +120,13 @@ fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {
     let own = port::MEMBER.named().into_iter().filter(|(name, _)| *name != "peer");
     let own = own.map(|(name, port)| (name.to_owned(), port));
     let exposed = [Port::Peer, Port::Client].map(|port| (port.name(slot), port.in_pod()));
-    let command = [paths::PROGRAM, "member", "--config", paths::MEMBER].map(str::to_owned);
     // Flags, not fields in `member.json`: earlier supervisors, which may restart in old pods, reject new fields.
-    let remote = [format!("--remote-clients={}", port::REMOTE), format!("--hand-over={HAND_OVER_SECONDS}")];
+    let [remote, hand_over] =
+        [format!("--remote-clients={}", port::REMOTE), format!("--hand-over={HAND_OVER_SECONDS}")];
     Container {
-        name: ETCD.to_owned(),
-        image: Some(image.to_owned()),
-        image_pull_policy: Some(policy(section.pull_policy)),
-        command: Some(command.into_iter().chain(remote).collect()),
         // etcd inherits the environment of its supervisor.
         env: section.pods.extra_env.as_ref().map(|all| all.iter().map(|Native(one)| one.clone()).collect()),
         ports: Some(own.chain(exposed).map(container_port).collect()),
-        resources: Some(resources(section)),
         volume_mounts: Some(vec![
             mount(names::VOLUME, paths::VOLUME, false),
             mount(volume::PROGRAM, paths::PROGRAM_FOLDER, true),
@@ -143,8 +138,7 @@ fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {
         liveness_probe: Some(probe("/livez", 10, 6)),
         // Frequent probes, so that clients are soon routed to another member when this one does not answer.
         readiness_probe: Some(probe("/readyz", 1, 2)),
-        security_context: Some(restricted()),
-        ..Container::default()
+        ..in_image(section, image, &["member", "--config", paths::MEMBER, &remote, &hand_over])
     }
 }
 
@@ -231,15 +225,15 @@ fn unprivileged(wanted: Option<&Native<PodSecurityContext>>) -> PodSecurityConte
     context
 }
 
-fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
-    let slot_name = &slot.name(federation);
+/// A pod with the program of the agent beside one container, placed and confined as the section says.
+pub(super) fn pod_with(section: &Kubernetes, container: Container) -> PodSpec {
     let pull = |name: &String| LocalObjectReference { name: name.clone() };
-    // Labels and annotations are set in the template, variables in the container.
+    // Labels and annotations are set in the template, variables in the container; only members are spread.
     let Pods {
         node_selector,
         tolerations,
         affinity,
-        topology_spread_constraints,
+        topology_spread_constraints: _,
         priority_class_name,
         runtime_class_name,
         service_account_name,
@@ -255,22 +249,48 @@ fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) 
         runtime_class_name: runtime_class_name.clone(),
         service_account_name: service_account_name.clone(),
         init_containers: Some(vec![bring(section)]),
-        containers: vec![etcd(section, slot, image)],
-        volumes: Some(vec![
-            empty(volume::PROGRAM),
-            empty(volume::SCRATCH),
-            secret(volume::CONFIG, names::member(slot_name), false),
-            secret(volume::HIGHWATER, names::highwater(slot_name), true),
-        ]),
+        containers: vec![container],
+        volumes: Some(vec![empty(volume::PROGRAM)]),
         image_pull_secrets: (!section.pull_secrets.is_empty())
             .then(|| section.pull_secrets.iter().map(pull).collect()),
-        affinity: in_zone(slot, affinity.as_ref().map(|Native(affinity)| affinity.clone())),
-        topology_spread_constraints: Some(spread(federation, topology_spread_constraints.as_ref())),
+        affinity: affinity.as_ref().map(|Native(affinity)| affinity.clone()),
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
-        termination_grace_period_seconds: Some(GRACE_SECONDS),
         security_context: Some(unprivileged(security_context.as_deref())),
         ..PodSpec::default()
+    }
+}
+
+/// The container of an etcd image in which the program of the agent runs.
+pub(super) fn in_image(section: &Kubernetes, image: &str, args: &[&str]) -> Container {
+    Container {
+        name: ETCD.to_owned(),
+        image: Some(image.to_owned()),
+        image_pull_policy: Some(policy(section.pull_policy)),
+        command: Some([paths::PROGRAM].iter().chain(args).map(|&arg| arg.to_owned()).collect()),
+        resources: Some(resources(section)),
+        volume_mounts: Some(vec![mount(volume::PROGRAM, paths::PROGRAM_FOLDER, true)]),
+        security_context: Some(restricted()),
+        ..Container::default()
+    }
+}
+
+fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
+    let slot_name = &slot.name(federation);
+    let mut pod = pod_with(section, etcd(section, slot, image));
+    pod.volumes.get_or_insert_default().extend([
+        empty(volume::SCRATCH),
+        secret(volume::CONFIG, names::member(slot_name), false),
+        secret(volume::HIGHWATER, names::highwater(slot_name), true),
+    ]);
+    PodSpec {
+        affinity: in_zone(slot, pod.affinity.take()),
+        topology_spread_constraints: Some(spread(
+            federation,
+            section.pods.topology_spread_constraints.as_ref(),
+        )),
+        termination_grace_period_seconds: Some(GRACE_SECONDS),
+        ..pod
     }
 }
 

@@ -73,9 +73,6 @@ impl Preview {
         let other = alive.is_some_and(|(_, now)| now.options.version != wish.options.version);
         let end = match upgrade::refusal(&view, &wish) {
             Some(reason) if other => Decision::Refuse(reason),
-            _ if other && matches!(place, Place::Clusters(_)) => {
-                Decision::Wait(Reason::new(Code::UpgradeUnavailable).site(&view.me))
-            }
             _ => end,
         };
         let status = report.map(|report| &report.status);

@@ -183,7 +183,7 @@ fn a_new_member_gets_no_version_that_could_not_join_or_was_not_wanted_yet() {
     assert_eq!([given("3.7", |_| {}), given("3.6.17", |_| {})], ["3.6", "3.6.17"]);
     assert_eq!(given("3.6.17", |c| c.wish.update.pause = true), "3.6");
     assert_eq!(given("3.6.17", |c| c.finds(1, Err(Code::EtcdMissing.into()))), "3.6");
-    assert_eq!(given("3.6.17", |c| c.finds(1, Err(Code::UpgradeUnavailable.into()))), "3.6.17");
+    assert_eq!(given("3.6.17", |c| c.finds(1, Err(Code::VersionUnchecked.into()))), "3.6.17");
     assert_eq!(given("3.6.17", |c| c.view.sites[1].observation = None), "3.6.17");
 }
 

@@ -164,3 +164,41 @@ fn a_single_voter_gets_another_patch_but_no_other_minor() {
     play.apply(&["east"], &spec);
     play.until(60, |p| running(p, "3.6.17") == 1 && p.settled(1));
 }
+
+fn with_images() -> Play {
+    let mut play = Play::three(&THREE);
+    play.0.setup.images = true;
+    play
+}
+
+#[test]
+fn each_pod_is_replaced_once_on_the_way_up_and_once_on_the_way_down() {
+    let mut play = with_images();
+    for version in ["3.7", "3.6"] {
+        play.apply(&THREE, &with(version, &json!({"soakSeconds": 0, "allowDowngrade": true})));
+        reach(&mut play, version, LIMIT_S);
+    }
+    assert_eq!(play.log(None, "replaces its pod for "), ["3.7", "3.7", "3.7", "3.6", "3.6", "3.6"]);
+}
+
+#[test]
+fn a_pod_gets_its_old_image_back_if_the_new_one_is_no_longer_wanted() {
+    for (broken, forgets) in [(None, false), (None, true), (Some("3.7"), false)] {
+        let mut play = with_images();
+        for name in THREE {
+            play.set(name).setup.broken_image = broken;
+        }
+        play.apply(&THREE, &with("3.7", &at_once()));
+        play.until(60, |p| !p.log(None, "replaces its pod").is_empty());
+        if broken.is_some() {
+            play.keeps(60, |p| p.log(None, "replaces its pod").len() == 1 && !p.settled(3));
+        }
+        if forgets {
+            for name in THREE {
+                play.restart(name);
+            }
+        }
+        play.apply(&THREE, &over(&THREE));
+        reach(&mut play, "3.6", LIMIT_S);
+    }
+}
