@@ -9,7 +9,7 @@ use quorate_core::ballot::Ballot;
 use quorate_core::federation::change::Change::Promote;
 use quorate_core::federation::layout::default_zone;
 use quorate_core::federation::member::{
-    EtcdOptions, Incarnation, IncarnationState, Mark, MemberReport, Process,
+    EtcdOptions, Incarnation, IncarnationState, Mark, MemberReport, Process, VolumeUse,
 };
 use quorate_core::federation::observed::{
     DataCheck, LeaderClaim, Link, ListedMember, LocalMember, MemberEndpoint, MemberList, Sample, Seeded,
@@ -199,6 +199,7 @@ impl Federation {
     /// The report of a member's supervisor.
     pub(crate) fn report(&self, site: usize, runs: bool) -> MemberReport {
         MemberReport {
+            volume: Some(VolumeUse { size: 8 << 30, free: 7 << 30, defragmented_s: None }),
             incarnation: Some(self.incarnation(site)),
             process: if runs { Process::Running } else { Process::Exited },
             pid: runs.then_some(7),
@@ -225,6 +226,7 @@ impl Federation {
             applied: INDEX,
             revision: REVISION,
             db_size: DB_SIZE,
+            db_in_use: Some(DB_SIZE),
             version: Version { major: 3, minor: 6, patch: 16 },
             learner: false,
             alarm: false,
@@ -288,6 +290,7 @@ impl Federation {
                 moves_to: None,
                 restart: false,
                 admitted: false,
+                volume: None,
                 status: runs.then(|| self.status(site)),
                 certificates_good: true,
             }],

@@ -6,8 +6,9 @@ use std::sync::LazyLock;
 use quorate_api::document::format;
 use quorate_api::member::member_server::Member;
 use quorate_api::member::{
-    BringReply, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest, Question, ReadDirRequest,
-    ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest, VouchRequest, WatchRequest,
+    BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
+    Question, ReadDirRequest, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest,
+    VouchRequest, WatchRequest,
 };
 use quorate_member::sample;
 use quorate_snapshot::bolt::{Db, Edit, Rows};
@@ -128,6 +129,10 @@ impl Member for Supervisor {
 
     async fn stop(&self, _: Request<StopRequest>) -> Result<Response<Report>, Status> {
         unexpected(&format!("a stop of {}", self.0.member().name))
+    }
+
+    async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<Report>, Status> {
+        unexpected(&format!("a defragmentation of {}", self.0.member().name))
     }
 
     async fn fence(&self, _: Request<FenceRequest>) -> Result<Response<Report>, Status> {

@@ -76,7 +76,7 @@ fn running(status: &Status, version: &str) -> usize {
 /// Waits until the change is over, and all members have the same data.
 async fn reach(course: &Course, version: &str) -> Result<()> {
     let over = |status: &Status| {
-        running(status, version) == 3 && status.update.is_none() && status.decision == "Done"
+        running(status, version) == 3 && status.update().is_none() && status.decision == "Done"
     };
     let all = |now: &Statuses| now.len() == 3 && now.values().all(over);
     course.until(&format!("three voters with etcd {version}"), all).await?;

@@ -22,6 +22,8 @@ use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
 use crate::ports::{DataHash, Target};
 
+/// How long etcd may take to delete the rows of a compaction: it pauses after each thousand.
+const COMPACTION: Duration = Duration::from_mins(10);
 /// An idle connection to a local member is closed after this time if its supervisor reports the member's status. Not
 /// earlier: problems tend to repeat, and on a busy host new connections to all members would make them worse.
 const REST: Duration = Duration::from_mins(1);
@@ -334,7 +336,7 @@ impl EtcdPorts {
     /// Compacts the history before a revision; also false if that was done already.
     pub async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
         let Some(client) = self.client(slot).await else { return false };
-        let done = client.compact(revision.0).await;
+        let done = client.with_deadline(COMPACTION).compact_fully(revision.0).await;
         done.inspect_err(|error| tracing::debug!(%slot, %revision, %error, "compaction failed")).is_ok()
     }
 

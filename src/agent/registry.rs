@@ -87,6 +87,11 @@ impl Registry {
         self.tell(key, Input::Check(version.into())).await;
     }
 
+    /// Has a federation compacted and defragmented, and its NOSPACE alarm ended.
+    pub async fn reclaim(&self, key: &FederationKey) {
+        self.tell(key, Input::Reclaim).await;
+    }
+
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
         self.running.lock().get(key).map(|running| running.handle.clone())
     }

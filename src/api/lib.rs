@@ -2,6 +2,7 @@
 //!
 //! Strings are parsed here, once, into the newtypes of `quorate-core`. No IO and no event loops belong here.
 
+pub mod calendar;
 mod codec;
 pub mod config;
 pub mod crd;

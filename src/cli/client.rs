@@ -105,6 +105,12 @@ impl Client {
         answer.map(drop).ok_or_else(|| self.other_version())
     }
 
+    /// Has a federation reclaim space; returns the number of its last event before that.
+    pub async fn reclaim(&self, namespace: &str, name: &str) -> Result<u64, Failure> {
+        let answer = self.answer(&format!("/v1/federations/{namespace}/{name}/reclaim"), true).await?;
+        answer.ok_or_else(|| self.other_version())
+    }
+
     /// The last transitions of one federation, as JSON.
     pub async fn events(&self, namespace: &str, name: &str) -> Result<Option<serde_json::Value>, Failure> {
         self.get(&format!("/v1/federations/{namespace}/{name}/events")).await

@@ -8,7 +8,8 @@ use crate::federation::change::Change::AddLearner;
 use crate::federation::member::Process;
 use crate::federation::observed::{LocalMember, SiteObservation};
 pub use crate::federation::status::{
-    ArithmeticStatus, BackupStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus, UpdateStatus,
+    ArithmeticStatus, BackupStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus,
+    WorkStatus,
 };
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
@@ -164,9 +165,13 @@ pub struct Status {
     /// The running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// The change of etcd's version that is under way, or blocked.
+    /// Planned work; absent if none is due and no window is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub update: Option<UpdateStatus>,
+    pub maintenance: Option<MaintenanceStatus>,
+    /// etcd's active alarms: `NOSPACE`, `CORRUPT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub alarms: Vec<String>,
     /// The planned steps.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub plan: Vec<PlanLine>,
@@ -187,6 +192,16 @@ pub struct Status {
 }
 
 impl Status {
+    /// The planned work that is under way, or waits.
+    pub fn due(&self) -> &[WorkStatus] {
+        self.maintenance.as_ref().map_or(&[], |maintenance| &maintenance.due)
+    }
+
+    /// The change of etcd's version among it.
+    pub fn update(&self) -> Option<&WorkStatus> {
+        self.due().iter().find(|work| work.version.is_some())
+    }
+
     /// Whether enough sites hold a backup of everything up to a revision.
     pub fn backed_up(&self, revision: crate::id::Revision) -> bool {
         self.backup.holds(self.sites.len(), revision)

@@ -432,7 +432,7 @@ fn links(status: &Status, view: &View) -> Vec<Finding> {
 
 fn member_versions(status: &Status) -> Vec<Finding> {
     let known = || status.members.iter().filter(|m| !m.version.is_empty());
-    let Some(first) = known().next().filter(|_| status.update.is_none()) else { return Vec::new() };
+    let Some(first) = known().next().filter(|_| status.update().is_none()) else { return Vec::new() };
     let Some(other) = known().find(|m| m.version != first.version) else { return Vec::new() };
     let message = format!("{} runs {}, {} runs {}", first.name, first.version, other.name, other.version);
     let place = format!("{}/{}", status.namespace, status.name);

@@ -436,6 +436,7 @@ mod tests {
             pid: None,
             options: None,
             starts: 0,
+            volume: None,
             last_words: None,
             archived: vec![],
             left: None,

@@ -405,15 +405,33 @@ codes! {
     /// If the new minor does not start on a single voter, no quorum is left that could take the change back.
     UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor",
         "scale up to three voters first, or set spec.version back";
-    /// A supervisor keeps running when quorate is upgraded. One from before upgrades of etcd could not take one back.
-    SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old to change the version of its etcd",
-        "while all voters are healthy, end its process `quorate member`: the agent starts the new one; one site at a time";
+    /// A supervisor keeps running when quorate is upgraded. An older one cannot take a new version back, nor defragment.
+    SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old for this",
+        "while all voters are healthy, end its process `quorate member` or delete its pod, and the new one starts; one site at a time";
     /// All voters have run a newer minor than the spec names.
     DowngradeNotAllowed, None, "member {member} at site {site} runs a newer minor than {place}",
         "set spec.version back, or set spec.update.allowDowngrade";
     /// etcd changes the format of its data some seconds after the last member of an upgrade, or the start of a downgrade.
     StorageVersionPending, None, "etcd at site {site} has not changed the format of its data yet",
         "wait; a downgrade that is no longer wanted is cancelled if spec.update.allowDowngrade is set";
+    /// Planned restarts wait for a maintenance window.
+    OutsideWindow, None, "the next maintenance window opens at {place}, as site {site} sees it",
+        "wait, or remove spec.maintenance.windows in every cluster";
+    /// A member is restarted to give free pages of its database back.
+    DefragmentationPending, None, "member {member} at site {site} is defragmented next",
+        "none needed: members are restarted one at a time, the leader last";
+    /// A defragmentation writes a second database beside the first.
+    NoRoomToDefragment, None, "the volume of member {member} at site {site} has {have} bytes free, a defragmentation needs {need}",
+        "enlarge the volume, or delete what is no longer needed in its folder archive";
+    /// After a compaction and a defragmentation the data still fill nine tenths of the quota.
+    DatabaseFull, None, "the database of member {member} at site {site} still has {have} bytes, its quota is {need}",
+        "delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim again";
+    /// A volume has to hold the database twice.
+    QuotaTooLarge, None, "the volume of member {member} at site {site} lacks {have} bytes for a quota of {need}",
+        "enlarge the volume to twice the quota, or lower spec.etcd.quotaBytes";
+    /// A lower quota has to leave the database a quarter of its size to grow.
+    QuotaTooSmall, None, "the database of member {member} at site {site} has {have} bytes, too many for a quota of {need}",
+        "run quorate space --reclaim, or raise spec.etcd.quotaBytes";
     /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
     PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";

@@ -10,8 +10,9 @@ use futures::stream::{self, BoxStream};
 use quorate_api::document::format;
 use quorate_api::member::member_server::{Member, MemberServer};
 use quorate_api::member::{
-    BringReply, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest, Question, ReadDirRequest,
-    ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest, VouchRequest, WatchRequest,
+    BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
+    Question, ReadDirRequest, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest,
+    VouchRequest, WatchRequest,
 };
 use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
@@ -68,9 +69,11 @@ fn status(refusal: &Refusal) -> Status {
         cause = error.source();
     }
     match refusal {
-        Refusal::Grant(_) | Refusal::OtherIncarnation { .. } | Refusal::Running | Refusal::Seeded(_) => {
-            Status::failed_precondition(text)
-        }
+        Refusal::Grant(_)
+        | Refusal::OtherIncarnation { .. }
+        | Refusal::Running
+        | Refusal::NotRunning(_)
+        | Refusal::Seeded(_) => Status::failed_precondition(text),
         Refusal::NotStarted(_) => Status::unavailable(text),
         Refusal::Archive(crate::archive::Error::Reason(_)) => Status::invalid_argument(text),
         Refusal::Archive(_) | Refusal::Look(_) | Refusal::Document(_) => Status::internal(text),
@@ -143,6 +146,12 @@ impl Member for Api {
         let incarnation = incarnation(&id)?;
         let archive = (!archive.is_empty()).then_some(archive);
         let report = self.ask(|answer| Request::Stop { incarnation, archive, answer }).await?;
+        encode(&report).map(Response::new)
+    }
+
+    async fn defragment(&self, call: Call<DefragmentRequest>) -> Result<Response<Report>, Status> {
+        let id = incarnation(&call.into_inner().incarnation)?;
+        let report = self.ask(|answer| Request::Defragment(id, answer)).await?;
         encode(&report).map(Response::new)
     }
 

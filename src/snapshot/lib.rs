@@ -3,7 +3,8 @@
 //! - [`bolt`] and [`mvcc`] read and write the database, [`wal`] the write-ahead log;
 //! - an [`artefact`] is one backup file, written by quorate (a [`segment`]) or by another tool;
 //! - a [`chain`] is a backup set, a full snapshot with its incremental backups, and merges them into one database;
-//! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents;
+//! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents,
+//!   [`usage`] what fills it;
 //! - [`retention`] selects expired backups.
 //!
 //! The crate uses neither the network nor a clock, and its threads end with the call that started them. No file is
@@ -26,6 +27,7 @@ pub mod restore;
 pub mod retention;
 pub mod seal;
 pub mod segment;
+pub mod usage;
 pub mod wal;
 
 pub use error::Error;

@@ -1,8 +1,11 @@
 //! Collects what the adapters know without waiting, for the controller.
 
+use quorate_api::calendar;
 use quorate_core::backup::Copies;
 use quorate_core::controller::{Address, Env, Facts, Input, Needs, Sampled};
-use quorate_core::id::{PeerUrl, Slot};
+use quorate_core::federation::spec::WindowSpec;
+use quorate_core::federation::view::Opening;
+use quorate_core::id::{PeerUrl, Slot, Uid};
 use quorate_link::clock::Clock;
 
 use super::{Federation, Ports};
@@ -21,6 +24,10 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
 
     fn backups(&self) -> Option<Copies> {
         self.vault.map(Vault::held)
+    }
+
+    fn opening(&self, windows: &[WindowSpec], uid: Uid, until_s: u64) -> Option<Opening> {
+        calendar::opening(windows, uid, until_s)
     }
 
     fn facts(&self, needs: &Needs) -> Facts {
@@ -42,7 +49,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             leaving: runtime.leaving(),
             autoscaled: runtime.autoscaled(),
             images: runtime.images(),
-            // No runtime restores or defragments a member of a running cluster.
+            // No runtime restores a member of a running cluster.
             maintenance: false,
             endpoints: runtime.endpoints(),
             nodes: runtime.nodes(),

@@ -160,6 +160,7 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => runtime.grant(&grant).await,
+        Action::Defragment(slot, id) => runtime.supervisors().defragment(&slot, id).await,
         Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
     }

@@ -1,4 +1,4 @@
-//! The JSON API: status, plan and events of each federation. The only actions are a backup and a check.
+//! The JSON API: status, plan and events of each federation. The only actions are a backup, a check, and reclaiming space.
 
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ pub fn router(registry: Arc<Registry>) -> Router {
         .route("/v1/federations/{namespace}/{name}/plan", get(plan))
         .route("/v1/federations/{namespace}/{name}/save", post(save))
         .route("/v1/federations/{namespace}/{name}/check/{version}", post(check))
+        .route("/v1/federations/{namespace}/{name}/reclaim", post(reclaim))
         .route("/v1/federations/{namespace}/{name}/events", get(events))
         .with_state(registry)
 }
@@ -142,6 +143,21 @@ async fn check(
         Ok(key) => {
             registry.check(&key, &version).await;
             axum::Json(version).into_response()
+        }
+        Err(response) => *response,
+    }
+}
+
+/// Starts to reclaim space. The answer is the number of the last event before that: a later one has the outcome.
+async fn reclaim(
+    State(registry): State<Arc<Registry>>,
+    Path((namespace, name)): Path<(String, String)>,
+) -> Response {
+    match key(&namespace, &name).and_then(|key| Ok((find(&registry, &key)?, key))) {
+        Ok((snapshot, key)) => {
+            let before = snapshot.events.list().pop().map_or(0, |event| event.number);
+            registry.reclaim(&key).await;
+            axum::Json(before).into_response()
         }
         Err(response) => *response,
     }

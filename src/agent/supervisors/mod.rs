@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
-    GrantRequest, Question, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest,
-    VouchRequest, WatchRequest,
+    DefragmentRequest, GrantRequest, Question, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest,
+    StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, MemberReport};
 use quorate_core::federation::observed::Sample;
@@ -277,6 +277,12 @@ impl Supervisors {
         let (term, index) = (mark.term.0, mark.index.0);
         let request = VouchRequest { incarnation: incarnation.to_string(), term, index };
         self.client(slot)?.vouch(request).await.map(drop).map_err(|status| refused(&status))
+    }
+
+    /// Restarts a running etcd with a defragmentation; returns once it is started.
+    pub async fn defragment(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
+        let request = DefragmentRequest { incarnation: incarnation.to_string() };
+        self.client(slot)?.defragment(request).await.map(drop).map_err(|status| refused(&status))
     }
 
     /// Stops an incarnation; with a reason its directory is archived.

@@ -12,6 +12,7 @@ use super::{
     AdoptSection, BootstrapSection, Cluster, FederatedEtcd, FederatedEtcdSpec, OverrideSection,
     RestoreSection,
 };
+use crate::calendar;
 use crate::workload::Workloads;
 
 #[derive(Default)]
@@ -92,6 +93,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         survive,
         version,
         update,
+        maintenance,
         etcd,
         allow_single_voter,
         bootstrap,
@@ -108,6 +110,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         survive: *survive,
         version: version.clone(),
         update: update.clone(),
+        maintenance: maintenance.clone(),
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {
@@ -121,6 +124,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         restore: restore.as_ref().and_then(|section| restore_of(section, &mut errors)),
         exception: exception.as_ref().and_then(|section| exception_of(section, &mut errors)),
     };
+    errors.0.extend(calendar::errors(spec.windows()));
     if errors.0.is_empty() { Ok(spec) } else { Err(errors.0) }
 }
 

@@ -15,7 +15,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::{CustomResource, CustomResourceExt as _};
-use quorate_core::federation::spec::{BackupSpec, EtcdSettings, RestoreMode, Survive, UpdateSpec};
+use quorate_core::federation::spec::{
+    BackupSpec, EtcdSettings, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +84,9 @@ pub struct FederatedEtcdSpec {
     /// How another version reaches the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateSpec>,
+    /// Defragmentation, and when members may be restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<MaintenanceSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]

@@ -23,6 +23,7 @@ mod recover;
 mod simulate;
 mod snapshot;
 mod snapshots;
+mod space;
 pub mod status;
 mod target;
 mod upgrade;
@@ -58,6 +59,7 @@ enum Sub {
     Diff(diff::Args),
     Simulate(simulate::Args),
     Upgrade(upgrade::Args),
+    Space(space::Args),
     Snapshots(snapshots::Args),
     Recover(recover::Args),
     Explain(explain::Args),
@@ -127,6 +129,7 @@ fn run(command: Sub) -> Outcome {
         Sub::CheckEtcd(args) => wait(check_etcd::run(args)),
         Sub::Simulate(args) => wait(simulate::run(args)),
         Sub::Upgrade(args) => wait(upgrade::run(args)),
+        Sub::Space(args) => engine()?.block_on(space::run(args)),
         Sub::Snapshots(args) => wait(snapshots::run(args)),
         Sub::Recover(args) => wait(recover::run(args)),
         Sub::Doctor(args) => wait(doctor::run(args)),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use quorate_core::condition::{MemberStatus, PlanLine, Status, UpdateStatus};
+use quorate_core::condition::{MemberStatus, PlanLine, Status};
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason, Rule};
 use serde_json::json;
@@ -108,10 +108,8 @@ pub(super) fn paste(status: &Status) -> Option<Paste> {
     if status.reason.as_ref().is_some_and(|reason| reason.code == Code::QuorumLost) {
         return restore(status);
     }
-    // No exception applies to a change of the version.
     let operations = status.plan.iter().map(|line| line.operation.as_str());
-    let planned =
-        operations.take(1).find(|name| ![UpdateStatus::UPGRADE, UpdateStatus::DOWNGRADE].contains(name));
+    let planned = operations.take(1).find(|name| !quorate_core::progress::OPERATIONS.contains(name));
     paste_for(status.reason.as_ref()?, &status.members, planned.or(status.operation.as_deref()))
 }
 

@@ -359,10 +359,7 @@ fn next(status: &Status) -> String {
         }
         (None, None) => field("next", &status.decision),
     };
-    if let Some(update) = &status.update {
-        let progress = format!("to etcd {}: {} of {} voters", update.version, update.done, update.of);
-        text.insert_str(0, &field(&update.kind.to_lowercase(), &progress));
-    }
+    text.insert_str(0, &planned(status));
     if status.plan.len() > 1 {
         text.push_str(&field(
             "then",
@@ -370,6 +367,19 @@ fn next(status: &Status) -> String {
         ));
     }
     text
+}
+
+/// Alarms, and the progress of planned work.
+fn planned(status: &Status) -> String {
+    let alarms = status.alarms.iter().map(|alarm| field("alarm", &format!("{alarm}: etcd refuses writes")));
+    let said = status.reason.as_ref().map(ToString::to_string);
+    let work = status.due().iter().map(|work| {
+        let to = work.version.as_ref().map(|version| format!(" to etcd {version}")).unwrap_or_default();
+        let waits = work.waits_for.as_ref().filter(|waits| said.as_ref() != Some(waits));
+        let waits = waits.map(|waits| format!("; {waits}")).unwrap_or_default();
+        field("planned", &format!("{}{to}: {} of {} voters done{waits}", work.kind, work.done, work.of))
+    });
+    alarms.chain(work).collect()
 }
 
 /// The conditions that are not good and not covered by the lines above.

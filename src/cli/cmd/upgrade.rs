@@ -56,8 +56,10 @@ pub(super) async fn run(args: Args) -> Outcome {
     let found = federations(&client, Some(&federation)).await?.pop();
     let status = found.ok_or_else(|| Failure::message(Exit::Usage, format!("no federation {federation}")))?;
     let name = full_name(&status);
-    if let Some(update) = status.update.filter(|update| update.version != version) {
-        let message = format!("{name} is still changing to etcd {}", update.version);
+    if let Some(other) =
+        status.update().and_then(|update| update.version.as_ref()).filter(|other| **other != version)
+    {
+        let message = format!("{name} is still changing to etcd {other}");
         return Err(
             Failure::message(Exit::Unsafe, message).hint("`quorate status` shows what that waits for")
         );

@@ -190,6 +190,7 @@ impl Controller {
                 moves_to: None,
                 restart: false,
                 admitted: false,
+                volume: None,
                 status,
                 certificates_good: true,
             }

@@ -60,7 +60,7 @@ pub enum Command {
     Reach(Box<Target>, u64),
     /// Gets the hashes of two members' data: `Compared`.
     Compare(Box<Comparison>),
-    /// Compacts the history before a revision: `Compacted`.
+    /// Compacts the history before a revision, and waits until its rows are deleted: `Compacted`.
     Compact(Slot, Revision),
     /// Disarms an alarm: `Disarmed`.
     Disarm(Slot, Alarm),
@@ -139,6 +139,8 @@ pub enum Action {
     Resume,
     /// Sends a grant.
     Grant(Box<Grant>),
+    /// Restarts a running etcd with a defragmentation.
+    Defragment(Slot, IncarnationId),
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),
     /// Stops the supervisor of a slot.

@@ -9,14 +9,14 @@ use crate::federation::layout::Layout;
 use crate::federation::member::{EtcdOptions, IncarnationState};
 use crate::federation::spec::{BackupSpec, Spec};
 use crate::federation::track::Frame;
-use crate::federation::view::{Pending, View, Wish};
+use crate::federation::view::{Maintenance, Pending, View, Wish};
 use crate::federation::{distance, seating};
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::membership::placement::{self, Patience};
 use crate::membership::step::Decision;
-use crate::membership::{address, plan};
+use crate::membership::{address, plan, window};
 use crate::node;
-use crate::reason::Code;
+use crate::reason::{Code, Reason};
 use crate::timing::{self, Steady, Timing};
 
 /// The spec of the local CR.
@@ -54,6 +54,8 @@ pub(super) struct Derived {
 pub(super) struct Last {
     pub(super) view: Option<Arc<View>>,
     pub(super) decision: Decision,
+    /// Why no planned work may begin, if a maintenance window is closed.
+    pub(super) closed: Option<Reason>,
     /// How long other timers have fitted the round-trip times better, and those that have for long enough.
     steady: Steady,
     retimed: Option<Timing>,
@@ -74,6 +76,7 @@ impl Last {
         Self {
             view: None,
             decision: Decision::Wait(Code::WaitingForClusters.into()),
+            closed: None,
             steady: Steady::default(),
             retimed: None,
             patience: Patience::default(),
@@ -97,8 +100,10 @@ impl Controller {
             self.updating.note(&view, &mut wish, self.now);
             let decision = self.explained(plan::next(&view, &wish), &view);
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
+            self.last.closed = window::open(&view, &wish).err();
             self.set_view(Some(Arc::clone(&view)));
             self.update(&view, &wish);
+            self.reclaim(&view, &wish);
             self.last.attention = self.wants(&view, &wish);
             self.execute(&view, &wish);
         } else {
@@ -183,6 +188,7 @@ impl Controller {
             options: self.options()?,
             restarting: self.drains.tokens.running(self.now),
             update: self.updating.wish(&effective.spec, self.now),
+            maintenance: Maintenance::of(&effective.spec, self.facts.unix_s, self.opening.clone()),
         })
     }
 
@@ -303,6 +309,7 @@ impl Controller {
             || view.open.is_some()
             || self.run.active()
             || self.updating.active()
+            || self.space.active()
             || self.look.links.cut_off()
             || !decided
     }

@@ -37,7 +37,7 @@ pub(super) struct Drains {
     /// The number of the last turn in which a local member was evicted: one eviction per turn.
     used: Option<u64>,
     /// Why the local member is not restarted yet.
-    refused: Option<Reason>,
+    pub(super) refused: Option<Reason>,
     host: Host,
     /// The change of what the host may evict that is in progress.
     changing: Option<Changing>,
@@ -107,6 +107,8 @@ struct Due {
     incarnation: Incarnation,
     member: MemberId,
     purpose: Purpose,
+    /// It is only permitted in a maintenance window.
+    windowed: bool,
 }
 
 /// The purpose of the interruption.
@@ -119,6 +121,8 @@ enum Purpose {
         /// The options that it gets.
         to: Box<EtcdOptions>,
     },
+    /// Its database has many free pages.
+    Defragment,
     /// Its host wants to evict it for a while.
     Leave,
     /// It is its turn to be evicted, should its host want to.
@@ -173,7 +177,8 @@ impl Controller {
             self.drains.refused = None;
             return;
         };
-        let request = DrainRequest { member: due.member, spare: matches!(due.purpose, Purpose::Spare(_)) };
+        let (spare, windowed) = (matches!(due.purpose, Purpose::Spare(_)), due.windowed);
+        let request = DrainRequest { member: due.member, spare, windowed };
         let answer = match view.leader.and_then(|id| view.site_of(id)) {
             _ if view.own_leads => Some(self.grant_token(request)),
             Some(executor) => {
@@ -200,24 +205,42 @@ impl Controller {
                 r.slot == i.slot && r.process == Process::Running && same
             };
             let report = reports.iter().find(here)?;
+            let due = |purpose, urgent: bool| {
+                let windowed = self.opening.is_some() && !urgent;
+                (urgent || self.window().is_ok()).then(|| Due {
+                    incarnation: i.clone(),
+                    member,
+                    purpose,
+                    windowed,
+                })
+            };
             if leaving.contains(&i.slot) && !self.drains.lets_go(&i.slot) {
                 view.member(member)?;
-                return Some(Due { incarnation: i.clone(), member, purpose: Purpose::Leave });
+                return due(Purpose::Leave, true);
             }
             let from = report.options.clone()?;
             let serving = self.facts.serving(&i.slot)?;
             let trusts = self.trusts(&from, serving);
             let effective = EtcdOptions { peer_ports: serving.ports.clone(), trusts, ..effective.clone() };
-            let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
             view.member(member).filter(|m| !m.learner)?;
-            let to = self.updated(member, &from, disruption::next_options(&from, &effective, others));
-            let purpose = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to.clone()) };
-            (to != from).then(|| Due { incarnation: i.clone(), member, purpose })
+            let to = self.updated(member, &from, disruption::options_for(view, member, &from, &effective));
+            // A change of the membership may wait for these.
+            let urgent = (&to.peer_ports, &to.trusts) != (&from.peer_ports, &from.trusts);
+            let options = (to != from).then(|| Purpose::Options { from: Box::new(from), to: Box::new(to) });
+            options.and_then(|purpose| due(purpose, urgent)).or_else(|| {
+                let (_, requested) = self.space.next.filter(|(next, _)| *next == member)?;
+                due(Purpose::Defragment, requested)
+            })
         };
         let mut all = self.record.incarnations.iter().filter_map(due);
         // The leader waits until it is no longer leader, unless it is the only voter.
         let leads = |due: &Due| view.leader == Some(due.member) && view.voters().count() > 1;
         all.find(|due| !leads(due)).or_else(|| self.spare())
+    }
+
+    /// Whether planned work may interrupt a member now, by the local clock.
+    pub(super) fn window(&self) -> Result<(), Reason> {
+        self.last.closed.clone().map_or(Ok(()), Err)
     }
 
     /// Whose turn it is to be evicted without a request, if an autoscaler needs that and the federation is idle.
@@ -232,7 +255,12 @@ impl Controller {
         let turn = self.turn_of().filter(|turn| idle && self.drains.used != Some(turn.number))?;
         let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
         let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads)?;
-        Some(Due { incarnation: own.clone(), member: turn.member, purpose: Purpose::Spare(turn) })
+        Some(Due {
+            incarnation: own.clone(),
+            member: turn.member,
+            purpose: Purpose::Spare(turn),
+            windowed: false,
+        })
     }
 
     /// The sites that an etcd with these options should trust. They change only if it has to connect to a new one:
@@ -255,6 +283,10 @@ impl Controller {
                 }
                 match due.purpose {
                     Purpose::Options { from, to } => self.restart_now(&due.incarnation, &from, &to),
+                    Purpose::Defragment => {
+                        self.drains.refused = None;
+                        self.defragment_now(due.incarnation, due.member);
+                    }
                     Purpose::Leave => {
                         let slot = due.incarnation.slot;
                         self.let_go(Host::Admitted(slot.clone(), asked_at + begin_ms), slot);
@@ -371,7 +403,8 @@ impl Controller {
         let now = self.now;
         let busy = self.run.active() || matches!(self.last.decision, Decision::Step(_));
         let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
-        let granted = self.drains.tokens.grant(view, request, busy, now);
+        let open = if request.windowed { self.window() } else { Ok(()) };
+        let granted = open.and_then(|()| self.drains.tokens.grant(view, request, busy, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
         match &granted {
             _ if request.spare => {}

@@ -5,7 +5,10 @@ use crate::backup::Copies;
 use crate::federation::distance::Distance;
 use crate::federation::member::{IncarnationState, MemberReport};
 use crate::federation::observed::{MemberEndpoint, Placed};
-use crate::id::{PeerUrl, SiteName, Slot};
+use crate::federation::spec::WindowSpec;
+use crate::federation::view::Opening;
+use crate::id::{PeerUrl, SiteName, Slot, Uid};
+use crate::membership::window;
 
 /// The source of the facts. No method waits or changes anything.
 pub trait Env {
@@ -13,6 +16,8 @@ pub trait Env {
     fn now_ms(&self) -> u64;
     /// The current value of [`Facts::backups`]: the one fact whose change no input announces.
     fn backups(&self) -> Option<Copies>;
+    /// When the first of these windows opens for a federation, of those that last beyond a time in seconds since 1970.
+    fn opening(&self, windows: &[WindowSpec], uid: Uid, until_s: u64) -> Option<Opening>;
     /// All facts.
     fn facts(&self, needs: &Needs) -> Facts;
 }
@@ -37,7 +42,7 @@ pub struct Facts {
     /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be
     /// sent again to the new supervisor.
     pub images: bool,
-    /// A local member is being restored or defragmented (rule I13).
+    /// A local member is being restored (rule I13).
     pub maintenance: bool,
     /// The addresses at which other sites reach the local members, where the peer URLs are not enough.
     pub endpoints: Vec<MemberEndpoint>,
@@ -96,6 +101,13 @@ impl Facts {
 }
 
 impl Controller {
+    /// The opening of the first window in which the next restart fits.
+    pub(super) fn next_opening(&self, env: &impl Env) -> Option<Opening> {
+        let windows = self.record.effective.as_ref()?.spec.windows();
+        let view = self.view().filter(|_| !windows.is_empty())?;
+        env.opening(windows, self.record.uid?, self.facts.unix_s + window::needed_s(view))
+    }
+
     /// The local slots, and those of all other incarnations that are still published.
     pub(super) fn needs(&self) -> Vec<(Slot, Option<PeerUrl>)> {
         let mut slots = self.own_slots();

@@ -62,6 +62,8 @@ pub enum Input {
     },
     /// An operator asks whether etcd could change to this version.
     Check(SmolStr),
+    /// An operator asks for a compaction, a defragmentation of all voters, and the end of a NOSPACE alarm.
+    Reclaim,
     /// The reports of the supervisors have changed.
     Reported,
     /// All supervisors that the controller [listens to](super::Controller::listens_to) have sent a sample.

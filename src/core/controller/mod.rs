@@ -34,6 +34,7 @@ mod relocate;
 mod restore;
 mod rounds;
 mod routes;
+mod space;
 mod specs;
 mod status;
 mod update;
@@ -44,6 +45,7 @@ mod watermark;
 use std::collections::BTreeMap;
 
 use crate::federation::track::Tracker;
+use crate::federation::view::Opening;
 use crate::id::{FederationKey, SiteName};
 use crate::reason::Reason;
 use births::Births;
@@ -152,6 +154,8 @@ pub struct Controller {
     /// The local clock at the last call, ms.
     now: u64,
     facts: Facts,
+    /// Read with the facts.
+    opening: Option<Opening>,
     due: Due,
     progress: Option<Progress>,
     /// Commands that depend on no write.
@@ -180,6 +184,7 @@ pub struct Controller {
     vouching: vouch::Vouching,
     drains: drain::Drains,
     updating: update::Updating,
+    space: space::Reclaiming,
     run: execute::Runs,
     last: desired::Last,
 }
@@ -202,6 +207,7 @@ impl Controller {
             fresh,
             now,
             facts: Facts::default(),
+            opening: None,
             due: Due::Reconcile,
             progress: None,
             commands: Vec::new(),
@@ -225,6 +231,7 @@ impl Controller {
             vouching: vouch::Vouching::default(),
             drains: drain::Drains::default(),
             updating: update::Updating::default(),
+            space: space::Reclaiming::default(),
             run: execute::Runs::default(),
             last: desired::Last::new(now),
         }
@@ -265,6 +272,7 @@ impl Controller {
             Input::Compacted(revision, done) => self.compacted(revision, done),
             Input::Disarmed(alarm, done) => self.disarmed(alarm, done),
             Input::Check(version) => self.updating.ask(version, self.now),
+            Input::Reclaim => self.reclaim_requested(),
             Input::Inspected(version, found) => self.inspected(version, found),
             Input::Downgraded(minor, result) => self.downgraded(minor, result),
             Input::Role(read) => self.proved(read),
@@ -306,6 +314,7 @@ impl Controller {
             }
         }
         self.facts = env.facts(&self.needs());
+        self.opening = self.next_opening(env);
         while self.writing.is_none()
             && let Some(progress) = &mut self.progress
         {

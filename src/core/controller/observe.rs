@@ -113,6 +113,7 @@ fn lost(i: &Incarnation, listed: &PeerUrl) -> LocalMember {
         moves_to: None,
         restart: false,
         admitted: false,
+        volume: None,
         status: None,
         certificates_good: false,
     }
@@ -208,7 +209,7 @@ impl Controller {
             leader: self.claim(),
             attention: self.last.attention && self.record.seeded.is_some(),
             backup_age_s: self.facts.backup_age_s,
-            maintenance: self.facts.maintenance,
+            maintenance: self.facts.maintenance || self.defragments(),
             has_data: self.missing.is_some() || !self.record.incarnations.is_empty(),
             seen: self.tracker.seen(),
             held_up,
@@ -219,6 +220,7 @@ impl Controller {
             left: self.left(),
             nodes: self.facts.nodes.clone(),
             installed: self.updating.installed.clone(),
+            reclaims: self.space.published(),
         }
     }
 
@@ -269,6 +271,7 @@ impl Controller {
                 moves_to: serving.moves_to.clone().filter(|_| listens == Some(true)),
                 restart: listens == Some(false) || strange || self.facts.leaving.contains(&i.slot),
                 admitted: self.admits(&i.slot),
+                volume: here.and_then(|r| r.volume),
                 status: self.look.statuses.get(&i.slot).filter(shown).cloned(),
                 certificates_good: *certificates_good,
             })

@@ -118,7 +118,14 @@ impl Controller {
         } else if self.record.deleted {
             status::deleted(&self.names, &self.record)
         } else if let Some((view, wish)) = self.last.view.as_ref().zip(wish.as_ref()) {
-            status::living(&self.names, &self.record, view, wish, &self.last.decision)
+            status::living(
+                &self.names,
+                &self.record,
+                view,
+                wish,
+                &self.last.decision,
+                self.drains.refused.as_ref(),
+            )
         } else {
             let heard = self.tracker.heard(self.now);
             let own = self.hindrances().map(|h| h.reason).next();

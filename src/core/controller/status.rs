@@ -5,7 +5,7 @@ use crate::condition::{
     self, Condition, ConditionStatus, ConditionType, MemberStatus, SiteStatus, Status, TimingStatus,
 };
 use crate::federation::member::{IncarnationState, Process};
-use crate::federation::observed::{Heard, LocalMember, SiteObservation};
+use crate::federation::observed::{AlarmKind, Heard, LocalMember, SiteObservation};
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
@@ -122,6 +122,7 @@ pub(super) fn living(
     view: &View,
     wish: &Wish,
     decision: &Decision,
+    refused: Option<&Reason>,
 ) -> Status {
     let (plan, _) = plan::plan(view, wish);
     let decision = &seen_by_the_executor(view, wish, decision);
@@ -136,7 +137,12 @@ pub(super) fn living(
         leader: view.leader.map(|id| id.to_string()),
         executor: view.leader.and_then(|id| view.site_of(id)).map(ToString::to_string),
         plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, wish)].concat(),
-        update: progress::status(&names.federation, view, wish),
+        maintenance: progress::status(&names.federation, view, wish, refused),
+        alarms: [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")]
+            .into_iter()
+            .filter(|(kind, _)| view.alarms.iter().any(|alarm| alarm.kind == *kind))
+            .map(|(_, name)| name.to_owned())
+            .collect(),
         decision: match decision {
             Decision::Step(step) => step.to_string(),
             Decision::Wait(reason) | Decision::Refuse(reason) => reason.to_string(),
@@ -235,7 +241,7 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
             peer_url: m.peer_url.to_string(),
             db_size: m.status.as_ref().map_or(0, |s| s.db_size),
             version: m.status.as_ref().map(|s| s.version.to_string()).unwrap_or_default(),
-            leader: false,
+            ..MemberStatus::default()
         })
     };
     told.filter_map(member).collect()
@@ -258,6 +264,15 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
         reason: reason.map(str::to_owned),
         peer_url: m.peer_url.to_string(),
         db_size: db_size(view, m.id),
+        // The exact number changes with every write, and the status is written whenever it changes.
+        db_in_use: m
+            .space
+            .in_use
+            .checked_next_multiple_of(m.space.size / 100)
+            .unwrap_or(u64::MAX)
+            .min(m.space.size),
+        quota: m.options.as_ref().map_or(0, |options| options.quota_bytes),
+        volume_free: m.space.volume.map(|volume| volume.free),
         version: m.version.map(|v| v.to_string()).unwrap_or_default(),
         leader: view.leader == Some(m.id),
     }

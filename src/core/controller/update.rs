@@ -111,7 +111,7 @@ impl Controller {
         self.take_back(view, wish);
         self.announce(view, wish);
         self.updating.next = None;
-        self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || reason.code == Code::UpdatePaused);
+        self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
         match next {
             Some(Ok(step)) => self.go_on(view, wish, step),
             // Without a leader the view has no members.

@@ -30,6 +30,7 @@ impl Controller {
             self.look.soon();
             let (member, kind) = (alarm.member, alarm.kind);
             let whose = match member.0 {
+                _ if self.listed().any(|m| m.id == member) => format!("of member {member}, on request"),
                 0 => "that named no member".to_owned(),
                 _ => format!("of member {member}, which is no longer listed"),
             };
@@ -54,7 +55,7 @@ impl Controller {
     }
 
     pub(super) fn compacted(&mut self, revision: Revision, done: bool) {
-        if done {
+        if !self.space.compacted(revision, self.now) && done {
             let text = format!("up to revision {revision}: no other client does, and the database fills up");
             self.event("Compacted", text);
         }

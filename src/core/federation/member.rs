@@ -278,6 +278,18 @@ impl EtcdOptions {
     }
 }
 
+/// The volume of a member, as its supervisor sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeUse {
+    /// Its size in bytes.
+    pub size: u64,
+    /// Free bytes, within an eighth.
+    pub free: u64,
+    /// When this supervisor last started etcd with a defragmentation, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragmented_s: Option<u64>,
+}
+
 /// What a supervisor reports to its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
@@ -299,6 +311,9 @@ pub struct MemberReport {
     /// The version of etcd that it has started last, or has tried to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub granted: Option<SmolStr>,
+    /// Its volume; none from a supervisor that cannot defragment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeUse>,
     /// The last line that etcd wrote before it ended.
     pub last_words: Option<String>,
     /// Directories in the archive.
@@ -326,6 +341,7 @@ impl MemberReport {
             starts: 0,
             options: None,
             granted: None,
+            volume: None,
             last_words: None,
             archived: Vec::new(),
             left: None,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::federation::copies::Copies;
-use crate::federation::member::{EtcdOptions, IncarnationState, Left, Mark, Process};
+use crate::federation::member::{EtcdOptions, IncarnationState, Left, Mark, Process, VolumeUse};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,
     Slot, Term, Uid,
@@ -135,6 +135,9 @@ pub struct Status {
     pub revision: Revision,
     /// Size of its database in bytes.
     pub db_size: u64,
+    /// The part of that which holds data; none from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_in_use: Option<u64>,
     /// The version of its binary.
     pub version: Version,
     /// The format of its data, which follows the version of the whole cluster (from 3.6).
@@ -223,6 +226,9 @@ pub struct LocalMember {
     /// Its host may stop it at any moment: it holds the token for a planned restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub admitted: bool,
+    /// Its volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeUse>,
     /// The status that etcd reports; none if it does not respond.
     pub status: Option<Status>,
     /// Its certificates are valid for more than 24 h, or a quarter of their lifetime if that is less (rule I9).
@@ -468,6 +474,9 @@ pub struct SiteObservation {
     /// Its check of etcd's program, while the version of the spec is not that of all voters, or on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub installed: Option<Box<Installed>>,
+    /// The voters that an operator has asked here to defragment, each with its last defragmentation before that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reclaims: Vec<(MemberId, Option<u64>)>,
 }
 
 /// What a site has found when it ran the program of a version with `--version`.
@@ -543,6 +552,7 @@ impl SiteObservation {
             left: None,
             nodes: Vec::new(),
             installed: None,
+            reclaims: Vec::new(),
         }
     }
 

@@ -33,6 +33,9 @@ pub struct Spec {
     /// How another version reaches the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateSpec>,
+    /// Defragmentation, and when members may be restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<MaintenanceSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
@@ -109,6 +112,47 @@ pub struct UpdateSpec {
 impl UpdateSpec {
     /// Default of `soakSeconds`.
     pub const SOAK_S: u32 = 60;
+}
+
+/// Defragmentation, and when members may be restarted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct MaintenanceSpec {
+    /// Whether a member with many free pages is defragmented without a request. Absent: Auto.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragmentation: Option<Defragmentation>,
+    /// The times in which members are restarted for another version, other settings or a defragmentation. Absent:
+    /// at any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), extend("x-kubernetes-list-type" = "atomic"))]
+    pub windows: Option<Vec<WindowSpec>>,
+}
+
+/// Whether a member with many free pages is defragmented without a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Defragmentation {
+    /// When it is due.
+    Auto,
+    /// Only on request.
+    Off,
+}
+
+/// A maintenance window that repeats.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct WindowSpec {
+    /// When it opens, in the five fields of a CronJob: `0 2 * * sat`.
+    #[schemars(length(max = 128))]
+    pub start: String,
+    /// How long it stays open.
+    #[schemars(range(min = 1, max = 168), extend("format" = "int32"))]
+    pub hours: u32,
+    /// The time zone of `start`, by its IANA name: `Europe/Berlin`. Absent: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub time_zone: Option<String>,
 }
 
 /// Settings of etcd itself.
@@ -371,6 +415,11 @@ impl Spec {
     /// The site whose agent reports the external members of an adopted etcd cluster.
     pub fn adopts(&self) -> Option<&SiteName> {
         self.adopt.as_ref().map(|adopt| &adopt.cluster)
+    }
+
+    /// The maintenance windows; none = members may be restarted at any time.
+    pub fn windows(&self) -> &[WindowSpec] {
+        self.maintenance.as_ref().and_then(|maintenance| maintenance.windows.as_deref()).unwrap_or_default()
     }
 
     /// Member ids that the operator declared lost.

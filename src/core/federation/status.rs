@@ -68,21 +68,44 @@ pub struct MemberStatus {
     /// Size of its database in bytes.
     #[schemars(extend("format" = "int64"))]
     pub db_size: u64,
+    /// The part of that which holds data, rounded up to a hundredth of it.
+    #[schemars(extend("format" = "int64"))]
+    pub db_in_use: u64,
+    /// The quota that it runs with, in bytes.
+    #[schemars(extend("format" = "int64"))]
+    pub quota: u64,
+    /// Free bytes on its volume, within an eighth.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub volume_free: Option<u64>,
     /// Its etcd's version.
     pub version: String,
     /// Whether it is the raft leader.
     pub leader: bool,
 }
 
-/// A change of etcd's version.
+/// Planned work.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct UpdateStatus {
-    /// `Downgrade` while a voter runs a newer minor than the spec names, else `Upgrade`.
+pub struct MaintenanceStatus {
+    /// What is under way, or waits.
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub due: Vec<WorkStatus>,
+    /// When the next maintenance window opens; absent while one is open, and without windows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// One kind of planned work.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WorkStatus {
+    /// `Upgrade`, `Downgrade`, `Defragmentation`, or `Restart` for other settings and for drains.
     pub kind: String,
-    /// The version that the spec names.
-    pub version: String,
-    /// Voters that are alive with it.
+    /// The version that an upgrade or downgrade leads to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Voters that are alive and do not need it.
     #[schemars(extend("format" = "int32"))]
     pub done: usize,
     /// All voters.
@@ -94,13 +117,6 @@ pub struct UpdateStatus {
     /// What blocks the next restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-}
-
-impl UpdateStatus {
-    /// A value of `kind`, and the operation of its lines in the plan.
-    pub const UPGRADE: &str = "Upgrade";
-    /// The other one.
-    pub const DOWNGRADE: &str = "Downgrade";
 }
 
 /// One line of the plan.

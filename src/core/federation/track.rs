@@ -10,7 +10,9 @@ use crate::federation::member::{IncarnationState, Mark, Process};
 use crate::federation::observed::{
     Alarm, LeaderClaim, Link, ListedMember, LocalMember, MemberList, Seen, SiteObservation, Status,
 };
-use crate::federation::view::{HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, View, Wish};
+use crate::federation::view::{
+    HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, Space, View, Wish,
+};
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term,
 };
@@ -481,6 +483,11 @@ impl Tracker {
             moves_to: fresh.and_then(|m| m.moves_to.clone()).filter(PeerUrl::is_plain),
             restart: fresh.is_some_and(|m| m.restart),
             admitted: fresh.is_some_and(|m| m.admitted),
+            space: Space {
+                size: status.map_or(0, |s| s.db_size),
+                in_use: status.map_or(0, |s| s.db_in_use.unwrap_or(s.db_size)),
+                volume: fresh.and_then(|m| m.volume),
+            },
         }
     }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::federation::distance;
-use crate::federation::member::EtcdOptions;
+use crate::federation::member::{EtcdOptions, VolumeUse};
 use crate::federation::observed::{Alarm, DataCheck, MemberList, SiteObservation, Version};
-use crate::federation::spec::{Override, Spec, UpdateSpec};
+use crate::federation::spec::{Defragmentation, Override, Spec, UpdateSpec};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::HeldIntent;
 use crate::reason::{Code, Reason};
@@ -85,6 +86,27 @@ pub struct MemberView {
     pub restart: bool,
     /// Its host may stop it at any moment.
     pub admitted: bool,
+    /// Its database and its volume.
+    #[serde(default)]
+    pub space: Space,
+}
+
+/// The space of a member; the default while nothing is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Space {
+    /// Size of its database in bytes; this counts for the quota.
+    pub size: u64,
+    /// The part of that which holds data.
+    pub in_use: u64,
+    /// Its volume.
+    pub volume: Option<VolumeUse>,
+}
+
+impl Space {
+    /// When it was last defragmented, in seconds since 1970.
+    pub fn defragmented_s(self) -> Option<u64> {
+        self.volume?.defragmented_s
+    }
 }
 
 impl MemberView {
@@ -174,6 +196,40 @@ pub struct Wish {
     /// How the version in `options` reaches the voters.
     #[serde(default)]
     pub update: Update,
+    /// What planned work depends on besides the members.
+    #[serde(default)]
+    pub maintenance: Maintenance,
+}
+
+/// `spec.maintenance`, and the time. The wall clock only holds work back; it never makes any due.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Maintenance {
+    /// Members are defragmented without a request.
+    pub defragments: bool,
+    /// The wall clock.
+    pub unix_s: u64,
+    /// When the window opens, or has opened, in which the next restart fits; none without windows.
+    pub opening: Option<Opening>,
+}
+
+impl Maintenance {
+    /// That of a spec at a time.
+    pub fn of(spec: &Spec, unix_s: u64, opening: Option<Opening>) -> Self {
+        let told = spec.maintenance.as_ref().and_then(|maintenance| maintenance.defragmentation);
+        // Windows that cannot be read here permit nothing.
+        let never = || Opening { unix_s: u64::MAX, text: "an unknown time".into() };
+        let opening = (!spec.windows().is_empty()).then(|| opening.unwrap_or_else(never));
+        Self { defragments: told != Some(Defragmentation::Off), unix_s, opening }
+    }
+}
+
+/// When a maintenance window opens for one federation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Opening {
+    /// Seconds since 1970.
+    pub unix_s: u64,
+    /// The same for users.
+    pub text: SmolStr,
 }
 
 /// `spec.update`, and what this agent has seen of a change of etcd's version.

@@ -147,6 +147,7 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
             moves_to: None,
             restart: false,
             admitted: false,
+            volume: None,
             process: Process::Running,
             status: Some(Status {
                 cluster: ClusterId(1),

@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use crate::federation::change::Change::{Remove, UpdateUrl};
 use crate::federation::member::EtcdOptions;
 use crate::federation::observed::MemberList;
-use crate::federation::view::{MemberView, View};
+use crate::federation::view::{MemberView, View, Wish};
 use crate::id::{MemberId, SiteName, Term};
 use crate::membership::quorum::arithmetic;
 use crate::membership::safety::{TRANSFEREE_LAG, i8_only_the_executor, i11_quorum_lost_hands_off, is_ready};
 use crate::membership::step::{Decision, StepKind};
+use crate::membership::{space, window};
 use crate::reason::{Code, Reason};
 
 /// How long a token is valid.
@@ -32,6 +33,9 @@ pub struct DrainRequest {
     /// The restart is not needed yet: the host may evict the member in its turn ([`super::spare`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
+    /// It waits for a maintenance window, which has to be open by the executor's clock too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub windowed: bool,
 }
 
 /// The executor's permission.
@@ -56,6 +60,8 @@ struct Token {
     admitted: bool,
     /// The options that the member ran with then.
     before: Option<EtcdOptions>,
+    /// Its last defragmentation then.
+    defragmented_s: Option<u64>,
 }
 
 /// What an executor remembers of its tokens.
@@ -92,7 +98,8 @@ impl Tokens {
             // not back, however long ago that was permitted.
             Some(m) if m.admitted => m.life.dead(),
             Some(m) if m.life.alive() => {
-                (over || (m.options.is_some() && m.options != token.before))
+                let other = m.options.is_some() && m.options != token.before;
+                (over || other || m.space.defragmented_s() > token.defragmented_s)
                     && (token.spare || sound(view, m).is_ok())
             }
             Some(m) => m.life.dead(),
@@ -173,6 +180,7 @@ impl Tokens {
             spare: request.spare,
             admitted: false,
             before: m.options.clone(),
+            defragmented_s: m.space.defragmented_s(),
         });
         Ok(DrainGrant { term: view.term, begin_ms: BEGIN_MS })
     }
@@ -219,6 +227,14 @@ pub fn sound(view: &View, m: &MemberView) -> Result<(), Reason> {
     Err(Reason::new(Code::HealthUnproven).member(m.id).maybe_site(m.site()).place(lacks))
 }
 
+/// Whether every voter is healthy, and has the data of the leader.
+pub fn calm(view: &View) -> Result<(), Reason> {
+    view.voters().try_for_each(|m| sound(view, m))?;
+    view.divergent()
+        .next()
+        .map_or(Ok(()), |m| Err(Reason::new(Code::DivergentData).member(m.id).maybe_site(m.site())))
+}
+
 /// Whether no membership change is under way. `busy`: a step runs or is planned.
 pub fn nothing_in_flight(view: &View, busy: bool) -> Result<(), Reason> {
     if let Some((site, held)) = &view.open {
@@ -261,28 +277,42 @@ pub fn next_options<'a>(
     }
 }
 
+/// The same for a voter of a view, which keeps its quota while the effective one does not fit.
+pub fn options_for(view: &View, member: MemberId, own: &EtcdOptions, effective: &EtcdOptions) -> EtcdOptions {
+    let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
+    let next = next_options(own, effective, others);
+    if space::quota(view, next.quota_bytes).is_ok() {
+        next
+    } else {
+        EtcdOptions { quota_bytes: own.quota_bytes, ..next }
+    }
+}
+
 /// The options with which a listed voter is to be restarted now; none if no restart is due, or its own options are not
 /// known.
 pub fn due(view: &View, effective: &EtcdOptions, member: MemberId) -> Option<EtcdOptions> {
     let own = view.member(member).filter(|m| !m.learner)?.options.as_ref()?;
-    let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
-    let next = next_options(own, &effective.beside(own), others);
+    let next = options_for(view, member, own, &effective.beside(own));
     (next != *own).then_some(next)
 }
 
-/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first. `upgraded`: it
-/// is the next to change its version.
-pub fn leader_is_next(view: &View, effective: &EtcdOptions, upgraded: bool) -> bool {
+/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first. `named`: it is
+/// the next to change its version, or to be defragmented.
+pub fn leader_is_next(view: &View, wish: &Wish, named: bool) -> bool {
     let Some(leader) = view.leader else { return false };
-    let now = arithmetic(view);
-    let due = |m: &MemberView| m.restart || due(view, effective, m.id).is_some();
-    now.alive > now.quorum && view.voters().all(|m| if m.id == leader { upgraded || due(m) } else { !due(m) })
+    let (now, open) = (arithmetic(view), window::open(view, wish).is_ok());
+    let due = |m: &MemberView| m.restart || (open && due(view, &wish.options, m.id).is_some());
+    now.alive > now.quorum && view.voters().all(|m| if m.id == leader { named || due(m) } else { !due(m) })
 }
 
-/// A voter that does not run with the effective options yet, even if its restart is blocked.
+/// Whether a member does not run with the effective options yet, even if its restart is blocked.
+pub fn is_outdated(m: &MemberView, effective: &EtcdOptions) -> bool {
+    m.restart || m.options.as_ref().is_some_and(|own| effective.beside(own) != *own)
+}
+
+/// The first such voter.
 pub fn outdated<'a>(view: &'a View, effective: &EtcdOptions) -> Option<&'a MemberView> {
-    let current = |own: &EtcdOptions| effective.beside(own) == *own;
-    view.voters().find(|m| m.restart || m.options.as_ref().is_some_and(|own| !current(own)))
+    view.voters().find(|m| is_outdated(m, effective))
 }
 
 #[cfg(test)]
@@ -345,7 +375,7 @@ mod tests {
     fn ask(story: &str, tokens: &mut Tokens, member: u64, now: u64) -> Result<(), Code> {
         let view = Story::read(story).view();
         tokens.note(&view, now);
-        let request = DrainRequest { member: MemberId(member), spare: false };
+        let request = DrainRequest { member: MemberId(member), spare: false, windowed: false };
         tokens.grant(&view, request, false, now).map(drop).map_err(|reason| reason.code)
     }
 
@@ -376,7 +406,12 @@ mod tests {
         assert_eq!(ask(THREE, &mut settled(), 1, now), Err(Code::LeaderInTheWay));
         assert_eq!(ask(THREE, &mut settled(), 9, now), Err(Code::IdRemoved));
         let view = Story::read(THREE).view();
-        let busy = settled().grant(&view, DrainRequest { member: MemberId(2), spare: false }, true, now);
+        let busy = settled().grant(
+            &view,
+            DrainRequest { member: MemberId(2), spare: false, windowed: false },
+            true,
+            now,
+        );
         assert_eq!(busy.unwrap_err().code, Code::StepsFirst);
         let two = "wish east west north\nmember 1 east leader\nmember 2 west\n";
         assert_eq!(ask(two, &mut settled(), 2, now), Err(Code::NoSlack), "of two voters none may stop");
@@ -427,7 +462,9 @@ mod tests {
     fn a_restarted_member_keeps_the_token_until_it_is_healthy() {
         let kept = |spare, change: fn(&mut View)| {
             let (mut tokens, mut view) = (settled(), Story::read(THREE).view());
-            tokens.grant(&view, DrainRequest { member: MemberId(2), spare }, false, TOKEN_MS).unwrap();
+            tokens
+                .grant(&view, DrainRequest { member: MemberId(2), spare, windowed: false }, false, TOKEN_MS)
+                .unwrap();
             change(&mut view);
             tokens.note(&view, 3 * TOKEN_MS);
             tokens.out.is_some()
@@ -441,12 +478,34 @@ mod tests {
     }
 
     #[test]
+    fn a_defragmentation_ends_the_token_and_a_new_supervisor_does_not() {
+        let kept = |defragmented_s| {
+            let (mut tokens, mut view) = (settled(), Story::read(THREE).view());
+            let volume = |defragmented_s| {
+                Some(crate::federation::member::VolumeUse { size: 1, free: 1, defragmented_s })
+            };
+            view.members[1].space.volume = volume(Some(5));
+            let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+            tokens.grant(&view, request, false, TOKEN_MS).unwrap();
+            view.members[1].space.volume = volume(defragmented_s);
+            tokens.note(&view, TOKEN_MS + 1);
+            tokens.out.is_some()
+        };
+        assert_eq!([Some(5), None, Some(6)].map(kept), [true, true, false]);
+    }
+
+    #[test]
     fn who_may_be_taken_away_is_out_until_it_may_not_any_more() {
         let now = TOKEN_MS;
         let mut away = Story::read(THREE).view();
         away.members[1].admitted = true;
         let grant = |member| {
-            settled().grant(&away, DrainRequest { member: MemberId(member), spare: false }, false, now)
+            settled().grant(
+                &away,
+                DrainRequest { member: MemberId(member), spare: false, windowed: false },
+                false,
+                now,
+            )
         };
         let reason = grant(3).unwrap_err();
         assert_eq!((reason.code, reason.member), (Code::RestartRunning, Some(MemberId(2))));
@@ -459,7 +518,7 @@ mod tests {
         assert_eq!(ask(THREE, &mut tokens, 3, now + 3 * TOKEN_MS), Err(Code::TooSoon));
         let view = Story::read(&THREE.replace("member 2 west", "member 2 west unknown")).view();
         let reason = settled()
-            .grant(&view, DrainRequest { member: MemberId(3), spare: false }, false, now)
+            .grant(&view, DrainRequest { member: MemberId(3), spare: false, windowed: false }, false, now)
             .unwrap_err();
         assert_eq!((reason.have, reason.need), (2, 3), "{reason}");
     }
@@ -468,7 +527,7 @@ mod tests {
     fn whoever_may_go_unasked_holds_up_steps_only_until_its_host_is_bound() {
         let now = TOKEN_MS;
         let (mut tokens, view) = (settled(), Story::read(THREE).view());
-        let request = DrainRequest { member: MemberId(2), spare: true };
+        let request = DrainRequest { member: MemberId(2), spare: true, windowed: false };
         assert!(tokens.grant(&view, request, false, now).is_ok());
         assert!(tokens.running(now).is_none(), "nothing else has to wait for it");
         let mut away = view.clone();
@@ -515,14 +574,21 @@ mod tests {
         let mut view = Story::read(THREE).view();
         let current = view.members[0].options.clone().unwrap();
         let wished = EtcdOptions { quota_bytes: current.quota_bytes + 1, ..current.clone() };
-        assert!(!leader_is_next(&view, &current, false) && outdated(&view, &current).is_none());
-        assert!(!leader_is_next(&view, &wished, false));
+        let wish = |options: &EtcdOptions| Wish { options: options.clone(), ..Story::read(THREE).wish() };
+        assert!(!leader_is_next(&view, &wish(&current), false) && outdated(&view, &current).is_none());
+        assert!(!leader_is_next(&view, &wish(&wished), false));
         assert_eq!(due(&view, &wished, MemberId(2)), Some(wished.clone()));
         for i in [1, 2] {
-            assert!(!leader_is_next(&view, &wished, false));
+            assert!(!leader_is_next(&view, &wish(&wished), false));
             view.members[i].options = Some(wished.clone());
         }
-        assert!(leader_is_next(&view, &wished, false));
+        assert!(leader_is_next(&view, &wish(&wished), false));
         assert_eq!(outdated(&view, &wished).unwrap().id, MemberId(1));
+        let mut closed = wish(&wished);
+        closed.maintenance.opening =
+            Some(crate::federation::view::Opening { unix_s: 1, text: "soon".into() });
+        assert!(!leader_is_next(&view, &closed, false));
+        view.members[0].restart = true;
+        assert!(leader_is_next(&view, &closed, false), "a drain waits for no window");
     }
 }

@@ -13,8 +13,10 @@ pub mod quorum;
 pub mod safety;
 #[cfg(test)]
 pub(crate) mod scenario;
+pub mod space;
 pub mod spare;
 pub mod step;
 pub mod upgrade;
+pub mod window;
 #[cfg(test)]
 mod worlds;

@@ -1,16 +1,20 @@
 //! The planner: from the view to the next step towards the desired state. Total: it returns a step, a wait or a
 //! refusal, each with a typed reason.
 
+mod model;
+
+pub use model::{Planned, Remark, plan};
+
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
-use crate::federation::observed::{DataCheck, ListedMember, MemberList, SiteObservation, SlotOffer};
-use crate::federation::view::{LearnerTrack, Life, MemberView, Pending, SiteView, Update, View, Wish};
-use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
+use crate::federation::observed::SlotOffer;
+use crate::federation::view::{Life, MemberView, Pending, View, Wish};
+use crate::id::{MemberId, SiteName, Slot};
 use crate::intent::{IntentKind, Operation, OperationKind};
-use crate::membership::quorum::{Domain, after, arithmetic, at_risk, quorum};
+use crate::membership::quorum::{after, arithmetic, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::membership::upgrade::{self, Move};
-use crate::membership::{alarm, disruption};
+use crate::membership::{alarm, disruption, space};
 use crate::reason::{Code, Reason};
 use crate::recovery;
 
@@ -53,15 +57,24 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
         Goal::Wait(reason) => Decision::Wait(reason),
         Goal::Reached => match view.voters().find(|m| !m.life.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
-            None => match upgrade::next(view, wish) {
-                None => Decision::Done,
-                Some(Err(reason)) => instead(view, wish, reason),
-                Some(Ok(Move::Restart(id))) => {
-                    Decision::Wait(Reason::new(Code::RestartPending).member(id).maybe_site(view.site_of(id)))
-                }
-                Some(Ok(_)) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
-            },
+            None => planned_work(view, wish),
         },
+    }
+}
+
+/// The members are the desired ones: what is left are restarts. A defragmentation that has to wait is no concern.
+fn planned_work(view: &View, wish: &Wish) -> Decision {
+    let waits = |code, id| Decision::Wait(Reason::new(code).member(id).maybe_site(view.site_of(id)));
+    if let Some(Ok(id)) = space::next(view, wish) {
+        return waits(Code::DefragmentationPending, id);
+    }
+    match upgrade::next(view, wish) {
+        None => {
+            space::quota(view, wish.options.quota_bytes).map_or_else(Decision::Refuse, |()| Decision::Done)
+        }
+        Some(Err(reason)) => instead(view, wish, reason),
+        Some(Ok(Move::Restart(id))) => waits(Code::RestartPending, id),
+        Some(Ok(_)) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
     }
 }
 
@@ -108,8 +121,8 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
             Some(StepKind::MoveLeader { to: to.id })
         }
         Code::BackupTooOld => Some(StepKind::Snapshot),
-        // The change of the version ends this freeze.
-        Code::MixedVersions => match hand_over_to_restart(view, wish) {
+        // Restarts end these freezes: for another version, another quota, or a defragmentation.
+        Code::MixedVersions | Code::AlarmActive => match hand_over_to_restart(view, wish) {
             Some(Goal::Step(kind, operation)) => return judge(view, wish, kind, operation),
             _ => upgrade::next(view, wish)
                 .is_some_and(|next| next.is_err_and(|reason| reason.code == Code::BackupTooOld))
@@ -285,8 +298,10 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
-    let upgraded = view.leader.is_some_and(|id| upgrade::next(view, wish) == Some(Ok(Move::Restart(id))));
-    let due = disruption::leader_is_next(view, &wish.options, upgraded);
+    let next = |id| {
+        upgrade::next(view, wish) == Some(Ok(Move::Restart(id))) || space::next(view, wish) == Some(Ok(id))
+    };
+    let due = disruption::leader_is_next(view, wish, view.leader.is_some_and(next));
     let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
     let operation = Operation { kind: OperationKind::Restart, source: view.leader, new: Some(to) };
     Some(Goal::Step(StepKind::MoveLeader { to }, operation))
@@ -457,311 +472,6 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
     };
     let (peer_url, incarnation) = (offer.peer_url.clone(), offer.incarnation);
     Goal::Step(StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation }), operation)
-}
-
-/// One line of a plan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
-    /// The step.
-    pub step: Step,
-    /// What the step waits for now; empty = it can be taken as soon as the previous one is settled.
-    pub waits: Vec<Reason>,
-    /// The slot of the member that it concerns.
-    pub place: Option<Slot>,
-    /// That member is not listed yet: its id in the step is a placeholder.
-    pub invented: bool,
-    /// What users should know of the state after it.
-    pub remarks: Vec<Remark>,
-}
-
-/// What users should know of the state between two steps.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Remark {
-    /// The number of voters is even (rule I12).
-    EvenState(usize),
-    /// The loss of any of these sites would stop writes.
-    AtRisk(Vec<Domain>),
-}
-
-impl std::fmt::Display for Remark {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::EvenState(voters) => {
-                write!(
-                    f,
-                    "I12: {voters} voters survive no more losses than {}; left as soon as possible",
-                    voters - 1
-                )
-            }
-            Self::AtRisk(sites) => {
-                let names: Vec<String> = sites.iter().map(ToString::to_string).collect();
-                let any = if names.len() == 1 { "" } else { "any of " };
-                write!(f, "QuorumAtRisk: the loss of {any}{} would stop writes", names.join(", "))
-            }
-        }
-    }
-}
-
-fn remarks(model: &View, step: &Step) -> Vec<Remark> {
-    let moves_voters = matches!(step.kind, StepKind::Change(Promote { .. } | Remove { learner: false, .. }));
-    if !moves_voters {
-        return Vec::new();
-    }
-    let n = model.voters().count();
-    let risky: Vec<Domain> = at_risk(model, false).into_iter().map(|(domain, _)| domain).collect();
-    let even = n.is_multiple_of(2).then_some(Remark::EvenState(n));
-    even.into_iter().chain((!risky.is_empty()).then_some(Remark::AtRisk(risky))).collect()
-}
-
-/// An upper bound for plans: the longest sensible one (5 voters from two sites to two others) has about 40 steps.
-const MAX_STEPS: usize = 64;
-
-/// `next`, iterated on a model in which every step succeeds, every wait ends, and every site that is reachable, or was
-/// never asked before, does its part: for display.
-pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
-    let mut model = view.clone();
-    let mut wish = wish.clone();
-    let mut steps = Vec::new();
-    let mut waits: Vec<Reason> = next(view, &wish).reason().cloned().into_iter().collect();
-    // Any site may ask what will happen, not only the executor.
-    model.own_leads = model.leader.is_some();
-    // The restarts for another version have their own lines (`crate::progress`).
-    wish.update = Update::default();
-    for options in model.members.iter_mut().filter_map(|m| m.options.as_mut()) {
-        options.version.clone_from(&wish.options.version);
-    }
-    loop {
-        settle(&mut model, &mut wish);
-        match next(&model, &wish) {
-            Decision::Step(step) if steps.len() < MAX_STEPS => {
-                let target = step.kind.target();
-                let place = match &step.kind {
-                    StepKind::Change(AddLearner { slot, .. }) => Some(slot.clone()),
-                    _ => target.and_then(|id| model.member(id)).and_then(|m| m.slot.clone()),
-                };
-                apply(&mut model, &mut wish, &step);
-                steps.push(Planned {
-                    waits: std::mem::take(&mut waits),
-                    place,
-                    invented: target.is_some_and(|id| view.member(id).is_none()),
-                    remarks: remarks(&model, &step),
-                    step: *step,
-                });
-            }
-            Decision::Wait(reason) if assume(&mut model, &wish, &reason) => {
-                if !waits.contains(&reason) {
-                    waits.push(reason);
-                }
-            }
-            end => return (steps, end),
-        }
-    }
-}
-
-/// Lets another site do what the plan waits for: hold the new spec, offer its slot. A site that has become unreachable
-/// does nothing. True if the model changed.
-fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
-    match reason.code {
-        Code::ActivationPending | Code::SpecDrift => {
-            let own = model.site(&model.me).and_then(|site| site.observation.as_ref()?.spec);
-            let Some(digest) = wish.pending.as_ref().map(|pending| pending.digest).or(own) else {
-                return false;
-            };
-            let mut sites: Vec<SiteName> = model.voters().filter_map(|m| m.site().cloned()).collect();
-            sites.extend(wish.slots.iter().map(|slot| slot.site.clone()));
-            sites.extend(wish.pending.iter().flat_map(|pending| pending.sites.iter().cloned()));
-            let mut moved = false;
-            for site in sites {
-                if let Some(o) = willing(model, &site).filter(|o| o.spec != Some(digest)) {
-                    o.spec = Some(digest);
-                    moved = true;
-                }
-            }
-            moved
-        }
-        Code::SlotNotReady | Code::EvenStateUnprepared => {
-            let taken = |slot: &&Slot| model.members.iter().any(|m| m.slot.as_ref() == Some(*slot));
-            let open = wish.slots.iter().filter(|slot| Some(&slot.site) == reason.site.as_ref());
-            let open: Vec<Slot> = open.filter(|slot| !taken(slot)).cloned().collect();
-            let mut moved = false;
-            for slot in open {
-                let offered = |o: &&mut SiteObservation| o.offers.iter().any(|offer| offer.slot == slot);
-                if let Some(o) = willing(model, &slot.site).filter(|o| !offered(o)) {
-                    let (peer_url, incarnation) = (PeerUrl("".into()), IncarnationId(0));
-                    o.offers.push(SlotOffer { slot, peer_url, incarnation });
-                    moved = true;
-                }
-            }
-            moved
-        }
-        Code::PeerRootsUnread => {
-            let Some(m) = model.members.iter_mut().find(|m| Some(m.id) == reason.member) else {
-                return false;
-            };
-            m.restart = false;
-            m.options.take().is_some()
-        }
-        _ => false,
-    }
-}
-
-/// The observation of a site that will do its part; none for one that has become unreachable.
-fn willing<'a>(model: &'a mut View, name: &SiteName) -> Option<&'a mut SiteObservation> {
-    use std::sync::Arc;
-    let known = model.sites.iter().position(|site| site.name == *name);
-    let at = known.unwrap_or_else(|| {
-        model.sites.push(SiteView { name: name.clone(), age_ms: None, observation: None });
-        model.sites.len() - 1
-    });
-    let site = model.sites.get_mut(at)?;
-    if site.age_ms.is_some() && !site.heard() {
-        return None;
-    }
-    site.age_ms = Some(site.age_ms.unwrap_or(0));
-    let observation = site.observation.get_or_insert_with(|| Arc::new(SiteObservation::empty(name.clone())));
-    Some(Arc::make_mut(observation))
-}
-
-/// Lets everything happen that only needs time. Which members are alive stays as it is.
-fn settle(model: &mut View, wish: &mut Wish) {
-    model.since_change_ms = model.settle_ms; // enough for I13, too little for a roll-back
-    wish.restarting = None;
-    model.freed.clear();
-    model.backing_off.clear();
-    model.open = None;
-    let list = model.members.iter().map(|m| ListedMember {
-        id: m.id,
-        name: if m.named { "named".into() } else { "".into() },
-        peer_url: m.peer_url.clone(),
-        learner: m.learner,
-    });
-    let list = MemberList::new(list.collect());
-    let digest = list.digest();
-    model.list = Some(list);
-    for member in model.members.iter_mut().filter(|m| m.life.alive()) {
-        member.list = Some(digest);
-        member.says_learner = Some(member.learner);
-        member.ready = true;
-    }
-    let voters: Vec<(MemberId, bool)> = model.members.iter().map(|m| (m.id, m.learner)).collect();
-    for (member, learner) in voters {
-        if !model.checks.iter().any(|c| c.member == member && c.as_voter != learner) {
-            model.checks.push(DataCheck {
-                member,
-                revision: Revision(1),
-                equal: true,
-                as_voter: !learner,
-                was_equal: false,
-                other: None,
-            });
-        }
-        let linked = model.members.iter().map(|m| m.id).collect::<Vec<_>>();
-        complete_rows(model, &linked);
-    }
-    model.learner = model.members.iter().find(|m| m.learner && m.life.alive()).map(|m| LearnerTrack {
-        member: m.id,
-        good_samples: safety::GOOD_SAMPLES,
-        good_ms: safety::PROVEN_MS,
-        stalled_ms: 0,
-    });
-}
-
-fn complete_rows(model: &mut View, members: &[MemberId]) {
-    use crate::federation::observed::Link;
-    use std::sync::Arc;
-    for site in &mut model.sites {
-        let Some(observation) = &mut site.observation else {
-            continue;
-        };
-        for member in members {
-            if observation.link(*member).is_none() {
-                let (good_ms, us) = (safety::PROVEN_MS, 1);
-                let link =
-                    Link { member: *member, misses: 0, good_ms, rtt_us: us, least_us: us, stale: false };
-                Arc::make_mut(observation).links.push(link);
-            }
-        }
-    }
-}
-
-/// The model after a step that succeeded.
-fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
-    use std::sync::Arc;
-    match &step.kind {
-        StepKind::Change(AddLearner { slot, peer_url, incarnation }) => {
-            let id = MemberId(model.members.iter().map(|m| m.id.0).max().unwrap_or(0).wrapping_add(1));
-            model.members.push(MemberView {
-                id,
-                peer_url: peer_url.clone(),
-                slot: Some(slot.clone()),
-                learner: true,
-                named: true,
-                life: Life::Alive,
-                lag: Some(0),
-                list: None,
-                says_learner: Some(true),
-                ready: true,
-                downgrading: false,
-                storage: None,
-                version: model.members.first().and_then(|m| m.version),
-                certificates_good: true,
-                incarnation: Some(*incarnation),
-                linked_ms: safety::PROVEN_MS,
-                options: Some(wish.options.clone()),
-                moves_to: None,
-                restart: false,
-                admitted: false,
-            });
-        }
-        StepKind::Change(Promote { member }) => {
-            if let Some(m) = model.members.iter_mut().find(|m| m.id == *member) {
-                m.learner = false;
-            }
-        }
-        StepKind::Change(Remove { member, .. }) => {
-            model.members.retain(|m| m.id != *member);
-            model.checks.retain(|c| c.member != *member);
-        }
-        StepKind::Change(UpdateUrl { member, .. }) => {
-            wish.url_changes.retain(|(id, _, _)| id != member);
-        }
-        StepKind::MoveLeader { to } => {
-            model.leader = Some(*to);
-            // The agent of the next leader measures again which voter should lead.
-            wish.leader = None;
-        }
-        StepKind::ActivateSpec { generation, .. } => {
-            wish.generation = *generation;
-            if let Some(pending) = wish.pending.take() {
-                wish.slots = pending.slots;
-                wish.allow_single_voter = pending.allow_single_voter;
-            }
-            wish.retimed = None;
-        }
-        StepKind::Snapshot => {
-            for site in &mut model.sites {
-                if let Some(o) = &mut site.observation {
-                    Arc::make_mut(o).backup_age_s = Some(0);
-                }
-            }
-        }
-    }
-    remember(model, step);
-}
-
-/// The local record would hold the step as its last change: replacements are recognised by it.
-fn remember(model: &mut View, step: &Step) {
-    use crate::intent::LastChange;
-    use std::sync::Arc;
-    let Some(kind) = step.kind.intent().filter(|_| step.kind.changes_membership()) else {
-        return;
-    };
-    let me = model.me.clone();
-    let own = model.sites.iter_mut().find(|s| s.name == me).and_then(|s| s.observation.as_mut());
-    if let Some(observation) = own {
-        let change = LastChange { kind, operation: step.operation };
-        Arc::make_mut(&mut Arc::make_mut(observation).record).changed = Some(Arc::new(change));
-    }
 }
 
 /// The verdict of the rules on a step that was not planned just now: a pending intent that is to be repeated.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::federation::layout::Layout;
 use crate::federation::observed::{ListedMember, MemberList, SiteObservation, SlotOffer, Version};
 use crate::federation::spec::Spec;
-use crate::federation::view::{Life, MemberView, Pending, SiteView, Update, View, Wish};
+use crate::federation::view::{Life, Maintenance, MemberView, Pending, SiteView, Space, Update, View, Wish};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::membership::safety::PROVEN_MS;
 use crate::node;
@@ -66,7 +66,8 @@ pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
 pub fn with_version(wish: &Wish, version: &str) -> Wish {
     let update =
         Update { calm_ms: u64::MAX, allow_downgrade: wish.update.allow_downgrade, ..Update::default() };
-    let mut wish = Wish { update, max_backup_age_s: None, ..wish.clone() };
+    let mut wish =
+        Wish { update, max_backup_age_s: None, maintenance: Maintenance::default(), ..wish.clone() };
     wish.options.version = version.into();
     wish
 }
@@ -124,6 +125,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         moves_to: None,
         restart: false,
         admitted: false,
+        space: Space::default(),
     };
     let offer =
         |slot: &Slot| SlotOffer { slot: slot.clone(), peer_url: url.clone(), incarnation: IncarnationId(0) };
@@ -179,6 +181,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         options,
         restarting: None,
         update: Update::default(),
+        maintenance: Maintenance::default(),
     };
     (view, wish)
 }

@@ -13,7 +13,9 @@ use crate::federation::observed::{
     Seeded, SiteObservation, SlotOffer, Status, Version,
 };
 use crate::federation::spec::Override;
-use crate::federation::view::{LearnerTrack, Life, MemberView, SiteView, Update, View, Wish};
+use crate::federation::view::{
+    LearnerTrack, Life, Maintenance, MemberView, SiteView, Space, Update, View, Wish,
+};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot,
     Term, Uid, ZoneName,
@@ -309,6 +311,7 @@ impl Story {
                 moves_to: None,
                 restart: false,
                 admitted: false,
+                volume: None,
                 status: actor.life.alive().then(|| self.status(actor, &list)),
                 certificates_good: true,
             });
@@ -401,6 +404,7 @@ impl Story {
             moves_to: None,
             restart: false,
             admitted: false,
+            space: Space::default(),
         });
         let members: Vec<MemberView> = members.collect();
         let learner = self.actors.iter().find(|a| a.learner).map(|a| LearnerTrack {
@@ -476,6 +480,7 @@ impl Story {
             options: self.wished.clone().unwrap_or_default(),
             restarting: None,
             update: Update::default(),
+            maintenance: Maintenance::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::backup;
 use crate::federation::observed::Version;
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::MemberId;
-use crate::membership::{disruption, safety};
+use crate::membership::{disruption, safety, window};
 use crate::reason::{Code, Reason};
 
 /// Before this patch, 3.7 panics at its start on a log that still has entries of 3.5, and nothing shows whether one has.
@@ -82,9 +82,14 @@ pub fn goes_down(view: &View, wish: &Wish) -> bool {
     view.voters().filter_map(program).any(|own| own > minor(&wish.options.version))
 }
 
+/// Whether a member runs an older minor than the spec names.
+pub fn is_older(m: &MemberView, wish: &Wish) -> bool {
+    program(m).is_some_and(|own| own < minor(&wish.options.version))
+}
+
 /// Whether the next restart is the point of no return of an upgrade: etcd raises the format of its data after the last one.
 pub fn is_last_chance(view: &View, wish: &Wish) -> bool {
-    let older = view.voters().filter_map(program).filter(|own| *own < minor(&wish.options.version));
+    let older = view.voters().filter(|m| is_older(m, wish));
     older.count() == 1 && done(view, wish) + 1 == view.voters().count()
 }
 
@@ -113,6 +118,8 @@ fn gate(view: &View, wish: &Wish, first: &MemberView) -> Result<Move, Reason> {
     view.voters().try_for_each(|m| installed(view, wish, m))?;
     let step = direction(view, wish)?.unwrap_or(Move::Restart(first.id));
     calm(view, wish)?;
+    // Before the backup, which has to be recent only when the window opens.
+    window::open(view, wish).map_err(|reason| reason.member(first.id).maybe_site(first.site()))?;
     if let Some(limit) = wish.max_backup_age_s {
         let age = backup::age_s(view).unwrap_or(u64::MAX);
         if age > limit {
@@ -210,10 +217,7 @@ fn calm(view: &View, wish: &Wish) -> Result<(), Reason> {
             .member(raised.member)
             .maybe_site(view.site_of(raised.member)));
     }
-    view.voters().try_for_each(|m| disruption::sound(view, m))?;
-    if let Some(m) = view.divergent().next() {
-        return Err(about(Code::DivergentData, m));
-    }
+    disruption::calm(view)?;
     membership_rests(view, wish)
 }
 

@@ -191,6 +191,15 @@ impl Code {
             | Self::DowngradeNotAllowed => {
                 "the members keep their versions, and new ones get the minor of the oldest voter"
             }
+            Self::OutsideWindow => {
+                "drains, membership changes and a full database do not wait; all other restarts do"
+            }
+            Self::DefragmentationPending => {
+                "the member is restarted, and etcd rewrites its database before it serves again"
+            }
+            Self::NoRoomToDefragment => "that member keeps running as it is; the others are defragmented",
+            Self::DatabaseFull => "the NOSPACE alarm stays: etcd accepts reads and deletions",
+            Self::QuotaTooLarge | Self::QuotaTooSmall => "running members keep their quota",
             Self::PeerRootsUnread => {
                 "no learner is added at the new site; etcd reads peer roots only at its start, so members are restarted one at a \
                  time, the leader last and after leadership was moved away, and then the learner is added"
@@ -316,6 +325,11 @@ impl Code {
             | Self::SupervisorOutdated
             | Self::VersionUnsafe
             | Self::StorageVersionPending
+            | Self::DefragmentationPending
+            | Self::NoRoomToDefragment
+            | Self::DatabaseFull
+            | Self::QuotaTooLarge
+            | Self::QuotaTooSmall
             | Self::PeerRootsUnread => Topic::Member,
             Self::WaitingForClusters
             | Self::BallotConflict
@@ -370,6 +384,7 @@ impl Code {
             | Self::StepTooSlow
             | Self::EtcdRefused
             | Self::Soaking
+            | Self::OutsideWindow
             | Self::UpdatePaused
             | Self::UpgradeSkipsMinor
             | Self::UpgradeOfSingleVoter

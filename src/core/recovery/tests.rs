@@ -81,6 +81,7 @@ impl World {
             moves_to: None,
             restart: false,
             admitted: false,
+            volume: None,
             status: None,
             certificates_good: true,
         });

@@ -88,6 +88,8 @@ pub enum Fault {
     OlderEtcd(usize, u64),
     /// The user wants another version of etcd. After so long that is taken back, and after so long a disk is lost.
     Update(usize, Option<u64>, Option<u64>),
+    /// The databases have many free pages; the operator may ask this site for the space.
+    Fragment(Option<usize>),
     /// The certificates of the site end soon, for so long.
     CertificatesEnd(usize, u64),
     /// The site is permanently lost; the operator declares this later.
@@ -149,6 +151,13 @@ pub fn updates(rng: &mut Rng, from: u64, to: u64) -> Vec<Timed> {
         rng.chance(30).then(|| rng.range(30_000, 100_000)),
     );
     rng.chance(10).then_some(Timed { at, fault }).into_iter().collect()
+}
+
+/// Planned work that follows from the state of the databases.
+pub fn upkeep(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
+    let (at, site) = (rng.range(from, to), usize::try_from(rng.below(sites as u64)).unwrap_or(0));
+    let fault = Fault::Fragment(rng.chance(50).then_some(site));
+    rng.chance(5).then_some(Timed { at, fault }).into_iter().collect()
 }
 
 fn draw(rng: &mut Rng, sites: usize) -> Fault {

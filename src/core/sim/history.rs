@@ -71,6 +71,7 @@ pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
     }
     faults.extend(faults::operations(&mut Rng::new(seed, 9), sites, from, to));
     faults.extend(faults::updates(&mut Rng::new(seed, 10), from, to));
+    faults.extend(faults::upkeep(&mut Rng::new(seed, 11), sites, from, to));
     faults.sort_by_key(|timed| timed.at);
     faults
 }

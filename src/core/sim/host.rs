@@ -9,7 +9,9 @@ use crate::backup::Copies;
 use crate::controller::{Action, Address, Env, Facts, Failure, Needs};
 use crate::federation::distance::Distance;
 use crate::federation::member::{Mark, MemberReport, Process};
-use crate::id::{PeerUrl, Slot};
+use crate::federation::spec::WindowSpec;
+use crate::federation::view::Opening;
+use crate::id::{PeerUrl, Slot, Uid};
 
 /// So long after the permission a host evicts a member, and so long that stays away.
 const EVICTS_MS: u64 = 700;
@@ -30,6 +32,18 @@ impl Env for Host<'_> {
 
     fn backups(&self) -> Option<Copies> {
         None
+    }
+
+    /// In the model `start` is a number: the second at which the window opens, once.
+    fn opening(&self, windows: &[WindowSpec], _: Uid, until_s: u64) -> Option<Opening> {
+        let lasts = |window: &WindowSpec| {
+            window.start.parse().ok().filter(|at| at + u64::from(window.hours) * 3_600 > until_s)
+        };
+        windows
+            .iter()
+            .filter_map(lasts)
+            .min()
+            .map(|unix_s: u64| Opening { unix_s, text: unix_s.to_string().into() })
     }
 
     fn facts(&self, needs: &Needs) -> Facts {
@@ -53,7 +67,7 @@ impl Env for Host<'_> {
             _ => volume.report(world.dir(s, v)),
         };
         Facts {
-            unix_s: world.now / 1_000,
+            unix_s: (world.now / 1_000).saturating_add_signed(site.setup.ahead_s),
             reports: followed.map(report).collect(),
             autoscaled: site.setup.autoscaled,
             images: world.setup.images,
@@ -136,6 +150,7 @@ impl World {
                 }
                 world.granted(s, v, *grant);
             }
+            Action::Defragment(slot, _) => world.defragment(s, &slot),
             Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {

@@ -194,7 +194,8 @@ pub fn unsettled(w: &World) -> Option<String> {
             volume.running.as_ref().is_some_and(|o| o.election_ms == timers && o.peer_ports.is_empty());
         let version = cr.spec.version.as_deref().unwrap_or(crate::federation::spec::DEFAULT_VERSION);
         let updated = volume.running.as_ref().is_some_and(|o| o.version == version);
-        if !runs || !updated || volume.leaving || volume.listed != volume.url {
+        let fragmented = volume.fragmented && cr.layout.voters() > 1;
+        if !runs || !updated || fragmented || volume.leaving || volume.listed != volume.url {
             return Some(format!("voter {} waits for a restart or its new address", node.id));
         }
         slots.push(volume.slot.clone());

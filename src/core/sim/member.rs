@@ -235,7 +235,7 @@ impl World {
         volume.incarnation = None;
         (volume.grant, volume.running, volume.image, volume.hindered) = (None, None, None, None);
         (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
-        volume.archived += 1;
+        (volume.archived, volume.fragmented) = (volume.archived + 1, false);
         volume.process = Process::AwaitingGrant;
     }
 

@@ -28,6 +28,7 @@ mod sent;
 pub mod setup;
 pub mod shrink;
 pub mod site;
+mod space;
 mod strike;
 #[cfg(test)]
 mod tests;

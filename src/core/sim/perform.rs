@@ -39,9 +39,13 @@ impl World {
                 }
                 Input::Compared(hashes)
             }
-            // The model has no history, and its alarms stay.
+            // The model has no history, and only a scripted alarm of a listed member ends.
             Command::Compact(_, revision) => Input::Compacted(revision, false),
-            Command::Disarm(_, alarm) => Input::Disarmed(alarm, false),
+            Command::Disarm(_, alarm) => {
+                let listed =
+                    self.truth.conf.as_ref().is_some_and(|conf| conf.list.get(alarm.member).is_some());
+                Input::Disarmed(alarm, self.setup.alarm.take_if(|_| listed).is_some())
+            }
             Command::Inspect(version) => Input::Inspected(version.clone(), self.inspect(s, &version)),
             Command::Downgrade(slot, to) => Input::Downgraded(to, self.downgrade(s, &slot, to)),
             Command::ProveRole(slot) => {

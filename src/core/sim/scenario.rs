@@ -75,6 +75,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         survive: None,
         version: None,
         update: None,
+        maintenance: None,
         etcd: None,
         allow_single_voter: single.then_some(true),
         bootstrap: None,

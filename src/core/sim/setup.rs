@@ -23,6 +23,8 @@ pub struct Setup {
     pub version: Option<&'static str>,
     /// etcd's program comes with the image of the supervisor, as on Kubernetes; histories set this too.
     pub images: bool,
+    /// The bytes that each database holds.
+    pub data: u64,
 }
 
 impl Setup {
@@ -43,6 +45,7 @@ impl Default for Setup {
             late_write: false,
             version: None,
             images: false,
+            data: 1 << 20,
         }
     }
 }
@@ -70,6 +73,8 @@ pub struct SiteSetup {
     pub autoscaled: bool,
     /// Its host refuses to change what it may evict.
     pub budgets_refused: bool,
+    /// By how much the clock for maintenance windows and turns is ahead, s.
+    pub ahead_s: i64,
     /// A report shows a grant so many ms after the answer to it.
     pub lag_ms: u64,
 }

@@ -12,7 +12,7 @@ use super::setup::SiteSetup;
 use crate::controller::{Failure, Loaded, Serving};
 use crate::federation::layout::Layout;
 use crate::federation::member::{
-    DirFacts, EtcdOptions, Grant, Incarnation, Mark, MemberReport, OutsideMark, Process,
+    DirFacts, EtcdOptions, Grant, Incarnation, Mark, MemberReport, OutsideMark, Process, VolumeUse,
 };
 use crate::federation::spec::Spec;
 use crate::id::{Digest, FederationKey, PeerUrl, SiteName, Slot};
@@ -93,6 +93,10 @@ pub struct Volume {
     pub running: Option<EtcdOptions>,
     /// The version of the supervisor's image, once that was replaced.
     pub image: Option<SmolStr>,
+    /// Its database has many free pages.
+    pub fragmented: bool,
+    /// When it was last defragmented, s.
+    pub defragmented_s: Option<u64>,
     /// Why its etcd does not start.
     pub hindered: Option<Code>,
     /// The machine is off until this time.
@@ -124,6 +128,8 @@ impl Volume {
             starts: 0,
             running: None,
             image: None,
+            fragmented: false,
+            defragmented_s: None,
             hindered: None,
             held_until: 0,
             stale: None,
@@ -166,6 +172,7 @@ impl Volume {
             starts: self.starts,
             options: self.running.clone(),
             granted: self.grant.as_ref().map(|grant| grant.settings.version.clone()),
+            volume: Some(VolumeUse { size: 64 << 30, free: 32 << 30, defragmented_s: self.defragmented_s }),
             last_words: None,
             archived: Vec::new(),
             left: None,

@@ -139,6 +139,7 @@ impl World {
                     .for_each(|(ms, event)| self.schedule(ms, event));
                 wanted
             }
+            Fault::Fragment(asks) => self.fragment(asks),
             Fault::OlderEtcd(s, ms) => {
                 self.sites[s].older_etcd = true;
                 self.schedule(ms, Event::Ease(s));

@@ -380,6 +380,12 @@ impl EtcdClient {
         self.call(self.services.kv.clone().compact(revision, None)).await.map(drop)
     }
 
+    /// The same, but returns only when this member has deleted the rows.
+    pub async fn compact_fully(&self, revision: i64) -> Result<(), Error> {
+        let physical = etcd_client::CompactionOptions::new().with_physical();
+        self.call(self.services.kv.clone().compact(revision, Some(physical))).await.map(drop)
+    }
+
     /// The alarms that are raised anywhere in the cluster.
     pub async fn alarms(&self) -> Result<Vec<Alarm>, Error> {
         let mut client = self.services.maintenance.clone();

@@ -71,7 +71,8 @@ impl Sampler {
     fn unchanged(&self, status: &client::Status) -> Option<Arc<Good>> {
         let good = self.good.lock().clone()?;
         let now = seen(status, None, true);
-        let same = Status { list: good.status.list, db_size: good.status.db_size, ..now } == good.status;
+        let Status { list, db_size, db_in_use, .. } = good.status;
+        let same = Status { list, db_size, db_in_use, ..now } == good.status;
         (same && good.age.elapsed() < READY_AGAIN).then_some(good)
     }
 

@@ -39,6 +39,7 @@ pub fn status(status: &client::Status, list: Option<&client::MemberList>, ready:
         applied: Index(status.applied_index),
         revision: Revision(status.header.revision),
         db_size: u64::try_from(status.db_size).unwrap_or(0),
+        db_in_use: u64::try_from(status.db_in_use).ok(),
         version: version(&status.version),
         storage: (!status.storage_version.is_empty()).then(|| version(&status.storage_version)),
         learner: status.is_learner,

@@ -4,6 +4,7 @@
 //! data directory still exists. The guard runs before every start.
 
 mod requests;
+mod room;
 mod watch;
 
 use std::future::Future;
@@ -12,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::federation::flags;
 use quorate_core::federation::member::{
     DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Origin, Process,
 };
@@ -23,8 +25,8 @@ use quorate_link::backoff::Backoff;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
-use quorate_link::etcd::ClientPort;
 use quorate_link::etcd::program::{self, Program};
+use quorate_link::etcd::{ClientPort, Minor};
 use quorate_link::identity::Identity;
 use quorate_link::lock::{self, Lock};
 use quorate_link::options::Options;
@@ -32,6 +34,7 @@ use quorate_link::tls::{Admit, EtcdTls, Source, TlsStore, Trust, store};
 use quorate_link::transport;
 use quorate_link::{durable, host, transport::Limits};
 use quorate_snapshot::wal;
+use smol_str::SmolStr;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::time::MissedTickBehavior;
@@ -220,8 +223,9 @@ struct Supervisor {
     /// The most recent data in the archive.
     left: Option<Left>,
     starts: u64,
-    /// The options of the last start, or of the last attempt.
-    granted: Option<EtcdOptions>,
+    /// The version of the last start, or of the last attempt.
+    granted: Option<SmolStr>,
+    room: room::Room,
     last_words: Option<String>,
     /// The fault of this host that prevents etcd from running.
     hindered: Option<Reason>,
@@ -260,6 +264,7 @@ impl Supervisor {
             dir: None,
             starts: 0,
             granted: None,
+            room: room::Room::default(),
             last_words: None,
             hindered: None,
             nameless_since_ms: None,
@@ -424,13 +429,14 @@ impl Supervisor {
     }
 
     async fn spawn(&mut self, permit: &guard::Permit, looked_at: Option<(u64, u64)>) -> Result<(), Reason> {
-        self.granted = Some(permit.grant.settings.clone());
+        self.granted = Some(permit.grant.settings.version.clone());
         let Program { path: etcd, minor, .. } =
             program::find(&self.options.etcd_dir, &permit.grant.settings.version)
                 .await
                 .map_err(|error| error.trouble())?;
         let args = command::arguments(&self.options, &self.volume, minor, permit);
-        let args = args.map_err(|error| error.trouble())?;
+        let mut args = args.map_err(|error| error.trouble())?;
+        args.extend(self.room.defragments.then(|| flags::argument(room::DEFRAGMENT, minor == Minor::V3_5)));
         command::ports_free(&self.options, permit)?;
         self.names_known(permit).await?;
         let log = self.logs.open().map_err(|error| {
@@ -551,6 +557,7 @@ impl Supervisor {
     }
 
     async fn tick(&mut self) {
+        self.room.measure(self.volume.root());
         self.logs.poll();
         match &mut self.phase {
             Phase::Running(running) => {
@@ -697,7 +704,8 @@ impl Supervisor {
             pid: running.map(|running| running.child.pid()),
             starts: self.starts,
             options: running.map(|running| running.options.clone()),
-            granted: self.granted.as_ref().map(|options| options.version.clone()),
+            granted: self.granted.clone(),
+            volume: self.room.told,
             last_words: self.last_words.clone(),
             archived: self.volume.archived().unwrap_or_default(),
             left: self.left.clone(),

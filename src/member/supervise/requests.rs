@@ -24,6 +24,8 @@ pub(crate) enum Request {
     Grant(Box<Grant>, Answer<MemberReport>),
     /// The high-water mark that agents report for an incarnation.
     Vouch(guard::Vouched, Answer<MemberReport>),
+    /// Restart etcd with a defragmentation.
+    Defragment(IncarnationId, Answer<MemberReport>),
     /// Stop etcd; archive the directory if a name is given.
     Stop { incarnation: IncarnationId, archive: Option<String>, answer: Answer<MemberReport> },
     /// Fence an incarnation permanently.
@@ -57,6 +59,9 @@ pub(crate) enum Refusal {
     /// The directory is in use.
     #[error("etcd is running and writes its data directory; stop it first")]
     Running,
+    /// Only a running etcd is restarted.
+    #[error("etcd of incarnation {0} does not run here")]
+    NotRunning(IncarnationId),
     /// The directory cannot be moved.
     #[error(transparent)]
     Archive(#[from] archive::Error),
@@ -79,6 +84,10 @@ impl Supervisor {
             Request::Vouch(seen, answer) => {
                 self.vouch(seen).await;
                 let _ = answer.send(self.reported(Ok(())));
+            }
+            Request::Defragment(id, answer) => {
+                let done = self.defragment(id).await;
+                let _ = answer.send(self.reported(done));
             }
             Request::Stop { incarnation, archive, answer } => {
                 let done = self.stop(incarnation, archive.as_deref()).await;
@@ -127,10 +136,7 @@ impl Supervisor {
             // uses it.
             Phase::Running(_) => {
                 tracing::info!(incarnation = %id, "restarting etcd with changed settings");
-                self.process = Process::Starting;
-                self.publish();
-                self.halt().await;
-                self.start().await;
+                self.restart().await;
             }
             Phase::Idle { .. } | Phase::Waiting { .. } => {
                 self.backoff.reset();
@@ -145,6 +151,25 @@ impl Supervisor {
             }
             _ => Ok(()),
         }
+    }
+
+    async fn restart(&mut self) {
+        self.process = Process::Starting;
+        self.publish();
+        self.halt().await;
+        self.start().await;
+    }
+
+    /// etcd defragments before it serves. Only this one start does: if that fails, the next one is as before.
+    async fn defragment(&mut self, id: IncarnationId) -> Result<(), Refusal> {
+        if !self.is_here(id) || self.process != Process::Running {
+            return Err(Refusal::NotRunning(id));
+        }
+        tracing::info!(incarnation = %id, "restarting etcd with a defragmentation");
+        self.room.defragments = true;
+        self.restart().await;
+        self.room.defragmented();
+        Ok(())
     }
 
     /// Applies a changed peer URL: the agent may have written it since this supervisor started. All other changes, such

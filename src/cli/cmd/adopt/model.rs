@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{PlanLine, plan_lines};
 use quorate_core::federation::observed::{DataCheck, Link, SiteObservation, SlotOffer};
-use quorate_core::federation::view::{Life, MemberView, SiteView, Update, View, Wish};
+use quorate_core::federation::view::{Life, Maintenance, MemberView, SiteView, Space, Update, View, Wish};
 use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::membership::plan;
 use quorate_core::membership::safety;
@@ -48,6 +48,7 @@ fn wish(wanted: &Manifest) -> Wish {
         leader: None,
         restarting: None,
         update: Update::default(),
+        maintenance: Maintenance::default(),
         deadline_ms: 7_000,
         options: node::options(&wanted.spec, None),
     }
@@ -62,6 +63,7 @@ fn view(seen: &Seen, wanted: &Manifest, site: &SiteName) -> View {
             moves_to: None,
             restart: false,
             admitted: false,
+            space: Space::default(),
             id: m.id,
             peer_url: m.peer_url.clone(),
             slot: Some(Slot::external(site, m.id)),

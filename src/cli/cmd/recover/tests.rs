@@ -72,6 +72,7 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
         moves_to: None,
         restart: false,
         admitted: false,
+        volume: None,
         status: None,
         certificates_good: true,
     });

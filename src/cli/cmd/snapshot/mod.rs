@@ -13,7 +13,7 @@ mod prune;
 mod restore;
 mod save;
 mod scratch;
-mod source;
+pub(super) mod source;
 mod verify;
 mod whom;
 

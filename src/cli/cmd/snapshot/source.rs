@@ -25,7 +25,7 @@ const WARNINGS: usize = 3;
 
 /// Selects a backup, and the revision or time up to which it is used.
 #[derive(Debug, clap::Args)]
-pub(super) struct Source {
+pub(in super::super) struct Source {
     /// Snapshot file, or the folder or URL of a backup
     #[arg(value_name = "SOURCE")]
     place: String,
@@ -41,6 +41,11 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// The newest backup at a place.
+    pub(in super::super) const fn newest(place: String, of: Option<String>) -> Self {
+        Self { place, of, revision: None, at: None }
+    }
+
     pub(super) fn wish(&self) -> Wish {
         match (self.revision, self.at) {
             (Some(revision), _) => Wish::Revision(revision),
@@ -109,7 +114,7 @@ impl Source {
     }
 
     /// The failure for an unusable backup, with alternatives if it is damaged.
-    pub(super) fn damaged(&self, error: quorate_snapshot::Error) -> Failure {
+    pub(in super::super) fn damaged(&self, error: quorate_snapshot::Error) -> Failure {
         let damaged = error.damage();
         let text = error.to_string();
         let error = anyhow::Error::new(error);
@@ -127,7 +132,7 @@ impl Source {
     }
 
     /// Builds the database in a temporary file.
-    pub(super) async fn database(&self, bar: Bar) -> Result<(File, Built), Failure> {
+    pub(in super::super) async fn database(&self, bar: Bar) -> Result<(File, Built), Failure> {
         let until = self.wish().until();
         self.with(bar, move |chain| {
             let folder = std::env::temp_dir();

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::federation::change::Change::{Promote, Remove};
+use crate::federation::observed::SiteObservation;
+use crate::id::{IncarnationId, PeerUrl};
 use crate::intent::LastChange;
 use crate::membership::scenario::Story;
 use std::sync::Arc;

@@ -5,6 +5,7 @@ mod changes;
 mod deletion;
 mod evictions;
 mod leaving;
+mod maintenance;
 mod peers;
 mod records;
 mod restarts;

@@ -25,7 +25,7 @@ fn running(play: &Play, version: &str) -> usize {
 }
 
 fn reach(play: &mut Play, version: &str, limit_s: u64) {
-    play.until(limit_s, |p| running(p, version) == 3 && p.settled(3) && p.status("east").update.is_none());
+    play.until(limit_s, |p| running(p, version) == 3 && p.settled(3) && p.status("east").update().is_none());
 }
 
 fn waits(play: &mut Play, code: Code) {
@@ -113,7 +113,7 @@ fn a_member_that_does_not_start_stops_the_upgrade_and_is_taken_back() {
         play.until(LIMIT_S, |p| p.at(name).volumes[0].process == Process::Exited);
         let restarts = play.restarts().len();
         play.keeps(LIMIT_S, |p| p.restarts().len() == restarts);
-        let update = play.status("north").update.unwrap();
+        let update = play.status("north").update().cloned().unwrap();
         assert_eq!(update.member, Some(format!("main-{name}-0")), "{update:?}");
         play.apply(&THREE, &over(&THREE));
         reach(&mut play, "3.6", 3 * LIMIT_S);

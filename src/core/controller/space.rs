@@ -1,0 +1,179 @@
+//! Defragments local members as [`crate::membership::space`] decides it, and carries out an operator's request for
+//! space: compaction, a defragmentation of every voter, the end of the alarm. The restarts go through [`super::drain`].
+
+use super::local::Done;
+use super::{Action, Command, Controller};
+use crate::federation::member::{Incarnation, Process};
+use crate::federation::view::{Space, View, Wish};
+use crate::id::{MemberId, Revision, Slot};
+use crate::membership::{disruption, space};
+use crate::reason::{Code, Reason};
+
+/// The other members compact at the same time as the local one. They get as long again, and this much more.
+const COMPACTING_MS: u64 = 1_000;
+/// Before a database counts as still full: its last sample may be from before the restart.
+const STALE_MS: u64 = 3_000;
+/// Between two attempts to end the alarm.
+const DISARM_MS: u64 = 2_000;
+/// A request is given up after this time without progress, so that it restarts no member long afterwards.
+const PATIENCE_MS: u64 = 15 * 60_000;
+
+/// What this agent does about space.
+#[derive(Debug, Default)]
+pub(super) struct Reclaiming {
+    /// The voter that is defragmented next, once nothing blocks that; and whether that was requested.
+    pub(super) next: Option<(MemberId, bool)>,
+    /// The local member that is being defragmented, with its space before.
+    running: Option<Box<(Slot, MemberId, Space)>>,
+    /// The stage of the operator's request, and since when it has made no progress.
+    request: Option<Box<(Stage, u64)>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Stage {
+    /// It waits for a sample with the newest revision.
+    Asked,
+    Compacting(Revision),
+    /// Until then the others compact.
+    Resting(u64),
+    /// The voters that are left, each with its last defragmentation.
+    Restarting(Vec<(MemberId, Option<u64>)>),
+    /// The alarm is disarmed, at this time at the earliest.
+    Ending(u64),
+}
+
+impl Reclaiming {
+    pub(super) const fn active(&self) -> bool {
+        self.request.is_some()
+    }
+
+    pub(super) fn published(&self) -> Vec<(MemberId, Option<u64>)> {
+        match self.request.as_deref() {
+            Some((Stage::Restarting(left), _)) => left.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Takes the end of a compaction; false if it was not that of the request.
+    pub(super) fn compacted(&mut self, revision: Revision, now: u64) -> bool {
+        let request = self.request.as_deref_mut().filter(|(stage, _)| *stage == Stage::Compacting(revision));
+        request.map(|(stage, since)| *stage = Stage::Resting(now + (now - *since) + COMPACTING_MS)).is_some()
+    }
+}
+
+impl Controller {
+    pub(super) fn reclaim_requested(&mut self) {
+        self.look.soon();
+        self.space.request.get_or_insert_with(|| Box::new((Stage::Asked, self.now)));
+    }
+
+    /// Whether a local member is being defragmented (rule I13).
+    pub(super) fn defragments(&self) -> bool {
+        let slot = self.space.running.as_deref().map(|(slot, ..)| slot);
+        self.facts
+            .reports
+            .iter()
+            .any(|report| Some(&report.slot) == slot && report.process == Process::Starting)
+    }
+
+    pub(super) fn defragment_now(&mut self, incarnation: Incarnation, member: MemberId) {
+        let Some(before) = self.view().and_then(|view| view.member(member)).map(|m| m.space) else { return };
+        let (Incarnation { slot, id, .. }, Space { size, in_use, .. }) = (incarnation, before);
+        self.event("Defragmenting", format!("{slot}: {in_use} of {size} bytes are in use"));
+        self.space.running = Some(Box::new((slot.clone(), member, before)));
+        self.act(Done::Other("defragmentation"), Action::Defragment(slot, id));
+    }
+
+    /// Takes the next step that is this site's.
+    pub(super) fn reclaim(&mut self, view: &View, wish: &Wish) {
+        let next = space::next(view, wish);
+        let member = next.as_ref().and_then(|next| view.member(*next.as_ref().ok()?));
+        self.space.next = member.map(|m| (m.id, space::requested(view, m)));
+        if let Some((slot, member, before)) = self.space.running.as_deref()
+            && let Some(m) = view.member(*member)
+            && m.life.alive()
+            && m.space.defragmented_s() != before.defragmented_s()
+        {
+            let text = format!("{slot}: from {} to {} bytes", before.size, m.space.size);
+            self.space.running = None;
+            self.event("Defragmented", text);
+        }
+        let Some((stage, since)) = self.space.request.take().map(|request| *request) else { return };
+        let blocked = next.and_then(Result::err).or_else(|| self.drains.refused.clone());
+        let next = match blocked {
+            Some(reason)
+                if reason.code == Code::NoRoomToDefragment && matches!(stage, Stage::Restarting(_)) =>
+            {
+                Err(reason)
+            }
+            blocked if self.now - since >= PATIENCE_MS => Err(blocked
+                .unwrap_or_else(|| Reason::new(Code::HealthUnproven).site(&view.me).place("no progress"))),
+            _ => self.advance_request(view, stage.clone(), since),
+        };
+        match next {
+            Ok(Some(next)) => {
+                let same = next == stage || matches!((&next, &stage), (Stage::Ending(_), Stage::Ending(_)));
+                self.space.request = Some(Box::new((next, if same { since } else { self.now })));
+            }
+            Ok(None) => {
+                let largest = view.voters().map(|m| m.space.size).max().unwrap_or(0);
+                self.event("SpaceReclaimed", format!("the largest database has {largest} bytes"));
+            }
+            Err(reason) => self.event("SpaceNotReclaimed", format!("{reason}; {}", reason.code.remedy())),
+        }
+    }
+
+    /// The next stage; none when the request is fulfilled.
+    fn advance_request(&mut self, view: &View, stage: Stage, since: u64) -> Result<Option<Stage>, Reason> {
+        let local = self.look.voters().next().cloned();
+        Ok(Some(match stage {
+            Stage::Asked if self.look.true_at >= since => {
+                possible(view)?;
+                let none = || Reason::new(Code::SlotNotReady).site(&view.me);
+                let revision = self.newest_revision();
+                self.commands.push(Command::Compact(local.ok_or_else(none)?, revision));
+                self.event("ReclaimingSpace", format!("compacting up to revision {revision}"));
+                Stage::Compacting(revision)
+            }
+            Stage::Resting(until) if self.now >= until => {
+                Stage::Restarting(view.voters().map(|m| (m.id, m.space.defragmented_s())).collect())
+            }
+            Stage::Restarting(mut left) if view.leader.is_some() => {
+                let done = |id, before| {
+                    view.member(id).is_none_or(|m| m.life.alive() && m.space.defragmented_s() != before)
+                };
+                left.retain(|(id, before)| !done(*id, *before));
+                if left.is_empty() { Stage::Ending(0) } else { Stage::Restarting(left) }
+            }
+            Stage::Ending(at) if view.leader.is_some() && view.voters().all(|m| m.life.alive()) => {
+                if space::alarms(view).next().is_none() {
+                    return Ok(None);
+                }
+                match (space::relieved(view), local) {
+                    (Err(reason), _) if self.now - since >= STALE_MS => return Err(reason),
+                    (Ok(()), Some(slot)) if self.now >= at => {
+                        self.commands
+                            .extend(space::alarms(view).map(|alarm| Command::Disarm(slot.clone(), *alarm)));
+                        Stage::Ending(self.now + DISARM_MS)
+                    }
+                    _ => stage,
+                }
+            }
+            stage => stage,
+        }))
+    }
+}
+
+/// Whether every voter could be restarted for it. The history is not compacted in vain.
+fn possible(view: &View) -> Result<(), Reason> {
+    crate::membership::safety::i11_quorum_lost_hands_off(view)?;
+    view.voters().try_for_each(|m| {
+        let about = |code| Reason::new(code).member(m.id).maybe_site(m.site());
+        match m.space.volume {
+            _ if m.external() => Err(about(Code::AdoptUnfinished)),
+            _ if !m.life.alive() => disruption::sound(view, m),
+            None => Err(about(Code::SupervisorOutdated)),
+            Some(_) => Ok(()),
+        }
+    })
+}

@@ -1,0 +1,120 @@
+//! Space (docs/how-to/space.md): which voter is defragmented next, and whether another quota fits. Nothing of it is
+//! stored: every agent derives the same from the view, and each restart takes the token of [`super::disruption`].
+
+use crate::federation::observed::{Alarm, AlarmKind};
+use crate::federation::view::{MemberView, Space, View, Wish};
+use crate::id::MemberId;
+use crate::membership::{disruption, window};
+use crate::reason::{Code, Reason};
+
+/// A smaller database is not worth a restart while the quota is far.
+const WORTH: u64 = 100_000_000;
+/// Between two defragmentations of a member: a database that is compacted every few minutes has many free pages
+/// each time, and would be restarted as often. A failed one is not repeated earlier either.
+const REST_S: u64 = 24 * 3_600;
+/// The same near the quota.
+const FULL_REST_S: u64 = 3_600;
+/// Free space beside the copy, for two files of the log.
+const LOG: u64 = 128 << 20;
+
+/// The NOSPACE alarms.
+pub fn alarms(view: &View) -> impl Iterator<Item = &Alarm> {
+    view.alarms.iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace)
+}
+
+fn about(code: Code, m: &MemberView) -> Reason {
+    Reason::new(code).member(m.id).maybe_site(m.site())
+}
+
+/// Whether a part is at least so many percent of a whole.
+fn at_least(part: u64, percent: u8, whole: u64) -> bool {
+    u128::from(part) * 100 >= u128::from(whole) * u128::from(percent)
+}
+
+/// Whether an operator has asked for the defragmentation of a member, and it has had none since.
+pub fn requested(view: &View, m: &MemberView) -> bool {
+    let mut requests =
+        view.sites.iter().filter_map(|site| view.heard(&site.name)).flat_map(|told| &told.reclaims);
+    requests.any(|request| *request == (m.id, m.space.defragmented_s()))
+}
+
+fn fragmented(wish: &Wish, m: &MemberView) -> bool {
+    let Space { size, in_use, .. } = m.space;
+    let free = size.saturating_sub(in_use);
+    let rested = |rest_s| {
+        m.space.defragmented_s().is_none_or(|at| wish.maintenance.unix_s.saturating_sub(at) >= rest_s)
+    };
+    let full = m.options.as_ref().is_some_and(|options| at_least(size, 80, options.quota_bytes));
+    (full && at_least(free, 20, size) && rested(FULL_REST_S))
+        || (size >= WORTH && at_least(free, 45, size) && rested(REST_S))
+}
+
+/// The voters that are to be defragmented, in the order of their restarts.
+pub fn due<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
+    // The restart of a single voter stops writes: only a window says when that is acceptable.
+    let automatic =
+        wish.maintenance.defragments && (wish.slots.len() > 1 || wish.maintenance.opening.is_some());
+    let due = |m: &&MemberView| {
+        m.space.volume.is_some() && (requested(view, m) || automatic && fragmented(wish, m))
+    };
+    let mut all: Vec<_> = view.voters().filter(due).collect();
+    all.sort_by_key(|m| view.leader == Some(m.id));
+    all
+}
+
+/// The voter that is defragmented next, or what blocks that; none if nothing is due.
+pub fn next(view: &View, wish: &Wish) -> Option<Result<MemberId, Reason>> {
+    let due = due(view, wish);
+    // One without room does not hold up the others.
+    let m = due.iter().find(|m| room(m).is_ok()).or_else(|| due.first())?;
+    Some(gate(view, wish, m).map(|()| m.id))
+}
+
+fn gate(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
+    room(m)?;
+    if !requested(view, m) {
+        window::open(view, wish)?;
+    }
+    if let Some(raised) = view.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
+        return Err(Reason::new(Code::AlarmActive)
+            .member(raised.member)
+            .maybe_site(view.site_of(raised.member)));
+    }
+    disruption::calm(view)?;
+    disruption::nothing_in_flight(view, false)
+}
+
+/// etcd writes the smaller file beside the old one.
+fn room(m: &MemberView) -> Result<(), Reason> {
+    let (free, need) = (m.space.volume.map_or(0, |volume| volume.free), m.space.in_use.saturating_add(LOG));
+    if free < need { Err(about(Code::NoRoomToDefragment, m).numbers(free, need)) } else { Ok(()) }
+}
+
+/// Whether all voters may get this quota. Only a change is judged.
+pub fn quota(view: &View, wanted: u64) -> Result<(), Reason> {
+    for m in view.voters() {
+        let Some(own) = m.options.as_ref().map(|options| options.quota_bytes) else { continue };
+        // A defragmentation, and a snapshot from the leader, write a second file.
+        let missing = m.space.volume.map_or(0, |volume| wanted.saturating_mul(2).saturating_sub(volume.size));
+        if wanted > own && missing > 0 {
+            return Err(about(Code::QuotaTooLarge, m).numbers(missing, wanted));
+        }
+        // The lowest quota raises the alarm for all.
+        if wanted < own && !at_least(wanted, 125, m.space.size) {
+            return Err(about(Code::QuotaTooSmall, m).numbers(m.space.size, wanted));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a NOSPACE alarm would stay off: every database has a tenth of its quota left.
+pub fn relieved(view: &View) -> Result<(), Reason> {
+    view.voters().try_for_each(|m| {
+        let quota = m.options.as_ref().map_or(0, |options| options.quota_bytes);
+        let full = at_least(m.space.size, 90, quota);
+        if full { Err(about(Code::DatabaseFull, m).numbers(m.space.size, quota)) } else { Ok(()) }
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,104 @@
+//! Defragmentation, the way out of NOSPACE, and maintenance windows.
+
+use super::*;
+use crate::federation::observed::{Alarm, AlarmKind};
+
+fn defragmented(play: &Play) -> Vec<&str> {
+    play.log(None, "defragments")
+}
+
+fn with(maintenance: &Value) -> Value {
+    let mut spec = over(&THREE);
+    spec["maintenance"] = maintenance.clone();
+    spec
+}
+
+/// Fragmented databases that only a request defragments, and the alarm.
+fn full(data: u64) -> Play {
+    let mut play = Play::three(&THREE);
+    play.apply(&THREE, &with(&json!({"defragmentation": "Off"})));
+    play.wait(40);
+    play.0.fragment(None);
+    (play.0.setup.data, play.0.setup.alarm) =
+        (data, Some(Alarm { member: play.node("west").id, kind: AlarmKind::NoSpace }));
+    play.keeps(60, |p| defragmented(p).is_empty());
+    assert_eq!(play.status("north").alarms, ["NOSPACE"]);
+    play
+}
+
+#[test]
+fn each_voter_is_defragmented_once_and_none_as_leader() {
+    let mut play = Play::three(&THREE);
+    play.0.fragment(None);
+    play.until(5, |p| p.status("north").plan.len() == 3);
+    play.until(120, |p| p.log(None, "Defragmented").len() == 3);
+    assert_eq!((defragmented(&play), &play.calls()[4..]), (vec![""; 3], &["MoveLeader"][..]));
+    play.0.fragment(None);
+    play.keeps(600, |p| defragmented(p).len() == 3 && p.status("east").maintenance.is_none());
+}
+
+#[test]
+fn one_request_at_any_site_ends_the_alarm_within_a_minute() {
+    for name in ["east", "north"] {
+        let mut play = full(1 << 20);
+        play.tell(name, Input::Reclaim);
+        play.until(60, |p| !p.log(Some(name), "SpaceReclaimed").is_empty());
+        assert_eq!((defragmented(&play), play.0.setup.alarm), (vec![""; 3], None));
+        play.keeps(120, |p| defragmented(p).len() == 3);
+    }
+}
+
+#[test]
+fn the_alarm_stays_while_the_data_fill_the_quota() {
+    let mut play = full(2 << 30);
+    play.tell("west", Input::Reclaim);
+    play.until(90, |p| !p.log(None, "SpaceNotReclaimed: DatabaseFull").is_empty());
+    assert!(play.0.setup.alarm.is_some());
+}
+
+#[test]
+fn a_request_is_refused_while_a_voter_is_down() {
+    let mut play = full(1 << 20);
+    play.end("north", Process::Exited);
+    play.wait(10);
+    play.tell("west", Input::Reclaim);
+    play.until(5, |p| !p.log(None, "SpaceNotReclaimed: HealthUnproven").is_empty());
+    assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);
+}
+
+#[test]
+fn planned_work_waits_until_the_window_is_open_by_every_clock_that_matters() {
+    let mut play = Play::three(&THREE);
+    let opens = play.0.now / 1_000 + 600;
+    let mut spec = with(&json!({"windows": [{"start": opens.to_string(), "hours": 1}]}));
+    (spec["version"], spec["etcd"]) = (json!("3.6.17"), json!({"quotaBytes": 3_u64 << 30}));
+    play.apply(&THREE, &spec);
+    play.wait(20);
+    play.0.fragment(None);
+    let untouched = |p: &Play| p.restarts().is_empty() && defragmented(p).is_empty() && p.calls().len() == 4;
+    play.keeps(100, untouched);
+    let maintenance = play.status("west").maintenance.unwrap();
+    assert_eq!((maintenance.due.len(), maintenance.next), (3, Some(opens.to_string())));
+    assert!(play.0.sites.iter().all(|site| !site.agents[0].controller.busy()));
+    // The followers alone, then the executor alone.
+    for ahead in [[0, 900, 900], [900, 0, 0]] {
+        for (name, ahead_s) in THREE.into_iter().zip(ahead) {
+            play.set(name).setup.ahead_s = ahead_s;
+        }
+        play.keeps(200, untouched);
+    }
+    play.until(600, |p| defragmented(p).len() == 3 && p.status("east").maintenance.is_none());
+}
+
+#[test]
+fn no_restart_begins_that_would_not_fit_into_the_rest_of_the_window() {
+    let mut play = Play::three(&THREE);
+    for name in THREE {
+        play.set(name).setup.ahead_s = 3_600;
+    }
+    let opened = play.0.now / 1_000 + 70;
+    play.apply(&THREE, &with(&json!({"windows": [{"start": opened.to_string(), "hours": 1}]})));
+    play.wait(20);
+    play.0.fragment(None);
+    play.keeps(120, |p| defragmented(p).is_empty());
+}
