@@ -40,6 +40,8 @@ pub trait Runtime: Send + Sync + 'static {
     fn grant(&self, grant: &Grant) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Runs the program that a member of this version would be started with, and returns the version that it reports.
     fn inspect(&self, version: &str) -> impl Future<Output = Result<Version, Reason>> + Send;
+    /// Stops the supervisor of a slot; its address stays.
+    fn suspend(&self, slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Stops the supervisor of a slot.
     fn retire(&self, slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Stops all supervisors and their etcds, unless they are pods; deletes nothing.

@@ -187,7 +187,17 @@ mod tests {
         for site in &mut view.sites {
             let (epoch, chain, last) = (Epoch(1), Some("a".into()), Revision(9));
             let (at_s, keepers, wanted) = (1, 0, Wanted::default());
-            let copies = Copies { epoch, chain, full: last, last, at_s, keepers, wanted, trouble: None };
+            let copies = Copies {
+                epoch,
+                chain,
+                full: last,
+                last,
+                at_s,
+                verified: true,
+                keepers,
+                wanted,
+                trouble: None,
+            };
             Arc::make_mut(site.observation.as_mut().unwrap()).backup = Some(copies);
         }
         assert_eq!(
@@ -236,6 +246,7 @@ mod tests {
                 full: Revision(full),
                 last: Revision(last),
                 at_s: 0,
+                verified: true,
                 keepers: 0,
                 wanted: Wanted::default(),
                 trouble: None,

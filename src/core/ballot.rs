@@ -379,6 +379,7 @@ fn risen(record: &Record, uid: Uid, epoch: Epoch) -> Record {
         changed: None,
         retired: None,
         deleted: false,
+        hibernated: None,
         ..record.clone()
     };
     // An interrupted seeding of a lower epoch is fenced by this; its directory is archived before any start.

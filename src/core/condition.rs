@@ -8,8 +8,8 @@ use crate::federation::change::Change::AddLearner;
 use crate::federation::member::Process;
 use crate::federation::observed::{LocalMember, SiteObservation};
 pub use crate::federation::status::{
-    ArithmeticStatus, BackupStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus, TimingStatus,
-    WorkStatus,
+    ArithmeticStatus, BackupStatus, HibernatedStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus,
+    TimingStatus, WorkStatus,
 };
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
@@ -168,6 +168,9 @@ pub struct Status {
     /// Planned work; absent if none is due and no window is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceStatus>,
+    /// Set while the members here are stopped for a hibernation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hibernated: Option<HibernatedStatus>,
     /// etcd's active alarms: `NOSPACE`, `CORRUPT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]

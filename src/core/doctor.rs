@@ -377,7 +377,9 @@ fn conditions(status: &Status) -> Vec<Finding> {
 fn digests(federation: &FederationReport) -> Vec<Finding> {
     let FederationReport { status, own_digest, file, .. } = federation;
     // Its members are stopped, so a missing file is expected.
-    if status.reason.as_ref().is_some_and(|reason| matches!(reason.code, Code::Deleted | Code::Retired)) {
+    if status.reason.as_ref().is_some_and(|reason| {
+        matches!(reason.code, Code::Deleted | Code::Retired | Code::Hibernating | Code::Hibernated)
+    }) {
         return Vec::new();
     }
     let place = |site: &str| format!("{}/{} at site {site}", status.namespace, status.name);

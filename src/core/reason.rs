@@ -414,6 +414,15 @@ codes! {
     /// etcd changes the format of its data some seconds after the last member of an upgrade, or the start of a downgrade.
     StorageVersionPending, None, "etcd at site {site} has not changed the format of its data yet",
         "wait; a downgrade that is no longer wanted is cancelled if spec.update.allowDowngrade is set";
+    /// No member is stopped for a hibernation before two sites hold a verified backup with the newest changes.
+    HibernationBackup, None, "site {site} waits for a verified backup at two sites before the members are stopped",
+        "wait; the condition BackupReady names what blocks the backup";
+    /// The followers are stopped, then the leader is backed up once more and stopped too.
+    Hibernating, None, "the members at site {site} are being stopped for a hibernation",
+        "wait, or remove spec.hibernate in every cluster";
+    /// The members are stopped on purpose. Their volumes and addresses stay.
+    Hibernated, None, "the members at site {site} are stopped for a hibernation",
+        "remove spec.hibernate in every cluster to start them again";
     /// Planned restarts wait for a maintenance window.
     OutsideWindow, None, "the next maintenance window opens at {place}, as site {site} sees it",
         "wait, or remove spec.maintenance.windows in every cluster";

@@ -175,8 +175,8 @@ impl Member for Api {
     type SegmentStream = BoxStream<'static, Result<SegmentPart, Status>>;
 
     async fn segment(&self, call: Call<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
-        let SegmentRequest { epoch, after } = call.into_inner();
-        segment::made(&self.options, epoch, after).await.map(Response::new)
+        let SegmentRequest { epoch, after, alone } = call.into_inner();
+        segment::made(&self.options, epoch, after, alone).await.map(Response::new)
     }
 
     async fn bring(&self, call: Call<Streaming<SegmentPart>>) -> Result<Response<BringReply>, Status> {

@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_api::member::SegmentPart;
 use quorate_link::backup::Error;
 use quorate_link::backup::changes::{Leases, since};
-use quorate_link::backup::full::{Identity, segment};
+use quorate_link::backup::full::{Identity, segment, willing};
 use quorate_link::causes::chain;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::options::Options;
@@ -40,6 +40,9 @@ struct Order {
     options: Options,
     epoch: u32,
     after: Option<u64>,
+    /// A member without a leader is read as it is.
+    #[serde(default)]
+    alone: bool,
 }
 
 /// Starts the process and returns its output as a stream.
@@ -47,9 +50,10 @@ pub(crate) async fn made(
     options: &Arc<Options>,
     epoch: u32,
     after: Option<u64>,
+    alone: bool,
 ) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
     let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
-    let order = Order { options: Options::clone(options), epoch, after };
+    let order = Order { options: Options::clone(options), epoch, after, alone };
     let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
     let mut child = itself::command()
         .map_err(failed)?
@@ -116,7 +120,7 @@ async fn make() -> Result<(), Error> {
     limit().map_err(io("/proc/self"))?;
     let mut order = Vec::new();
     io::stdin().read_to_end(&mut order).map_err(io("standard input"))?;
-    let Order { options, epoch, after } =
+    let Order { options, epoch, after, alone } =
         serde_json::from_slice(&order).map_err(|error| io("standard input")(error.into()))?;
     let client: EtcdClient = sample::client(&options).await.ok_or_else(|| {
         let source = io::Error::other("the certificates of the member cannot be used");
@@ -129,6 +133,7 @@ async fn make() -> Result<(), Error> {
     let volume = Volume::new(options.volume.clone(), options.outside_mark.clone());
     // etcd's database file is on this volume: it is read directly instead of through etcd.
     let client = client.with_data(&volume.data());
+    let client = if alone && after.is_none() { willing(&client).await?.0 } else { client };
     let identity = Identity {
         federation: uuid::Uuid::from_u128(options.uid.0),
         epoch,

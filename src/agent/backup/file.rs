@@ -28,8 +28,11 @@ impl<R: Runtime> Backups<R> {
         duty: &Duty,
         after: Option<&Chain>,
     ) -> Result<Option<(Entry, Unlisted)>, Interrupted> {
-        let mut parts =
-            self.runtime.supervisors().segment(&duty.slot, duty.epoch, after.map(|chain| chain.last)).await?;
+        let mut parts = self
+            .runtime
+            .supervisors()
+            .segment(&duty.slot, duty.epoch, after.map(|chain| chain.last), duty.sealing)
+            .await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
         let (id, federation) = (Uuid::from_u128(host::uuid()).to_string(), duty.uid.to_string());
         let store = self.vault.store()?;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, future};
 use quorate_core::backup::{Schedule, needs_keepers};
-use quorate_core::federation::observed::Status;
+use quorate_core::federation::observed::{LocalMember, Status};
 use quorate_core::id::{Epoch, SiteName, Slot, Uid};
 use quorate_link::clock::Clock;
 use tokio::sync::watch;
@@ -62,6 +62,8 @@ struct Duty {
     uid: Uid,
     epoch: Epoch,
     slot: Slot,
+    /// It is the last member of a hibernation, and has no quorum.
+    sealing: bool,
     /// The other sites of the federation.
     others: Vec<SiteName>,
     /// The URL of a bucket or a folder.
@@ -77,16 +79,18 @@ impl Duty {
     }
 }
 
-/// The local member as it was seen last, if it is leader.
+/// The local member as it was seen last, if it is leader, or was the last one before a hibernation.
 fn leading<'a>(snapshot: &'a Snapshot, me: &SiteName) -> Option<(&'a Slot, &'a Status)> {
-    let view = snapshot.view.as_ref().filter(|view| view.own_leads)?;
+    let view = snapshot.view.as_ref()?;
     let own = view.sites.iter().find(|site| site.name == *me)?.observation.as_ref()?;
-    let member = own.members.iter().find(|member| member.member == view.leader)?;
+    let leads = |member: &&LocalMember| view.own_leads && member.member == view.leader;
+    let member =
+        own.members.iter().find(|member| leads(member) || snapshot.sealing.as_ref() == Some(&member.slot))?;
     Some((&member.slot, member.status.as_ref()?))
 }
 
 fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
-    let (slot, _) = leading(snapshot, me)?;
+    let slot = snapshot.sealing.as_ref().or_else(|| Some(leading(snapshot, me)?.0))?.clone();
     let spec = snapshot.effective.as_ref()?;
     let others = spec.sites().filter(|site| *site != me).cloned().collect();
     let (store, credentials) = spec
@@ -95,7 +99,16 @@ fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
         .map(|backup| (backup.store.clone(), backup.credentials.clone()))
         .unwrap_or_default();
     let (uid, epoch) = (snapshot.status.uid?, snapshot.status.epoch);
-    Some(Duty { uid, epoch, slot: slot.clone(), others, store, credentials, schedule: Schedule::of(spec) })
+    Some(Duty {
+        uid,
+        epoch,
+        slot,
+        sealing: snapshot.sealing.is_some(),
+        others,
+        store,
+        credentials,
+        schedule: Schedule::of(spec),
+    })
 }
 
 impl<R: Runtime> Backups<R> {
@@ -169,6 +182,7 @@ async fn other(
     let differs = |snapshot: &Arc<Snapshot>| snapshot.status.uid != uid || duty(snapshot, me).as_ref() != now;
     let leaderless = |snapshot: &Arc<Snapshot>| {
         now.is_some_and(|duty| (Some(duty.uid), duty.epoch) == (snapshot.status.uid, snapshot.status.epoch))
+            && snapshot.sealing.is_none()
             && snapshot.view.as_ref().is_some_and(|view| view.leader.is_none())
     };
     while snapshots.wait_for(differs).await.is_ok() {

@@ -177,6 +177,7 @@ impl Vault {
             full: none,
             last: none,
             at_s: 0,
+            verified: false,
             keepers: 0,
             wanted: Wanted::default(),
             trouble: None,
@@ -319,6 +320,7 @@ impl Vault {
                 next.epoch = Epoch(chain.epoch);
                 (next.chain, next.full, next.last) = (Some(chain.id.as_str().into()), chain.full, chain.last);
                 next.at_s = chain.last_s;
+                next.verified = state.is_some_and(State::newest_is_verified);
             }
             let changed = next != *held;
             *held = next;
@@ -537,6 +539,7 @@ impl Vault {
         let federation = state.as_ref().map(|state| state.journal.federation());
         if let Some(uid) = federation.and_then(|federation| federation.parse().ok()) {
             *state = Some(self.read(uid).await?.0);
+            self.tell(state.as_ref());
         }
         Ok(())
     }

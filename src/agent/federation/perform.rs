@@ -162,6 +162,8 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Grant(grant) => runtime.grant(&grant).await,
         Action::Defragment(slot, id) => runtime.supervisors().defragment(&slot, id).await,
         Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
+        Action::Stop(slot, id) => runtime.supervisors().stop(&slot, id, None).await,
+        Action::Suspend(slot) => runtime.suspend(&slot).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
     }
 }

@@ -93,7 +93,7 @@ async fn one(State(registry): State<Arc<Registry>>, Path(path): Path<(String, St
 
 async fn view(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
     about(&registry, &path, |key, snapshot| {
-        let Snapshot { status, view, wish, effective, own, events: _, missing: _, gone: _ } =
+        let Snapshot { status, view, wish, effective, own, sealing: _, events: _, missing: _, gone: _ } =
             snapshot.clone();
         let (view, (own_digest, own)) = (view.map(Arc::unwrap_or_clone), own.unzip());
         let file = registry.file(key);

@@ -516,6 +516,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Deletes the StatefulSet of a slot, and with it the pod.
+    pub(super) async fn suspend(&self, federation: &FederationKey, slot: &Slot) -> Result<(), Fault> {
+        self.delete::<StatefulSet>(federation, &slot.name(&federation.name)).await
+    }
+
     /// Deletes all objects of a slot except its volume.
     pub(super) async fn retire(&self, federation: &FederationKey, slot: &Slot) -> Result<(), Fault> {
         let slot = slot.name(&federation.name);

@@ -561,6 +561,12 @@ impl Runtime for KubernetesRuntime {
         true
     }
 
+    async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
+        self.shared.supervisors.leave(slot);
+        self.shared.applied.lock().remove(slot);
+        self.shared.cluster.suspend(&self.shared.federation, slot).await
+    }
+
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);

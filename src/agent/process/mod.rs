@@ -244,10 +244,15 @@ impl Runtime for ProcessRuntime {
         found.map(|program| program.version).map_err(|error| error.trouble())
     }
 
-    async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
+    async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         let process = self.shared.processes.lock().remove(slot);
         child::stop(&self.shared.volume(slot), process, STOP_PATIENCE).await;
+        Ok(())
+    }
+
+    async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
+        self.suspend(slot).await?;
         let slot = slot.clone();
         self.shared.on_disk(move |shared| shared.addresses.forget(&shared.federation, &slot)).await
     }

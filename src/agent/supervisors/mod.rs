@@ -297,12 +297,14 @@ impl Supervisors {
         self.client(slot)?.stop(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// A backup file of a slot's local member: full, or incremental after a revision; empty without changes.
+    /// A backup file of a slot's local member: full, or incremental after a revision; empty without changes. With
+    /// `alone` the member needs no leader for a full one.
     pub async fn segment(
         &self,
         slot: &Slot,
         epoch: Epoch,
         after: Option<Revision>,
+        alone: bool,
     ) -> Result<Parts, Interrupted> {
         let interrupted = |status: &tonic::Status| match status.code() {
             tonic::Code::OutOfRange => Interrupted::Gone(status.message().to_owned()),
@@ -311,6 +313,7 @@ impl Supervisors {
         let request = SegmentRequest {
             epoch: u32::try_from(epoch.0).unwrap_or(u32::MAX),
             after: after.map(|after| after.0.cast_unsigned()),
+            alone,
         };
         let parts = self.client(slot)?.segment(request).await.map_err(|status| interrupted(&status))?;
         let data = move |part: Result<SegmentPart, tonic::Status>| {

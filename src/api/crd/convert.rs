@@ -94,6 +94,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         version,
         update,
         maintenance,
+        hibernate,
         etcd,
         allow_single_voter,
         bootstrap,
@@ -111,6 +112,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         version: version.clone(),
         update: update.clone(),
         maintenance: maintenance.clone(),
+        hibernate: *hibernate,
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {

@@ -87,6 +87,9 @@ pub struct FederatedEtcdSpec {
     /// Defragmentation, and when members may be restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceSpec>,
+    /// Stops all members after a verified backup. Their volumes stay, and they start again when this is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernate: Option<bool>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]

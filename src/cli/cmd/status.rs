@@ -104,6 +104,8 @@ enum Health {
     /// Quorate without fault tolerance.
     AtLimit,
     Healthy,
+    /// Stopped on purpose, or about to be.
+    Hibernated,
     /// Deleted, or removed from this site.
     Inactive,
 }
@@ -124,6 +126,12 @@ pub(super) fn inactive(status: &Status) -> bool {
 fn health(status: &Status) -> Health {
     if inactive(status) {
         Health::Inactive
+    } else if status
+        .reason
+        .as_ref()
+        .is_some_and(|reason| matches!(reason.code, Code::Hibernating | Code::Hibernated))
+    {
+        Health::Hibernated
     } else if status.members.is_empty() {
         Health::NotBootstrapped
     } else if !holds(status, ConditionType::Quorate) {
@@ -147,6 +155,15 @@ fn headline(status: &Status) -> String {
         Health::Inactive => {
             format!("REMOVED: the spec no longer includes {}; its volumes are kept", status.observed_from)
         }
+        Health::Hibernated => match status.hibernated.as_ref().map(|hibernated| hibernated.revision) {
+            Some(Some(revision)) => {
+                format!("HIBERNATED: the backup up to revision {revision} has every write")
+            }
+            Some(None) => {
+                "HIBERNATED, NOT SEALED: keep the volumes, the backup may lack the last writes".to_owned()
+            }
+            None => "HIBERNATING: the members are being stopped".to_owned(),
+        },
         Health::NotBootstrapped if status.cluster_id.is_some() => {
             "UNKNOWN: no etcd member responds to any reachable agent".to_owned()
         }
@@ -349,7 +366,7 @@ fn tolerates(status: &Status) -> String {
 /// The next step, or what blocks it and the remedy.
 fn next(status: &Status) -> String {
     let mut text = match (&status.reason, status.plan.first()) {
-        (Some(reason), _) if health(status) == Health::Inactive => {
+        (Some(reason), _) if health(status) >= Health::Hibernated => {
             field("because", &reason.to_string()) + &field("remedy", reason.code.remedy())
         }
         (Some(reason), _) => field("waits", &reason.to_string()) + &field("remedy", reason.code.remedy()),

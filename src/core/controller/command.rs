@@ -143,6 +143,10 @@ pub enum Action {
     Defragment(Slot, IncarnationId),
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),
+    /// Stops the etcd of an incarnation, and reads its directory.
+    Stop(Slot, IncarnationId),
+    /// Stops the supervisor of a slot, which keeps its address.
+    Suspend(Slot),
     /// Stops the supervisor of a slot.
     Retire(Slot),
 }

@@ -95,6 +95,10 @@ impl Controller {
         self.note_distance();
         let rests = self.at_rest();
         if let Some(mut wish) = self.wish().filter(|_| !rests) {
+            // The planner reads from the local observation whether this site has begun a hibernation.
+            if self.hibernating.is_some() {
+                self.note_own();
+            }
             let view = Arc::new(self.merge(&wish));
             self.drains.tokens.note(&view, self.now);
             self.updating.note(&view, &mut wish, self.now);
@@ -104,7 +108,7 @@ impl Controller {
             self.set_view(Some(Arc::clone(&view)));
             self.update(&view, &wish);
             self.reclaim(&view, &wish);
-            self.last.attention = self.wants(&view, &wish);
+            self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &wish);
             self.execute(&view, &wish);
         } else {
             self.set_view(None);
@@ -310,6 +314,7 @@ impl Controller {
             || self.run.active()
             || self.updating.active()
             || self.space.active()
+            || self.hibernating.is_some()
             || self.look.links.cut_off()
             || !decided
     }

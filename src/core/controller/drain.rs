@@ -401,7 +401,9 @@ impl Controller {
 
     fn grant_token(&mut self, request: DrainRequest) -> Result<DrainGrant, Reason> {
         let now = self.now;
-        let busy = self.run.active() || matches!(self.last.decision, Decision::Step(_));
+        let busy = self.run.active()
+            || self.hibernation().is_some()
+            || matches!(self.last.decision, Decision::Step(_));
         let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
         let open = if request.windowed { self.window() } else { Ok(()) };
         let granted = open.and_then(|()| self.drains.tokens.grant(view, request, busy, now));

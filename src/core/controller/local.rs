@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::ballot::{self, Source};
 use crate::federation::member::{
-    EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, MemberReport, Origin, Process,
+    EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Origin, Process,
 };
 use crate::federation::observed::Seeded;
 use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
@@ -59,6 +59,8 @@ pub(super) enum Done {
     Unseeded(IncarnationId),
     /// The addresses of a voter follow the URL that it is listed with.
     Followed(Slot, PeerUrl),
+    /// A supervisor has ended for a hibernation; the end of its member's log.
+    Suspended(Slot, Option<Mark>),
     /// All supervisors are followed.
     Resumed,
     /// Nothing that is recorded; the name of the action in logs.
@@ -73,6 +75,9 @@ impl Controller {
     /// Performs one local action.
     pub(super) fn tend(&mut self) {
         let Some(uid) = self.record.uid.filter(|_| self.local.free(self.now)) else { return };
+        if self.hibernation().is_some() && !self.at_rest() {
+            return;
+        }
         if let Some(id) = self.unrecorded_grant() {
             return self.record_grant(id);
         }
@@ -295,6 +300,7 @@ impl Controller {
             Done::Granted(_) => "grant",
             Done::Unseeded(_) => "archive of an interrupted seed",
             Done::Followed(..) => "peer URL",
+            Done::Suspended(..) => "hibernation",
             Done::Resumed => "resume",
             Done::Other(what) => what,
         };
@@ -311,6 +317,7 @@ impl Controller {
                 self.write(Change::record(node::with(&self.record, id, |i| i.archived = true)));
             }
             Done::Followed(slot, listed) => self.followed(&slot, &listed),
+            Done::Suspended(slot, end) => self.suspended(slot, end),
             Done::Resumed => self.recovery.resumed = true,
             Done::Other(_) => {}
         }

@@ -22,6 +22,7 @@ pub mod events;
 mod execute;
 mod facts;
 mod hearsay;
+mod hibernate;
 mod input;
 mod links;
 mod local;
@@ -69,7 +70,7 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 26] = [
+const STEPS: [Step; 27] = [
     Step::Always(Controller::begin),
     Step::Always(Controller::end_rounds),
     Step::Always(Controller::high_water),
@@ -90,6 +91,7 @@ const STEPS: [Step; 26] = [
     Step::Recorded(Controller::stand),
     Step::Recorded(Controller::heed_deletion),
     Step::Recorded(Controller::renew_marks),
+    Step::Recorded(Controller::hibernate),
     Step::Recorded(Controller::tend),
     Step::Always(Controller::fetch_specs),
     Step::Always(Controller::decide),
@@ -185,6 +187,7 @@ pub struct Controller {
     drains: drain::Drains,
     updating: update::Updating,
     space: space::Reclaiming,
+    hibernating: Option<Box<hibernate::Hibernating>>,
     run: execute::Runs,
     last: desired::Last,
 }
@@ -232,6 +235,7 @@ impl Controller {
             drains: drain::Drains::default(),
             updating: update::Updating::default(),
             space: space::Reclaiming::default(),
+            hibernating: None,
             run: execute::Runs::default(),
             last: desired::Last::new(now),
         }

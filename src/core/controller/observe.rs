@@ -221,6 +221,7 @@ impl Controller {
             nodes: self.facts.nodes.clone(),
             installed: self.updating.installed.clone(),
             reclaims: self.space.published(),
+            hibernation: self.hibernation(),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::condition::{Status, endpoints};
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
-use crate::id::{Digest, MemberId, SiteName};
+use crate::id::{Digest, MemberId, SiteName, Slot};
 use crate::recovery;
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
@@ -38,6 +38,8 @@ pub struct Snapshot {
     pub effective: Option<Arc<Spec>>,
     /// The spec of the local CR, with its digest.
     pub own: Option<(Digest, Arc<Spec>)>,
+    /// The local slot that is backed up for a hibernation, although its member does not lead.
+    pub sealing: Option<Slot>,
     /// Recent events, oldest first.
     pub events: Events,
     /// There is no readable record.
@@ -55,6 +57,7 @@ impl Snapshot {
             wish: None,
             effective: None,
             own: None,
+            sealing: None,
             events: Events::default(),
             missing: None,
             gone: false,
@@ -117,6 +120,8 @@ impl Controller {
             status::retired(&self.names, &self.record)
         } else if self.record.deleted {
             status::deleted(&self.names, &self.record)
+        } else if self.hibernation().is_some() {
+            status::hibernating(&self.names, &self.record, self.view().zip(wish.as_ref()))
         } else if let Some((view, wish)) = self.last.view.as_ref().zip(wish.as_ref()) {
             status::living(
                 &self.names,
@@ -162,6 +167,7 @@ impl Controller {
             wish,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),
             own: self.own.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
+            sealing: self.sealing(),
             events,
             missing: self.missing.clone(),
             gone: self.missing.is_none() && (self.record.uid.is_none() || self.at_rest()),

@@ -2,15 +2,16 @@
 
 use crate::backup;
 use crate::condition::{
-    self, Condition, ConditionStatus, ConditionType, MemberStatus, SiteStatus, Status, TimingStatus,
+    self, Condition, ConditionStatus, ConditionType, HibernatedStatus, MemberStatus, SiteStatus, Status,
+    TimingStatus,
 };
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{AlarmKind, Heard, LocalMember, SiteObservation};
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{MemberView, SiteView, View, Wish};
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
-use crate::membership::plan;
 use crate::membership::step::Decision;
+use crate::membership::{hibernation, plan};
 use crate::reason::{Code, Reason};
 use crate::{progress, timing};
 
@@ -99,6 +100,33 @@ pub(super) fn deleted(names: &Names, record: &Record) -> Status {
     at_rest(names, record, Code::Deleted)
 }
 
+/// A federation whose local members are stopped for a hibernation, or are about to be. It has not lost its quorum.
+pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, &Wish)>) -> Status {
+    let sealed =
+        known.and_then(|(view, wish)| hibernation::sealed(&hibernation::stopped(view), wish.slots.len()));
+    let hibernated = record.hibernated.as_ref().map(|hibernated| HibernatedStatus {
+        since: hibernated.since_s,
+        sealed: sealed.is_some(),
+        revision: sealed.and_then(|revision| revision.0.try_into().ok()),
+    });
+    let code = if hibernated.is_some() { Code::Hibernated } else { Code::Hibernating };
+    Status {
+        hibernated,
+        backup: known.map(|(view, _)| backup::status(view)).unwrap_or_default(),
+        sites: known.map(|(view, _)| sites(view)).unwrap_or_default(),
+        ..at_rest(names, record, code)
+    }
+}
+
+fn sites(view: &View) -> Vec<SiteStatus> {
+    let site = |site: &SiteView| SiteStatus {
+        name: site.name.to_string(),
+        reachable: site.heard(),
+        spec_digest: site.observation.as_ref().and_then(|o| o.spec).map(|d| d.to_string()),
+    };
+    view.sites.iter().map(site).collect()
+}
+
 /// No member runs here, and none should.
 fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
     let reason = Reason::new(code).site(&names.site);
@@ -150,15 +178,7 @@ pub(super) fn living(
         },
         reason: decision.reason().cloned(),
         backup: backup::status(view),
-        sites: view
-            .sites
-            .iter()
-            .map(|site| SiteStatus {
-                name: site.name.to_string(),
-                reachable: site.heard(),
-                spec_digest: site.observation.as_ref().and_then(|o| o.spec).map(|d| d.to_string()),
-            })
-            .collect(),
+        sites: sites(view),
         ..from_record(names, record)
     }
 }

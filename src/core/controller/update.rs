@@ -217,7 +217,11 @@ impl Controller {
                 *runs == changing.to.version || wish.options.version != changing.to.version
             })
         });
-        if !self.local.free(self.now) || self.writing.is_some() || self.now < self.updating.grant_at {
+        if !self.local.free(self.now)
+            || self.hibernation().is_some()
+            || self.writing.is_some()
+            || self.now < self.updating.grant_at
+        {
             return;
         }
         let grant = |report: &MemberReport| {

@@ -22,6 +22,9 @@ pub struct Copies {
     /// When that revision was backed up, in seconds since 1970; for display.
     #[serde(default)]
     pub at_s: u64,
+    /// The full snapshot was verified here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verified: bool,
     /// The number of other volumes of this site that hold the same.
     #[serde(default, skip_serializing_if = "is_none")]
     pub keepers: u8,

@@ -6,6 +6,7 @@ mod commits;
 pub mod copies;
 pub mod distance;
 pub mod flags;
+pub mod hibernation;
 pub mod layout;
 pub mod member;
 pub mod observed;

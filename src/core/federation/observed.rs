@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::federation::copies::Copies;
+use crate::federation::hibernation::Hibernation;
 use crate::federation::member::{EtcdOptions, IncarnationState, Left, Mark, Process, VolumeUse};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,
@@ -477,6 +478,9 @@ pub struct SiteObservation {
     /// The voters that an operator has asked here to defragment, each with its last defragmentation before that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reclaims: Vec<(MemberId, Option<u64>)>,
+    /// Its members are stopped on purpose, or are about to be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernation: Option<Hibernation>,
 }
 
 /// What a site has found when it ran the program of a version with `--version`.
@@ -553,6 +557,7 @@ impl SiteObservation {
             nodes: Vec::new(),
             installed: None,
             reclaims: Vec::new(),
+            hibernation: None,
         }
     }
 

@@ -36,6 +36,9 @@ pub struct Spec {
     /// Defragmentation, and when members may be restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceSpec>,
+    /// Stops all members after a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernate: Option<bool>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
@@ -415,6 +418,11 @@ impl Spec {
     /// The site whose agent reports the external members of an adopted etcd cluster.
     pub fn adopts(&self) -> Option<&SiteName> {
         self.adopt.as_ref().map(|adopt| &adopt.cluster)
+    }
+
+    /// Whether all members are to be stopped.
+    pub fn hibernates(&self) -> bool {
+        self.hibernate.unwrap_or(false)
     }
 
     /// The maintenance windows; none = members may be restarted at any time.

@@ -84,6 +84,21 @@ pub struct MemberStatus {
     pub leader: bool,
 }
 
+/// A hibernation at this site.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HibernatedStatus {
+    /// When the members here were stopped, in seconds since 1970.
+    #[schemars(extend("format" = "int64"))]
+    pub since: u64,
+    /// The last backup is proven to have every acknowledged write. Otherwise the volumes may be the only complete copy.
+    pub sealed: bool,
+    /// The revision of that backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub revision: Option<u64>,
+}
+
 /// Planned work.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

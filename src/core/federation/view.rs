@@ -210,6 +210,9 @@ pub struct Maintenance {
     pub unix_s: u64,
     /// When the window opens, or has opened, in which the next restart fits; none without windows.
     pub opening: Option<Opening>,
+    /// All members are to be stopped.
+    #[serde(default)]
+    pub hibernates: bool,
 }
 
 impl Maintenance {
@@ -219,7 +222,12 @@ impl Maintenance {
         // Windows that cannot be read here permit nothing.
         let never = || Opening { unix_s: u64::MAX, text: "an unknown time".into() };
         let opening = (!spec.windows().is_empty()).then(|| opening.unwrap_or_else(never));
-        Self { defragments: told != Some(Defragmentation::Off), unix_s, opening }
+        Self {
+            defragments: told != Some(Defragmentation::Off),
+            unix_s,
+            opening,
+            hibernates: spec.hibernates(),
+        }
     }
 }
 

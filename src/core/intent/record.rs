@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::federation::ballot::Ballot;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
+use crate::federation::hibernation::Hibernated;
 use crate::federation::member::Incarnation;
 use crate::federation::observed::{MemberList, RecordSummary, Seeded};
 use crate::federation::spec::{Override, Spec};
@@ -76,6 +77,9 @@ pub struct Record {
     /// The `FederatedEtcd` was deleted at every site: the members are stopped until it exists again.
     #[serde(default)]
     pub deleted: bool,
+    /// The members are stopped for a hibernation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernated: Option<Box<Hibernated>>,
 }
 
 /// What an agent considers besides its record when it answers a proposal.
@@ -110,6 +114,7 @@ impl Record {
             retired: None,
             former: BTreeSet::new(),
             deleted: false,
+            hibernated: None,
         }
     }
 

@@ -5,6 +5,7 @@ pub mod agreement;
 pub mod alarm;
 pub mod check;
 pub mod disruption;
+pub mod hibernation;
 pub mod loss;
 pub mod placement;
 pub mod plan;

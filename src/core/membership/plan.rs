@@ -14,7 +14,7 @@ use crate::membership::quorum::{after, arithmetic, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::membership::upgrade::{self, Move};
-use crate::membership::{alarm, disruption, space};
+use crate::membership::{alarm, disruption, hibernation, space};
 use crate::reason::{Code, Reason};
 use crate::recovery;
 
@@ -23,6 +23,9 @@ pub const STUCK_LEARNER_MS: u64 = 300_000;
 
 /// The next step, or why there is none.
 pub fn next(view: &View, wish: &Wish) -> Decision {
+    if hibernation::stops(view, &view.me) {
+        return Decision::Wait(Reason::new(Code::Hibernating).site(&view.me));
+    }
     if let Err(reason) =
         safety::i11_quorum_lost_hands_off(view).and_then(|()| safety::i8_only_the_executor(view))
     {
@@ -55,6 +58,10 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
     match goal(view, wish) {
         Goal::Step(kind, operation) => judge(view, wish, kind, operation),
         Goal::Wait(reason) => Decision::Wait(reason),
+        Goal::Reached if wish.maintenance.hibernates => {
+            let backup = || Reason::new(Code::HibernationBackup).site(&view.me);
+            Decision::Wait(hibernation::gate(view, wish).err().unwrap_or_else(backup))
+        }
         Goal::Reached => match view.voters().find(|m| !m.life.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
             None => planned_work(view, wish),

@@ -18,8 +18,12 @@ pub fn needed_s(view: &View) -> u64 {
     (RESTART_S + largest / SPEED).min(LONGEST_S)
 }
 
-/// Whether a member may be restarted for planned work now. A full database waits for no window.
+/// Whether a member may be restarted for planned work now. A full database waits for no window; during a
+/// hibernation everything waits for its end.
 pub fn open(view: &View, wish: &Wish) -> Result<(), Reason> {
+    if wish.maintenance.hibernates {
+        return Err(Reason::new(Code::Hibernating).site(&view.me));
+    }
     match &wish.maintenance.opening {
         Some(opening) if wish.maintenance.unix_s < opening.unix_s && space::alarms(view).next().is_none() => {
             Err(Reason::new(Code::OutsideWindow).site(&view.me).place(opening.text.clone()))

@@ -191,6 +191,10 @@ impl Code {
             | Self::DowngradeNotAllowed => {
                 "the members keep their versions, and new ones get the minor of the oldest voter"
             }
+            Self::HibernationBackup => "etcd keeps serving, and a backup is made",
+            Self::Hibernating | Self::Hibernated => {
+                "nothing is changed or deleted; other planned work waits until the members run again"
+            }
             Self::OutsideWindow => {
                 "drains, membership changes and a full database do not wait; all other restarts do"
             }
@@ -385,6 +389,9 @@ impl Code {
             | Self::EtcdRefused
             | Self::Soaking
             | Self::OutsideWindow
+            | Self::HibernationBackup
+            | Self::Hibernating
+            | Self::Hibernated
             | Self::UpdatePaused
             | Self::UpgradeSkipsMinor
             | Self::UpgradeOfSingleVoter

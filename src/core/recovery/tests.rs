@@ -88,7 +88,7 @@ impl World {
         let (full, last, wanted) = (Revision(10), Revision(20), Wanted::default());
         let (epoch, chain, trouble) = (Epoch(1), Some("c".into()), None);
         w.observations[2].backup =
-            Some(Copies { epoch, chain, full, last, at_s: 0, keepers: 0, wanted, trouble });
+            Some(Copies { epoch, chain, full, last, at_s: 0, verified: true, keepers: 0, wanted, trouble });
         w
     }
 

@@ -90,6 +90,8 @@ pub enum Fault {
     Update(usize, Option<u64>, Option<u64>),
     /// The databases have many free pages; the operator may ask this site for the space.
     Fragment(Option<usize>),
+    /// The user wants a hibernation for so long.
+    Hibernate(u64),
     /// The certificates of the site end soon, for so long.
     CertificatesEnd(usize, u64),
     /// The site is permanently lost; the operator declares this later.
@@ -153,11 +155,12 @@ pub fn updates(rng: &mut Rng, from: u64, to: u64) -> Vec<Timed> {
     rng.chance(10).then_some(Timed { at, fault }).into_iter().collect()
 }
 
-/// Planned work that follows from the state of the databases.
+/// Defragmentations and hibernations.
 pub fn upkeep(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
     let (at, site) = (rng.range(from, to), usize::try_from(rng.below(sites as u64)).unwrap_or(0));
     let fault = Fault::Fragment(rng.chance(50).then_some(site));
-    rng.chance(5).then_some(Timed { at, fault }).into_iter().collect()
+    let hibernation = Timed { at: rng.range(from, to), fault: Fault::Hibernate(rng.range(5_000, 100_000)) };
+    [Timed { at, fault }, hibernation].into_iter().filter(|_| rng.chance(5)).collect()
 }
 
 fn draw(rng: &mut Rng, sites: usize) -> Fault {

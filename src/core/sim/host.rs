@@ -31,7 +31,7 @@ impl Env for Host<'_> {
     }
 
     fn backups(&self) -> Option<Copies> {
-        None
+        self.world.copies(self.s)
     }
 
     /// In the model `start` is a number: the second at which the window opens, once.
@@ -83,6 +83,7 @@ impl Env for Host<'_> {
             mesh: others
                 .map(|(other, name)| (name.clone(), (!world.sites[other].gone).then_some(near)))
                 .collect(),
+            backups: self.backups(),
             backup_age_s: world.backup_age(s).filter(|_| world.options.backups),
             ..Facts::default()
         }
@@ -158,6 +159,8 @@ impl World {
                     world.archive(s, v);
                 }
             }
+            Action::Stop(slot, _) => world.stop_for_hibernation(s, &slot, false),
+            Action::Suspend(slot) => world.stop_for_hibernation(s, &slot, true),
             Action::Retire(slot) => {
                 let v = world.volume(s, &slot);
                 world.judge_retirement(s, v);
@@ -214,6 +217,7 @@ impl World {
     /// Records a verified backup.
     pub(super) fn take_backup(&mut self, s: usize) {
         self.truth.count_step("Snapshot");
+        self.save(s);
         self.truth.backup_at = Some(self.now);
         self.sites[s].backup_at = Some(self.wall(s));
     }

@@ -10,7 +10,8 @@ use crate::membership::quorum::quorum;
 use crate::membership::step::Decision;
 
 type Check = fn(&World) -> Option<String>;
-const STATE: [(&str, Check); 6] = [
+const STATE: [(&str, Check); 7] = [
+    ("seal", super::hibernation::a_seal_is_true),
     ("i1", i1_one_learner_at_most),
     ("i5", i5_nothing_starts_on_lost_data),
     ("i7", i7_one_seed_per_epoch),

@@ -40,7 +40,7 @@ impl World {
     pub fn supervise(&mut self, s: usize, v: usize) {
         let running = self.node(s, v).is_some_and(|n| n.running);
         let volume = &mut self.sites[s].volumes[v];
-        if !volume.supervised {
+        if !volume.supervised || volume.process == Process::Stopped {
             return;
         }
         if volume.held_until > self.now {

@@ -9,6 +9,7 @@ mod call;
 pub mod etcd;
 pub mod faults;
 mod forge;
+mod hibernation;
 pub mod history;
 mod host;
 mod illegal;

@@ -76,6 +76,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         version: None,
         update: None,
         maintenance: None,
+        hibernate: None,
         etcd: None,
         allow_single_voter: single.then_some(true),
         bootstrap: None,
@@ -358,7 +359,7 @@ impl World {
 
     pub(super) fn apply_spec(&mut self, cr: Arc<Cr>) {
         self.note(|| format!("the user wants {} voters: {:?}", cr.layout.voters(), cr.layout.slots), None);
-        self.scenario.current = Some(self.versioned(cr));
+        self.scenario.current = Some(self.hibernating(self.versioned(cr)));
         for s in 0..self.sites.len() {
             let ms = self.clients.below(2_500);
             self.schedule(ms, Event::Apply(s));

@@ -6,6 +6,7 @@ use crate::id::{PeerUrl, SiteName};
 
 /// Of the whole world.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is one independent setting")]
 pub struct Setup {
     /// Agents reconcile as often as real ones, and hosts evict nothing by themselves.
     pub scripted: bool,
@@ -23,6 +24,10 @@ pub struct Setup {
     pub version: Option<&'static str>,
     /// etcd's program comes with the image of the supervisor, as on Kubernetes; histories set this too.
     pub images: bool,
+    /// Whether the user wants a hibernation, once that was ever so; histories set this too.
+    pub hibernate: Option<bool>,
+    /// Backups fail.
+    pub unsaved: bool,
     /// The bytes that each database holds.
     pub data: u64,
 }
@@ -45,6 +50,8 @@ impl Default for Setup {
             late_write: false,
             version: None,
             images: false,
+            hibernate: None,
+            unsaved: false,
             data: 1 << 20,
         }
     }

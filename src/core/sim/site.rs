@@ -256,7 +256,7 @@ impl Site {
                 volume.process == Process::Running,
                 volume.asks.is_some(),
                 volume.leaving,
-                volume.hindered.is_some(),
+                volume.hindered.is_some() || volume.process == Process::Stopped,
                 volume.url == volume.listed,
             ];
             let flags = flags.into_iter().fold(0, |all, flag| all << 1 | u64::from(flag));

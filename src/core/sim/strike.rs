@@ -139,6 +139,10 @@ impl World {
                     .for_each(|(ms, event)| self.schedule(ms, event));
                 wanted
             }
+            Fault::Hibernate(ms) => {
+                self.schedule(ms, Event::Hibernate(false));
+                self.want_hibernation(true)
+            }
             Fault::Fragment(asks) => self.fragment(asks),
             Fault::OlderEtcd(s, ms) => {
                 self.sites[s].older_etcd = true;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::etcd::{At, Cluster, Conf, Node};
 use crate::federation::member::Grant;
-use crate::id::{Epoch, OpId, PeerUrl, Seq, Uid};
+use crate::id::{Epoch, OpId, PeerUrl, Revision, Seq, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, IntentKind, IntentState, Resolution};
 
@@ -33,6 +33,8 @@ pub struct Truth {
     pub operations: BTreeMap<&'static str, u64>,
     /// When the newest backup was taken.
     pub backup_at: Option<u64>,
+    /// The revision of the newest backup.
+    pub saved: Revision,
     /// When the backups became too old.
     pub backups_lost_at: u64,
     /// When the alarm began.
@@ -58,6 +60,7 @@ impl Truth {
             steps: BTreeMap::new(),
             operations: BTreeMap::new(),
             backup_at: Some(super::scenario::BEGIN_MS),
+            saved: Revision(0),
             backups_lost_at: 0,
             alarm_since: 0,
             ops: Vec::new(),

@@ -59,6 +59,8 @@ pub enum Event {
     Apply(usize),
     /// The user wants this version of etcd.
     Version(&'static str),
+    /// The user wants a hibernation, or its end.
+    Hibernate(bool),
     /// A voter's disk is lost, whether or not the other faults are over.
     Wipe(usize),
     /// The quota is raised.
@@ -292,6 +294,7 @@ impl World {
                 (self.sites[s].cr, self.sites[s].deleted) = (self.scenario.current.clone(), false);
             }
             Event::Version(version) => drop(self.want_version(version)),
+            Event::Hibernate(wanted) => drop(self.want_hibernation(wanted)),
             Event::Wipe(s) => drop(self.apply_fault(Fault::Wipe(s))),
             Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = false),
             Event::Ease(s) => self.ease(s),

@@ -37,6 +37,12 @@ pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
     if effective && status.decision == "Done" && ready(ConditionType::Ready) {
         return Progress::Done(format!("generation {} is effective, {voters}", status.generation));
     }
+    if effective && status.hibernated.is_some() {
+        return Progress::Done(format!(
+            "generation {} is effective, the members here are stopped",
+            status.generation
+        ));
+    }
     let waits = status.reason.as_ref().map(ToString::to_string);
     if status.members.is_empty() {
         return Progress::Underway(waits.unwrap_or_else(|| "the first member is being started".to_owned()));

@@ -4,6 +4,7 @@ mod birth;
 mod changes;
 mod deletion;
 mod evictions;
+mod hibernation;
 mod leaving;
 mod maintenance;
 mod peers;

@@ -1,0 +1,205 @@
+//! Hibernation (docs/how-to/hibernate.md): when members may be stopped, and whether the last backup has every write.
+//!
+//! The followers stop first. The leader then has no quorum and acknowledges nothing more, so a backup of it is complete.
+
+use std::collections::BTreeSet;
+
+use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
+use crate::federation::member::Mark;
+use crate::federation::observed::{AlarmKind, SiteObservation, Status};
+use crate::federation::view::{View, Wish};
+use crate::id::{Index, Revision, SiteName, Term};
+use crate::membership::quorum::quorum;
+use crate::membership::{disruption, safety};
+use crate::reason::{Code, Reason};
+
+fn heard(view: &View) -> impl Iterator<Item = &SiteObservation> {
+    view.sites.iter().filter_map(|site| view.heard(&site.name))
+}
+
+/// Whether the federation is in a state to which it can return. The backup is judged by [`held`].
+pub fn gate(view: &View, wish: &Wish) -> Result<(), Reason> {
+    safety::i13_spec_drift(view, wish)?;
+    let about = |code, id| Reason::new(code).member(id).maybe_site(view.site_of(id));
+    if let Some(raised) = view.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
+        return Err(about(Code::AlarmActive, raised.member));
+    }
+    if let Some(m) = view.divergent().next() {
+        return Err(about(Code::DivergentData, m.id));
+    }
+    if wish.adopts.is_some() {
+        return Err(Reason::new(Code::AdoptUnfinished).maybe_site(wish.adopts.as_ref()));
+    }
+    let as_wished = view.voters().count() == wish.slots.len() && safety::leaving(view, wish).next().is_none();
+    disruption::nothing_in_flight(view, !as_wished || wish.pending.is_some())
+}
+
+/// Whether two sites, or the only one, hold a verified backup of everything up to a revision.
+pub fn held(view: &View, wish: &Wish, revision: Revision) -> bool {
+    let epoch = view.heard(&view.me).map(|own| own.record.epoch);
+    let copies = heard(view).filter_map(|told| told.backup.as_ref());
+    let holders =
+        copies.filter(|copies| copies.verified && Some(copies.epoch) == epoch && copies.last >= revision);
+    holders.count() >= wish.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
+}
+
+/// Whether the members of a site are stopped for a hibernation, or are about to be.
+pub fn stops(view: &View, site: &SiteName) -> bool {
+    view.heard(site).is_some_and(|told| told.hibernation.is_some())
+}
+
+/// Whether another site has passed the gate: that of the leader, or any if there is no leader.
+pub fn begun(view: &View) -> bool {
+    match view.leader {
+        Some(leader) => view.site_of(leader).is_some_and(|site| stops(view, site)),
+        None => view.sites.iter().any(|site| stops(view, &site.name)),
+    }
+}
+
+/// What a backup would contain of the member that was leader in a term, and has run since; none while it may commit
+/// more. A single voter always may: its seal only holds if its log ends there.
+pub fn seal(status: &Status, led: Term, voters: usize) -> Option<Seal> {
+    let index = if voters == 1 { status.applied } else { Index(u64::MAX) };
+    let rests = (voters == 1 || status.leader.is_none()) && status.applied == status.index;
+    (rests && status.term == led)
+        .then_some(Seal { revision: status.revision, covers: Mark { term: led, index } })
+}
+
+/// The revision of the backup that is proven to have every acknowledged write: so many voters have stopped without a
+/// later term or entry that the others are no majority.
+pub fn sealed(sites: &[&Hibernated], voters: usize) -> Option<Revision> {
+    let proven = |seal: &Seal| {
+        let ends = sites.iter().flat_map(|site| &site.ends);
+        ends.filter(|end| end.max(seal.covers) == seal.covers).count() + quorum(voters) > voters
+    };
+    sites.iter().filter_map(|site| site.seal).find(proven).map(|seal| seal.revision)
+}
+
+/// The reachable sites whose members are stopped. What an unreachable one has said may be over.
+pub fn stopped(view: &View) -> Vec<&Hibernated> {
+    let stopped = heard(view).filter_map(|told| match told.hibernation.as_ref()? {
+        Hibernation::Stopping => None,
+        Hibernation::Stopped(hibernated) => Some(&**hibernated),
+    });
+    stopped.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::backup::{Copies, Wanted};
+    use crate::id::{Epoch, MemberId};
+    use crate::membership::plan;
+    use crate::membership::scenario::Story;
+
+    const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
+
+    fn told(view: &mut View, site: usize) -> &mut SiteObservation {
+        Arc::make_mut(view.sites[site].observation.as_mut().unwrap())
+    }
+
+    fn mark(term: u64, index: u64) -> Mark {
+        Mark { term: Term(term), index: Index(index) }
+    }
+
+    #[test]
+    fn nothing_is_stopped_in_the_middle_of_something_else() {
+        for (facts, code) in [
+            ("", None),
+            (" unknown", None),
+            (" alarm", None),
+            (" corrupt", Some(Code::AlarmActive)),
+            (" different", Some(Code::DivergentData)),
+            ("\ndrift west", Some(Code::SpecDrift)),
+            ("\nadopts east", Some(Code::AdoptUnfinished)),
+            ("\nmember 4 south learner", Some(Code::LearnerPresent)),
+            ("\nwish east west south", Some(Code::StepsFirst)),
+            ("\nwish east west north south centre", Some(Code::StepsFirst)),
+            ("\npending east west north", Some(Code::StepsFirst)),
+        ] {
+            let story = Story::read(&format!("{THREE}{facts}"));
+            assert_eq!(gate(&story.view(), &story.wish()).err().map(|reason| reason.code), code, "{facts}");
+        }
+    }
+
+    #[test]
+    fn two_sites_have_to_hold_a_verified_backup_or_the_only_one() {
+        let (epoch, full, wanted) = (Epoch(2), Revision(5), Wanted::default());
+        let good = Copies {
+            epoch,
+            chain: None,
+            full,
+            last: Revision(9),
+            at_s: 0,
+            verified: true,
+            keepers: 0,
+            wanted,
+            trouble: None,
+        };
+        let holds = |facts: &str, second: Option<Copies>| {
+            let story = Story::read(facts);
+            let mut view = story.view();
+            told(&mut view, 0).backup = Some(good.clone());
+            if second.is_some() {
+                told(&mut view, 1).backup = second;
+            }
+            held(&view, &story.wish(), Revision(9))
+        };
+        assert!(
+            holds(THREE, Some(good.clone())) && holds("wish east east-1 east-2\nmember 1 east leader", None)
+        );
+        let others = [
+            Copies { verified: false, ..good.clone() },
+            Copies { epoch: Epoch(1), ..good.clone() },
+            Copies { last: Revision(8), ..good.clone() },
+        ];
+        assert_eq!(others.map(|second| holds(THREE, Some(second))), [false; 3]);
+        assert!(!holds(THREE, None) && !holds(&format!("{THREE}\nsilent north"), Some(good.clone())));
+    }
+
+    #[test]
+    fn followers_stop_on_the_word_of_the_leader_and_the_planner_of_a_stopping_site_rests() {
+        let story = Story::read(&format!("{THREE}\nwish east west south\noffer south"));
+        let with = |site, led: bool| {
+            let mut view = story.view();
+            told(&mut view, site).hibernation = Some(Hibernation::Stopping);
+            view.leader = view.leader.filter(|_| led);
+            (begun(&view), plan::next(&view, &story.wish()).reason().map(|reason| reason.code))
+        };
+        let rests = (true, Some(Code::Hibernating));
+        assert_eq!(
+            [with(0, true), with(1, true), with(1, false)],
+            [rests, (false, None), (true, Some(Code::QuorumLost))]
+        );
+        assert!(!begun(&View { leader: None, ..story.view() }));
+    }
+
+    #[test]
+    fn only_a_leader_that_can_commit_nothing_more_is_sealed() {
+        let rests = Status { term: Term(3), index: Index(8), applied: Index(8), ..Status::default() };
+        let leads = Status { leader: Some(MemberId(1)), ..rests.clone() };
+        let covers = |status: &Status, voters| seal(status, Term(3), voters).map(|seal| seal.covers);
+        assert_eq!([covers(&rests, 3), covers(&leads, 1)], [Some(mark(3, u64::MAX)), Some(mark(3, 8))]);
+        let (later, behind) =
+            (Status { term: Term(4), ..rests.clone() }, Status { index: Index(9), ..rests });
+        assert_eq!([leads, later, behind].map(|status| covers(&status, 3)), [None; 3]);
+    }
+
+    #[test]
+    fn a_seal_holds_if_the_voters_that_may_have_more_are_no_majority() {
+        let holds = |ends: &[Mark], voters| {
+            let seal = Some(Seal { revision: Revision(7), covers: mark(3, 8) });
+            let (last, others) = (
+                Hibernated { since_s: 0, ends: Vec::new(), seal },
+                Hibernated { since_s: 0, ends: ends.to_vec(), seal: None },
+            );
+            sealed(&[&others, &last], voters) == Some(Revision(7))
+        };
+        assert!(holds(&[mark(3, 8), mark(2, 1), mark(4, 9)], 3) && holds(&[mark(3, 8)], 1));
+        assert!(
+            !holds(&[mark(3, 8), mark(4, 8), mark(3, 9)], 3) && !holds(&[mark(3, 8); 2], 5) && !holds(&[], 1)
+        );
+    }
+}
