@@ -50,6 +50,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn credentials(&self, name: &str) -> impl Future<Output = Result<Variables, Fault>> + Send;
     /// The local slots whose host wants to evict their member for a while: their node is being drained.
     fn leaving(&self) -> Vec<Slot>;
+    /// The local slots whose members need a new pod. [`Runtime::admit`] replaces it.
+    fn outdated(&self) -> Vec<Slot> {
+        Vec::new()
+    }
     /// Whether the host only starts an eviction that is permitted already: a cluster with an autoscaler.
     fn autoscaled(&self) -> bool {
         false

@@ -307,8 +307,11 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
   verbs: [get, list, patch]
 - apiGroups: [""]
   resources: [pods]
-  # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+  # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
   verbs: [list, watch, patch, delete]
+- apiGroups: [""]
+  resources: [pods/resize]
+  verbs: [patch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch, create, patch, delete]

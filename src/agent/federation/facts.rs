@@ -47,6 +47,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             reports: runtime.supervisors().reports(),
             addresses,
             leaving: runtime.leaving(),
+            outdated: runtime.outdated(),
             autoscaled: runtime.autoscaled(),
             images: runtime.images(),
             // No runtime restores a member of a running cluster.

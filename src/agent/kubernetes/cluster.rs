@@ -389,6 +389,9 @@ impl Cluster {
             self.api::<StatefulSet>(federation).get_opt(&slot_name).await.map_err(|error| refusal(&error))?;
         // The budget has to exist before a pod that could be evicted.
         self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
+        if let Some(set) = running.as_ref().filter(|_| described.workloads.is_some()) {
+            Box::pin(self.resize(federation, set, &section.resources)).await?;
+        }
         let storage = running.as_ref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
         let made = Kubernetes { storage, ..(*section).clone() };
         let running = running.as_ref().and_then(image);
@@ -414,7 +417,12 @@ impl Cluster {
             && let Some(pod) = self.pod(federation, &slot_name).await?
             && asked(&pod.metadata).or(running).is_some_and(|runs| runs != image)
         {
-            return self.replace(federation, &pod).await;
+            self.replace(federation, &pod).await?;
+            // The grant is for the next pod.
+            return Err(Fault::new(format!(
+                "pod {} is replaced by one with another version of etcd",
+                pod.name_any()
+            )));
         }
         if changed {
             self.look(federation, &slot_name, &secret).await;
@@ -423,7 +431,7 @@ impl Cluster {
     }
 
     /// The pod of a slot, if there is one.
-    async fn pod(&self, federation: &FederationKey, slot: &str) -> Result<Option<Pod>, Fault> {
+    pub(super) async fn pod(&self, federation: &FederationKey, slot: &str) -> Result<Option<Pod>, Fault> {
         let ours = ListParams::default().labels(&format!("{}={slot}", names::MEMBER));
         let pods = self.api::<Pod>(federation).list(&ours).await.map_err(|error| refusal(&error))?;
         Ok(pods.items.into_iter().find(|pod| pod.name_any() == names::pod(slot)))
@@ -458,8 +466,8 @@ impl Cluster {
         }
     }
 
-    /// Deletes a pod of another version. The StatefulSet creates the next one, and the grant is for that one.
-    async fn replace(&self, federation: &FederationKey, pod: &Pod) -> Result<(), Fault> {
+    /// Deletes a pod; its StatefulSet creates the next one.
+    pub(super) async fn replace(&self, federation: &FederationKey, pod: &Pod) -> Result<(), Fault> {
         let name = pod.name_any();
         if pod.metadata.deletion_timestamp.is_none() {
             // Delete exactly this pod: the next one has the same name.
@@ -467,7 +475,7 @@ impl Cluster {
             let parameters = DeleteParams { preconditions: Some(this), ..DeleteParams::default() };
             self.api::<Pod>(federation).delete(&name, &parameters).await.map_err(|error| refusal(&error))?;
         }
-        Err(Fault::new(format!("pod {name} is replaced by one with another version of etcd")))
+        Ok(())
     }
 
     /// Makes kubelet refresh a changed Secret in the pod immediately. Best effort: it takes at most two minutes anyway.

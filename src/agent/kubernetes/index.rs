@@ -142,8 +142,9 @@ fn keep<K: Resource + Kept>(object: &mut K) {
     let leaving = labels.and_then(|mut all| all.remove_entry(names::COMPONENT));
     let leaving = leaving.filter(|(_, component)| component == names::LEAVING);
     let labels = leaving.map(|entry| BTreeMap::from([entry]));
-    let leaves = annotations.and_then(|mut all| all.remove_entry(names::LEAVE));
-    let annotations = leaves.map(|entry| BTreeMap::from([entry]));
+    let used = |(name, _): &(String, String)| [names::LEAVE, names::OUTDATED].contains(&name.as_str());
+    let annotations: BTreeMap<_, _> = annotations.into_iter().flatten().filter(used).collect();
+    let annotations = Some(annotations).filter(|used| !used.is_empty());
     *object.meta_mut() = ObjectMeta {
         name,
         namespace,

@@ -25,6 +25,7 @@ mod reach;
 mod records;
 mod refusals;
 mod requests;
+mod resize;
 mod runtime;
 mod site;
 mod status;

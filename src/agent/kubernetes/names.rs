@@ -18,6 +18,8 @@ pub(super) const LOOK: &str = "quorate.dev/look";
 pub(super) const IMAGE: &str = "quorate.dev/image";
 /// Annotation on a pod that announces a temporary stop of its member, for agents that may not read nodes.
 pub(super) const LEAVE: &str = "quorate.dev/leave";
+/// Annotation on a pod whose resources cannot be changed in place: it is replaced by a planned restart.
+pub(super) const OUTDATED: &str = "quorate.dev/outdated";
 /// Label of pods that may connect to a federation as clients, with its name; used where NetworkPolicies are enabled.
 pub(super) const CLIENT: &str = "quorate.dev/client";
 /// Annotation set by the operator on a `FederatedEtcd`: each new value triggers a full reconcile of all its objects.

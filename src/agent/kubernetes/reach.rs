@@ -81,6 +81,12 @@ impl Sight {
         asked || node.is_some_and(|node| is_emptied(&node))
     }
 
+    /// Whether the pod of a slot has to be replaced to get its resources.
+    pub(super) fn outdated(&self, federation: &FederationKey, slot: &Slot) -> bool {
+        let pod = self.pods.get(federation.namespace.as_str(), &names::pod(&slot.name(&federation.name)));
+        pod.is_some_and(|pod| pod.annotations().contains_key(names::OUTDATED))
+    }
+
     /// What keeps the pod of a slot from running, or from being created.
     pub(super) fn trouble(&self, federation: &FederationKey, slot: &Slot) -> Option<String> {
         let (namespace, set) = (federation.namespace.as_str(), slot.name(&federation.name));

@@ -196,10 +196,10 @@ impl KubernetesRuntime {
                 }
             };
             let drained = async {
-                let mut before = Vec::new();
+                let mut before = (Vec::new(), Vec::new());
                 while seen.changed().await.is_ok() {
                     shared.explain();
-                    let leaving = shared.leaving();
+                    let leaving = (shared.leaving(), shared.outdated());
                     if leaving != before {
                         before = leaving;
                         shared.supervisors.touched();
@@ -271,6 +271,11 @@ impl Shared {
     /// The local slots whose pods are about to stop for a while, for example because their node is drained.
     fn leaving(&self) -> Vec<Slot> {
         self.own_slots().into_iter().filter(|slot| self.sight.leaves(&self.federation, slot)).collect()
+    }
+
+    /// The local slots whose pods have to be replaced to get their resources.
+    fn outdated(&self) -> Vec<Slot> {
+        self.own_slots().into_iter().filter(|slot| self.sight.outdated(&self.federation, slot)).collect()
     }
 
     /// Reports why pods do not run, since their supervisors cannot.
@@ -595,6 +600,10 @@ impl Runtime for KubernetesRuntime {
         self.shared.leaving()
     }
 
+    fn outdated(&self) -> Vec<Slot> {
+        self.shared.outdated()
+    }
+
     fn autoscaled(&self) -> bool {
         self.shared.section.autoscaling
     }
@@ -602,7 +611,16 @@ impl Runtime for KubernetesRuntime {
     async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         let shared = &self.shared;
         let slots = shared.own_slots();
-        if slots.is_empty() { Ok(()) } else { shared.cluster.admit(&shared.federation, &slots, slot).await }
+        if !slots.is_empty() {
+            shared.cluster.admit(&shared.federation, &slots, slot).await?;
+        }
+        let Some(slot) = slot.filter(|slot| shared.sight.outdated(&shared.federation, slot)) else {
+            return Ok(());
+        };
+        match shared.cluster.pod(&shared.federation, &shared.slot_name(slot)).await? {
+            Some(pod) => shared.cluster.replace(&shared.federation, &pod).await,
+            None => Ok(()),
+        }
     }
 
     fn endpoints(&self) -> Vec<MemberEndpoint> {

@@ -35,7 +35,7 @@ pub(super) fn made_with(set: &StatefulSet) -> Option<Storage> {
 }
 
 /// A quantity as a number: an integer or a decimal, then `k`, `Ki`, … or an exponent.
-fn amount(quantity: &str) -> Option<f64> {
+pub(super) fn amount(quantity: &str) -> Option<f64> {
     let end =
         quantity.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(quantity.len());
     let (number, unit) = quantity.split_at(end);

@@ -214,9 +214,9 @@ impl Controller {
                     windowed,
                 })
             };
-            if leaving.contains(&i.slot) && !self.drains.lets_go(&i.slot) {
+            if self.leaves(&i.slot) && !self.drains.lets_go(&i.slot) {
                 view.member(member)?;
-                return due(Purpose::Leave, true);
+                return due(Purpose::Leave, leaving.contains(&i.slot));
             }
             let from = report.options.clone()?;
             let serving = self.facts.serving(&i.slot)?;
@@ -236,6 +236,12 @@ impl Controller {
         // The leader waits until it is no longer leader, unless it is the only voter.
         let leads = |due: &Due| view.leader == Some(due.member) && view.voters().count() > 1;
         all.find(|due| !leads(due)).or_else(|| self.spare())
+    }
+
+    /// Whether the host waits for the permission to stop the member of a slot.
+    pub(super) fn leaves(&self, slot: &Slot) -> bool {
+        self.facts.leaving.contains(slot)
+            || (self.facts.outdated.contains(slot) && self.last.closed.is_none())
     }
 
     /// Whether planned work may interrupt a member now, by the local clock.

@@ -37,6 +37,8 @@ pub struct Facts {
     pub addresses: Vec<Address>,
     /// The local slots whose host wants to evict their member for a while.
     pub leaving: Vec<Slot>,
+    /// The local slots whose host replaces the supervisor as soon as it may evict the member.
+    pub outdated: Vec<Slot>,
     /// The host only starts an eviction that is permitted already.
     pub autoscaled: bool,
     /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be
