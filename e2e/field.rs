@@ -427,7 +427,7 @@ impl Field {
             cluster_ids: self.watch.cluster_ids().len(),
             smallest_margin: self.watch.smallest_margin(),
             voters: voters.len(),
-            planned_gap_ms: None,
+            ..Outcome::default()
         };
         if outcome.lost > 0 {
             bail!("{} of {acknowledged} acknowledged keys are lost", outcome.lost);

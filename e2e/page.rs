@@ -13,8 +13,8 @@ pub enum Runner {
     Machines,
     /// `e2e/operations/adopt.rs`.
     Adoption,
-    /// `e2e/operations/upgrade.rs`.
-    Upgrade,
+    /// The cases of `make day2`, through `e2e/operations/planned.rs`.
+    Planned,
     /// `e2e/reports/how_to.rs`.
     PlainEtcd,
     /// `e2e/reports/restored.rs`.
@@ -53,7 +53,7 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
         _ if page == "kubernetes.md" || (page == "back-up.md" && in_cluster) => Runner::Kubernetes,
         ("vm-bare-metal.md" | "move.md" | "shrink.md", _)
         | ("back-up.md", "Automatic backups" | "Back up now") => Runner::Machines,
-        ("upgrade-etcd.md", _) => Runner::Upgrade,
+        ("upgrade-etcd.md" | "space.md" | "maintenance-windows.md" | "hibernate.md", _) => Runner::Planned,
         ("adopt.md", _) => Runner::Adoption,
         ("back-up.md", "Three hosts at once") => Runner::ThreeHosts,
         (

@@ -76,7 +76,7 @@ impl Member for Supervisor {
 
     /// The data never change, so there is nothing to back up after the first file.
     async fn segment(&self, call: Request<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
-        let SegmentRequest { epoch, after } = call.into_inner();
+        let SegmentRequest { epoch, after, .. } = call.into_inner();
         let all =
             || backup(epoch).map(|data| SegmentPart { data }).map_err(|e| Status::internal(e.to_string()));
         Ok(Response::new(tokio_stream::iter(after.is_none().then(all))))

@@ -19,9 +19,9 @@ pub(crate) const CASES: &[Case] = &[
     ("disruptions::nodes_in_two_clusters_are_drained_at_once", two),
 ];
 
-/// Drains the node of a cluster's member as an operator does, and uncordons it.
-async fn drain(cluster: &Cluster) -> Result<()> {
-    let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.context("no pod")?;
+/// Drains the node of a pod as an operator does, and uncordons it.
+pub(crate) async fn drain(cluster: &Cluster, pod: &str) -> Result<()> {
+    let pod = cluster.get(NAMESPACE, "pod", pod).await?.context("no pod")?;
     let node = pod["spec"]["nodeName"].as_str().context("no node")?;
     let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s"];
     let drained = cluster.kubectl(&[&["drain", node][..], &flags].concat()).await;
@@ -33,7 +33,7 @@ fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
-        drain(&clusters[1]).await?;
+        drain(&clusters[1], &mesh::pod(&clusters[1])).await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(writes.fewest() >= 2, "only {} voters answered at some time", writes.fewest());
         writes.kept().await
@@ -46,6 +46,7 @@ fn two(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         // Each ends only when its member may be evicted, and the second one only when the first member is back.
+        let drain = async |cluster| drain(cluster, &mesh::pod(cluster)).await;
         let (west, north) = futures::future::join(drain(&clusters[1]), drain(&clusters[2])).await;
         west.and(north)?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;

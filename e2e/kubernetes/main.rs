@@ -15,6 +15,7 @@ mod how_to;
 mod issuer;
 mod losses;
 mod mesh;
+mod planned;
 mod platform;
 mod rights;
 mod writer;
@@ -104,6 +105,7 @@ fn main() -> ExitCode {
         losses::CASES,
         disruptions::CASES,
         changes::CASES,
+        planned::CASES,
         connect::CASES,
         platform::CASES,
         backups::CASES,

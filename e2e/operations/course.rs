@@ -14,6 +14,7 @@ use quorate_e2e::suite::{ALL, Case, Minor, Outcome};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 
+use crate::lease::Holder;
 use crate::pulse::Pulse;
 
 /// The longest wait for one condition, on a machine with other load. The limit of a whole case is ten minutes.
@@ -44,6 +45,8 @@ pub(crate) const fn case(name: &'static str, run: fn(Minor) -> Result<Outcome>) 
 pub(crate) struct Course {
     pub(crate) field: Arc<Field>,
     pub(crate) writer: Writer,
+    /// Only the cases of planned work have one.
+    pub(crate) holder: Option<Holder>,
     pulse: Pulse,
     /// The longest gap during planned changes.
     planned: Option<Gap>,
@@ -87,7 +90,7 @@ impl Course {
     /// Running agents, and a writer at an external etcd, of which `strangers` are clients.
     pub(crate) fn beside(field: Arc<Field>, writer: Writer, strangers: Vec<EtcdClient>) -> Self {
         let pulse = Pulse::start(&field, strangers);
-        Self { field, writer, pulse, planned: None, mark: String::new() }
+        Self { field, writer, holder: None, pulse, planned: None, mark: String::new() }
     }
 
     /// The time on the clock of the writer.
@@ -329,7 +332,7 @@ impl Course {
 
     /// The same for a state so short that two polls may have missed it: the smallest margin is between these.
     pub(crate) async fn end_between(
-        self,
+        mut self,
         sites: &[&str],
         slots: &[&str],
         least: i64,
@@ -348,6 +351,10 @@ impl Course {
             ensure!(list.members.iter().all(|member| !member.is_learner), "a learner is left: {list:?}");
         }
         let mut outcome = self.field.outcome(&self.writer).await?;
+        if let Some(holder) = self.holder.take() {
+            let voters = self.field.voters().await?;
+            outcome.lease_gap_ms = Some(holder.end(voters.first().context("no voter")?).await?);
+        }
         self.explain_gap();
         outcome.planned_gap_ms = self.planned.map(Gap::ms);
         // A short case can be over before the second poll.

@@ -3,22 +3,28 @@
 mod address;
 mod adopt;
 mod birth;
+mod bucket;
 mod compat;
 mod course;
 mod cuts;
 mod delete;
 mod drift;
 mod executor;
+mod hibernate;
 mod how_to;
+mod lease;
 mod outage;
 mod placement;
+mod planned;
 mod pulse;
 mod replace;
 mod restart;
 mod size;
+mod space;
 mod swap;
 mod timing;
 mod upgrade;
+mod window;
 
 use std::process::ExitCode;
 
@@ -31,8 +37,9 @@ fn main() -> Result<ExitCode> {
     }
     // The short form has cases of both suites.
     let full = std::env::var_os("QUORATE_SUITE").is_some_and(|suite| suite == "full");
+    let day2 = [upgrade::CASES, space::CASES, window::CASES, hibernate::CASES, bucket::CASES].concat().leak();
     if std::env::var_os("QUORATE_DAY2").is_some() {
-        return suite::main("day2", upgrade::CASES, &[]);
+        return suite::main("day2", day2, &[]);
     }
     let cases: Vec<Case> = [
         birth::CASES,
@@ -50,7 +57,7 @@ fn main() -> Result<ExitCode> {
         delete::CASES,
         adopt::CASES,
         how_to::CASES,
-        if full { &[] } else { upgrade::CASES },
+        if full { &[] } else { day2 },
     ]
     .concat();
     suite::main("operations", cases.leak(), &[])

@@ -8,28 +8,22 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::Status;
 use quorate_demo::watch::Statuses;
 use quorate_e2e::field::{Field, built, etcd};
-use quorate_e2e::page::{self, Runner};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 
 use crate::course::{Course, executes};
-
-const fn from(minors: &'static [Minor], name: &'static str, run: fn(Minor) -> Result<Outcome>) -> Case {
-    Case { name, minors, short: None, run }
-}
+use crate::planned::{self, SITES, common_hash, count, end, on};
 
 pub(crate) const CASES: &[Case] = &[
-    from(&[Minor::V3_6], "patch::a_newer_one", patch),
-    from(&[Minor::V3_5], "ladder::up_and_down_with_an_agent_killed_in_each_step", ladder),
-    from(ALL, "lost_disk::between_two_minors", lost_disk),
-    from(&[Minor::V3_6], "checks::refuse_before_the_first_restart", checks),
+    on(&[Minor::V3_6], "patch::a_newer_one", patch),
+    on(&[Minor::V3_5], "ladder::up_and_down_with_an_agent_killed_in_each_step", ladder),
+    on(ALL, "lost_disk::between_two_minors", lost_disk),
+    on(&[Minor::V3_6], "checks::refuse_before_the_first_restart", checks),
     Case {
         short: Some(Minor::V3_5),
-        ..from(&[Minor::V3_5], "rollback::from_a_member_that_does_not_start", rollback)
+        ..on(&[Minor::V3_5], "rollback::from_a_member_that_does_not_start", rollback)
     },
 ];
 
-const SITES: [&str; 3] = ["east", "north", "west"];
-const SLOTS: [&str; 3] = ["east-0", "north-0", "west-0"];
 const AT_ONCE: &str = "update: {soakSeconds: 0}";
 const DOWN: &str = "update: {soakSeconds: 0, allowDowngrade: true}";
 
@@ -57,8 +51,7 @@ async fn begin(field: Arc<Field>, minor: Minor) -> Result<Course> {
         std::fs::write(config, format!("{others}\netcdDir: {}\n", folder.display()))?;
     }
     install(&field, &SITES, &minor.to_string(), &etcd(minor).await?)?;
-    let spec = field.spec(&SITES, &[]);
-    Course::begin(field, &spec, &SLOTS).await
+    planned::begin(field, &[]).await
 }
 
 /// Applies the spec with another version.
@@ -81,23 +74,7 @@ async fn reach(course: &Course, version: &str) -> Result<()> {
     let all = |now: &Statuses| now.len() == 3 && now.values().all(over);
     course.until(&format!("three voters with etcd {version}"), all).await?;
     course.writes().await?;
-    let (voters, mut hashes) = (course.field.voters().await?, Vec::new());
-    let revision = voters.first().context("no voter")?.barrier().await?;
-    for voter in &voters {
-        voter.barrier().await?;
-        hashes.push(voter.hash_kv(revision).await?.hash);
-    }
-    ensure!(hashes.len() == 3 && hashes.iter().all(|hash| *hash == hashes[0]), "with {version}: {hashes:?}");
-    Ok(())
-}
-
-fn count(course: &Course, event: &str) -> usize {
-    course.told().iter().filter(|told| told.event == event).count()
-}
-
-async fn end(mut course: Course, begun: std::time::Duration) -> Result<Outcome> {
-    course.planned_since(begun);
-    course.end_between(&SITES, &SLOTS, 0, 1).await
+    common_hash(course, None).await.map(drop).with_context(|| format!("with {version}"))
 }
 
 fn patch(minor: Minor) -> Result<Outcome> {
@@ -172,17 +149,7 @@ fn lost_disk(minor: Minor) -> Result<Outcome> {
 
 /// Runs the command of the how-to page at north.
 async fn ask(course: &Course, code: i32, words: &[&str]) -> Result<()> {
-    let site = course.field.site("north")?;
-    for line in page::commands("upgrade-etcd.md", Runner::Upgrade)? {
-        let mut command = course.field.mesh.command(site);
-        command.args(line.command.split_whitespace().skip(1)).arg("--state-dir").arg(site.state());
-        let output = tokio::process::Command::from(command).output().await?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        println!("{said}");
-        let good = output.status.code() == Some(code) && words.iter().all(|word| said.contains(word));
-        ensure!(good, "{}: {output:?}", line.command);
-    }
-    Ok(())
+    planned::run(course, ("upgrade-etcd.md", 0), code, words).await
 }
 
 fn checks(minor: Minor) -> Result<Outcome> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_demo::process::Kind;
+use quorate_e2e::field::UP;
 use quorate_e2e::net::Traffic;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::Refused;
@@ -15,20 +16,32 @@ use tokio::process::Command;
 use crate::stage::{FOUR, QUIET, Stage, THREE};
 
 pub(crate) const CASES: &[Case] = &[
-    Case { name: "s53_no_space_freezes_the_membership", minors: ALL, short: None, run: s53 },
+    Case {
+        name: "s53_no_space_freezes_the_membership",
+        minors: ALL,
+        short: None,
+        run: |minor| s53(minor, true),
+    },
+    Case { name: "s53_no_space_repaired", minors: ALL, short: None, run: |minor| s53(minor, false) },
+    Case { name: "s54_defragmentation_blocks", minors: ALL, short: None, run: s54 },
     Case { name: "no_space_alarm_of_a_removed_member", minors: ALL, short: None, run: left_behind },
     Case { name: "s55_silent_inconsistency", minors: ALL, short: None, run: s55 },
     Case { name: "s58_quorum_lost_and_a_minority_left", minors: ALL, short: None, run: s58 },
 ];
 
+/// The exit code of a wait that has timed out.
+const TIMEOUT: i32 = 5;
+
 /// The sites after south has replaced west.
 const SWAPPED: [&str; 3] = ["east", "north", "south"];
 
 /// S53: the database is full. etcd would still change its membership; quorate does not until an operator frees space.
-fn s53(minor: Minor) -> Result<Outcome> {
+fn s53(minor: Minor, by_hand: bool) -> Result<Outcome> {
     on_sites(minor, &FOUR, &[], |field| async move {
         let quota = "etcd: {quotaBytes: 16777216}";
-        let spec = |clusters: &[&str]| field.spec(clusters, &["members: 3", quota]);
+        let spec = |clusters: &[&str]| {
+            field.spec(clusters, &["members: 3", quota, "maintenance: {defragmentation: \"Off\"}"])
+        };
         let (three, swapped) = (spec(&THREE), spec(&SWAPPED));
         let stage = Stage::with(std::sync::Arc::clone(&field), &three, 3).await?;
         let leader = stage.field.leader().await?;
@@ -50,15 +63,49 @@ fn s53(minor: Minor) -> Result<Outcome> {
         // An operator frees space: deletes keys, compacts, and defragments each member in turn.
         let deleted = stage.ctl(&leader, &["del", "--prefix", "big/"]).await?;
         ensure!(deleted.trim().parse::<u32>()? > 0, "nothing was deleted");
-        let revision = client.status().await?.header.revision.to_string();
-        stage.ctl(&leader, &["compact", "--physical", &revision]).await?;
-        for site in THREE.iter().filter(|site| **site != leader).copied().chain([leader.as_str()]) {
-            stage.ctl(site, &["defrag"]).await?;
+        if by_hand {
+            let revision = client.status().await?.header.revision.to_string();
+            stage.ctl(&leader, &["compact", "--physical", &revision]).await?;
+            for site in THREE.iter().filter(|site| **site != leader).copied().chain([leader.as_str()]) {
+                stage.ctl(site, &["defrag"]).await?;
+            }
+            stage.ctl(&leader, &["alarm", "disarm"]).await?;
+        } else {
+            reclaim(&stage, &leader, "300", 0).await?;
         }
-        stage.ctl(&leader, &["alarm", "disarm"]).await?;
         stage.settled(&SWAPPED).await?;
         stage.writes().await?;
         stage.end(&SWAPPED, 0).await
+    })
+}
+
+/// Runs `quorate space --reclaim`, and checks its exit code.
+async fn reclaim(stage: &Stage, site: &str, timeout: &str, code: i32) -> Result<()> {
+    let site = stage.field.site(site)?;
+    let mut command = stage.field.mesh.command(site);
+    command.args(["space", "main", "--reclaim", "--timeout", timeout, "--state-dir"]).arg(site.state());
+    let output = Command::from(command).output().await?;
+    ensure!(output.status.code() == Some(code), "{output:?}");
+    Ok(())
+}
+
+/// S54: a defragmentation takes a voter away, so none begins while another one is down. `make day2` measures the gaps.
+fn s54(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, &[], |field| async move {
+        let stage = Stage::raise(field, &THREE).await?;
+        let [leader, down, _] = stage.cast().await?;
+        stage.field.mesh.run.kill_site(&down)?;
+        stage.field.gone(&down, &[Kind::Agent, Kind::Member, Kind::Etcd], UP).await?;
+        let etcds = stage.field.etcds();
+        reclaim(&stage, &leader, "15", TIMEOUT).await?;
+        ensure!(stage.field.etcds() == etcds, "an etcd was restarted");
+        stage.field.mesh.start(stage.field.site(&down)?)?;
+        stage.field.mesh.up(stage.field.site(&down)?, UP).await?;
+        stage.settled(&THREE).await?;
+        reclaim(&stage, &leader, "300", 0).await?;
+        stage.settled(&THREE).await?;
+        stage.writes().await?;
+        stage.end(&THREE, 0).await
     })
 }
 

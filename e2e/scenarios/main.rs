@@ -23,7 +23,7 @@ use anyhow::Result;
 use quorate_e2e::suite::{self, Case, Pending};
 
 const UPGRADE: &str = "is not written yet; upgrades themselves run in make day2";
-const DEFRAGMENTATION: &str = "needs defragmentation by quorate";
+const DEFRAGMENTATION: &str = "is not written yet; unit tests show that a learner blocks a defragmentation";
 
 /// Rows that need a missing feature.
 const PENDING: &[Pending] = &[
@@ -31,8 +31,6 @@ const PENDING: &[Pending] = &[
     Pending { name: "s34_zombie_members", reason: UPGRADE },
     Pending { name: "s47_defragmentation_during_a_snapshot", reason: DEFRAGMENTATION },
     Pending { name: "s50_ca_rotation", reason: "needs the rotation of certificate authorities" },
-    Pending { name: "s53_no_space_repaired", reason: DEFRAGMENTATION },
-    Pending { name: "s54_defragmentation_blocks", reason: DEFRAGMENTATION },
     Pending { name: "s57_upgrade_in_flight", reason: UPGRADE },
 ];
 

@@ -324,7 +324,7 @@ impl Stage {
             cluster_ids: self.field.watch.cluster_ids().len(),
             smallest_margin: self.witness.least_margin(),
             voters: voters.len(),
-            planned_gap_ms: None,
+            ..Outcome::default()
         };
         ensure!(outcome.lost == 0, "{} of {acknowledged} acknowledged keys are lost", outcome.lost);
         // By the running processes: an agent that has only just learned of the leader counts the others as missing.

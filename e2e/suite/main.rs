@@ -60,9 +60,11 @@ fn main() -> Result<ExitCode> {
                 let gap = gaps.entry(name.split("::").next().unwrap_or(name)).or_default();
                 *gap = outcome.as_ref().and_then(|outcome| outcome.planned_gap_ms).max(*gap);
             }
+            let most = |of: fn(&Outcome) -> Option<u64>| outcomes.iter().flatten().filter_map(of).max();
             json!({
                 "tests": outcomes.len(), "passed": passed, "failed": failed, "lost": lost,
                 "cluster_ids": outcomes.iter().flatten().map(|outcome| outcome.cluster_ids).max(), "longest_gap_ms": gaps,
+                "lease_gap_ms": most(|outcome| outcome.lease_gap_ms), "nospace_s": most(|outcome| outcome.nospace_s),
             })
         }
         "reports" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),

@@ -34,6 +34,10 @@ pub struct Outcome {
     pub voters: usize,
     /// The longest gap between acknowledged writes during planned changes.
     pub planned_gap_ms: Option<u64>,
+    /// The longest gap between two renewals of a lease.
+    pub lease_gap_ms: Option<u64>,
+    /// From the command that ends a NOSPACE alarm to the next acknowledged write.
+    pub nospace_s: Option<u64>,
 }
 
 /// One case.

@@ -90,7 +90,7 @@ impl Controller {
         self.facts.reports.iter().find(|report| report.slot == *slot)
     }
 
-    fn lives(&self) -> impl Iterator<Item = &Incarnation> {
+    fn started(&self) -> impl Iterator<Item = &Incarnation> {
         self.record.incarnations.iter().filter(|i| i.state.may_have_run())
     }
 
@@ -98,7 +98,7 @@ impl Controller {
     fn restart_stopped(&mut self) {
         let stopped =
             |i: &&Incarnation| self.report(&i.slot).is_some_and(|report| report.process == Process::Stopped);
-        let slot = self.lives().find(stopped).map(|i| i.slot.clone());
+        let slot = self.started().find(stopped).map(|i| i.slot.clone());
         if let Some(slot) = slot.filter(|_| self.local.free(self.now)) {
             self.act(Done::Other("hibernation"), Action::Suspend(slot));
         }
@@ -157,7 +157,7 @@ impl Controller {
         }
         let Some(uid) = self.record.uid.filter(|_| self.local.free(self.now)) else { return };
         let left: Vec<_> =
-            self.lives().filter(|i| state.ends.iter().all(|(slot, _)| *slot != i.slot)).collect();
+            self.started().filter(|i| state.ends.iter().all(|(slot, _)| *slot != i.slot)).collect();
         let action = |i: &&Incarnation| {
             let slot = i.slot.clone();
             let other = |action| Some((Done::Other("hibernation"), action));

@@ -231,7 +231,7 @@ impl EtcdClient {
     }
 
     /// A client for long streams. They end when the member loses its leader, unless [`EtcdClient::as_it_is`] applies.
-    pub(super) async fn streams(&self) -> Result<Client, Error> {
+    pub async fn streams(&self) -> Result<Client, Error> {
         client(&self.services.channel, self.services.user.clone(), !self.as_it_is).await
     }
 

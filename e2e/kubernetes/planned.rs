@@ -1,0 +1,145 @@
+//! Planned work on members in pods, while an application writes.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::{FutureExt as _, LocalBoxFuture};
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::disruptions::drain;
+use crate::writes::Writes;
+use crate::{Case, Measured, mesh};
+
+const CHANGED: Duration = Duration::from_mins(5);
+
+/// The cases.
+pub(crate) const CASES: &[Case] = &[
+    ("planned::an_upgrade_and_two_drains_at_once", upgrade),
+    ("planned::members_grow_in_place_and_shrink_by_a_restart", resize),
+    ("planned::hibernate_and_wake", hibernate),
+];
+
+/// A federation of a case's own.
+struct Own<'a> {
+    clusters: &'a [Cluster],
+    name: &'static str,
+}
+
+impl Own<'_> {
+    async fn begin(&self, spec: &Value) -> Result<Writes> {
+        mesh::ready(self.clusters).await?;
+        self.apply(spec).await?;
+        self.settled().await?;
+        Writes::start(self.clusters, self.name).await
+    }
+
+    async fn apply(&self, spec: &Value) -> Result<()> {
+        let text = mesh::federation(self.name, self.clusters, spec).to_string();
+        for cluster in self.clusters {
+            cluster.apply(&text).await?;
+        }
+        Ok(())
+    }
+
+    async fn settled(&self) -> Result<()> {
+        mesh::until_settled(self.clusters, self.name, 3, CHANGED).await
+    }
+
+    fn pod(&self, cluster: &Cluster) -> String {
+        format!("{}-{}-0-0", self.name, cluster.name)
+    }
+
+    /// Waits for a condition on the status and the pod, in each cluster. Returns what identifies their containers.
+    async fn until(&self, what: &str, good: impl Fn(&Value, &Value) -> bool) -> Result<Vec<Value>> {
+        let mut containers = Vec::new();
+        for cluster in self.clusters {
+            let what = format!("{what} in {}", cluster.name);
+            let found = until(&what, CHANGED, async || {
+                let pod = cluster.get(NAMESPACE, "pod", &self.pod(cluster)).await?.unwrap_or_default();
+                Ok(good(&mesh::status(cluster, self.name).await?, &pod)
+                    .then(|| etcd(&pod)["containerID"].clone()))
+            });
+            containers.push(found.await?);
+        }
+        Ok(containers)
+    }
+
+    async fn ids(&self) -> Result<Vec<Value>> {
+        let status = mesh::status(&self.clusters[0], self.name).await?;
+        let ids = status["members"].as_array().context("no members")?.iter().map(|m| m["id"].clone());
+        Ok(ids.chain([status["clusterId"].clone()]).collect())
+    }
+
+    async fn end(&self, writes: Writes, fewest: usize) -> Result<Measured> {
+        self.settled().await?;
+        writes.go_on().await?;
+        ensure!(writes.fewest() >= fewest, "only {} voters answered at some time", writes.fewest());
+        let measured = writes.kept().await?;
+        mesh::delete(self.clusters, self.name).await?;
+        Ok(measured)
+    }
+}
+
+/// The status of the container of etcd.
+fn etcd(pod: &Value) -> &Value {
+    &pod["status"]["containerStatuses"][0]
+}
+
+fn upgrade(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let own = Own { clusters: &clusters, name: "upgraded" };
+        let writes = own.begin(&json!({"version": "3.5"})).await?;
+        let ids = own.ids().await?;
+        own.apply(&json!({"version": "3.6", "update": {"soakSeconds": 0}})).await?;
+        let drain = async |cluster| drain(cluster, &own.pod(cluster)).await;
+        let (west, north) = futures::future::join(drain(&clusters[1]), drain(&clusters[2])).await;
+        west.and(north)?;
+        let new = |m: &Value| m["version"].as_str().is_some_and(|version| version.starts_with("3.6"));
+        own.until("etcd 3.6", |status, _| {
+            status["members"].as_array().is_some_and(|all| all.iter().all(new))
+                && status["maintenance"].is_null()
+        })
+        .await?;
+        ensure!(own.ids().await? == ids, "a member was replaced");
+        own.end(writes, 2).await
+    }
+    .boxed_local()
+}
+
+fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let own = Own { clusters: &clusters, name: "resized" };
+        let spec = |limit| json!({"kubernetes": {"resources": {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": limit}}}});
+        // What the kubelet has given to the container, not what the pod asks for.
+        let has = |limit| move |_: &Value, pod: &Value| etcd(pod)["resources"]["limits"]["memory"] == limit;
+        let writes = own.begin(&spec("512Mi")).await?;
+        let before = own.until("the first limit", has("512Mi")).await?;
+        own.apply(&spec("1Gi")).await?;
+        ensure!(own.until("more memory", has("1Gi")).await? == before, "a container was restarted");
+        ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
+        own.apply(&spec("768Mi")).await?;
+        let after = own.until("less memory", has("768Mi")).await?;
+        ensure!(after.iter().all(|id| !before.contains(id)), "a limit was lowered in place");
+        own.end(writes, 2).await
+    }
+    .boxed_local()
+}
+
+fn hibernate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let own = Own { clusters: &clusters, name: "hibernated" };
+        let writes = own.begin(&json!({})).await?;
+        let ids = own.ids().await?;
+        own.apply(&json!({"hibernate": true})).await?;
+        own.until("no pod and a seal", |status, pod| pod.is_null() && status["hibernated"]["sealed"] == true)
+            .await?;
+        own.apply(&json!({})).await?;
+        own.until("the wake", |status, pod| !pod.is_null() && status["hibernated"].is_null()).await?;
+        own.settled().await?;
+        ensure!(own.ids().await? == ids, "a member was replaced");
+        // The gap is the hibernation itself.
+        own.end(writes, 0).await.map(|_| Measured::default())
+    }
+    .boxed_local()
+}
