@@ -30,7 +30,7 @@ test: ## Every test, with a real etcd; the last line is JSON. A part: make test 
 operations: ## Every operation on every minor of etcd, with a writer: make operations ARGS="-E 'test(swap)'"
 	@e2e/stack/suite.sh operations $(ARGS)
 
-day2: ## Upgrades and downgrades of a running etcd, with a writer; the last line is JSON
+day2: ## Planned work on a running etcd, with a writer and a lease holder; the last line is JSON
 	@e2e/stack/suite.sh day2 $(ARGS)
 
 compat: ## The released program at one site and today's at the others; the last line is JSON

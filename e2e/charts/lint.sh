@@ -184,13 +184,16 @@ check_auto() {
 check_plain() { ! grep -nE '\blookup\b|helm\.sh/hook' -r charts/*/templates; }
 
 check_alerts() {
-  local metric page
+  local metric page alert
   while read -r metric; do
     grep -q "^| \`$metric\` |" docs/reference/metrics.md || { echo "no metric $metric in docs/reference/metrics.md"; return 1; }
   done < <(grep -hv '^ *#' "$alerts" "$chart/files/etcdbr.yaml" | grep -oE '\bquorate_[a-z_]+' | sed -E 's/_(bucket|count|sum)$//' | sort -u)
   while read -r page; do
     [[ -f docs/runbooks/$page ]] || { echo "no docs/runbooks/$page"; return 1; }
   done < <(sed -n 's|.*runbook_url: RUNBOOKS/||p' "$alerts")
+  while read -r alert; do
+    grep -q "name: $alert fires" "$samples/alerts.yaml" || { echo "no test makes $alert fire"; return 1; }
+  done < <(sed -n 's/.*- alert: //p' "$alerts")
   [[ $(grep -c '  - alert: ' "$alerts") -eq $(grep -c 'runbook_url: RUNBOOKS/' "$alerts") ]] ||
     { echo "an alert has no runbook_url"; return 1; }
 }
@@ -220,10 +223,11 @@ count lint "a narrow scope" check_narrow_scope
 count lint "no wildcards in RBAC" check_no_wildcards
 count lint "monitoring with auto" check_auto
 count lint "no look-ups, no hooks" check_plain
-count lint "alerts have metrics and runbooks" check_alerts
+count lint "alerts have metrics, runbooks and tests" check_alerts
 count lint "the definition is the generated one" check_definition
 count lint "versions" check_versions
 count lint "promtool check rules" "$promtool" check rules "$alerts" "$chart/files/etcdbr.yaml"
+count lint "promtool test rules" "$promtool" test rules "$samples/alerts.yaml"
 
 say "an API server looks at what is rendered"
 alone_up "$work/cluster" quorate-charts

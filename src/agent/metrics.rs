@@ -1,5 +1,6 @@
 //! Metrics of the agent, prefix `quorate_`. Labels are sites, kinds and reasons, never keys stored in etcd.
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -10,7 +11,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
-use quorate_core::condition::{Condition, ConditionStatus, ConditionType, Status};
+use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberStatus, Status};
+use quorate_core::reason::Code;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Kind {
@@ -34,6 +36,12 @@ struct Named {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Alarm {
+    federation: String,
+    alarm: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Peer {
     peer: String,
 }
@@ -41,6 +49,55 @@ struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Certificate {
     certificate: String,
+}
+
+/// The name of a gauge of each federation, its unit, its meaning, and its value.
+type Derived = (&'static str, Option<Unit>, &'static str, fn(&Status) -> i64);
+
+const GAUGES: [Derived; 13] = [
+    ("voters", None, "Voters of a federation", |s| whole(s.arithmetic.voters)),
+    ("voters_alive", None, "Alive voters of a federation", |s| whole(s.arithmetic.alive)),
+    ("margin", None, "Alive voters minus quorum; negative means quorum lost", |s| s.arithmetic.margin),
+    ("backup_ready", None, "Whether enough sites hold recent backups (condition BackupReady)", |s| {
+        let ready = |c: &Condition| c.kind == ConditionType::BackupReady && c.status == ConditionStatus::True;
+        s.conditions.iter().any(ready).into()
+    }),
+    ("backup_revision", None, "Latest revision that is backed up at enough sites", |s| {
+        s.backup.revision.map_or(0, whole)
+    }),
+    ("backup_saved", Some(Unit::Seconds), "Unix time of the latest backup that enough sites hold", |s| {
+        s.backup.saved_at.map_or(0, whole)
+    }),
+    ("leader", None, "Whether a member of this site is raft leader", |s| {
+        (s.executor.as_ref() == Some(&s.observed_from)).into()
+    }),
+    ("db_size", Some(Unit::Bytes), "Size of the largest database file of a federation", |s| {
+        largest(s, |m| m.db_size)
+    }),
+    ("db_in_use", Some(Unit::Bytes), "The same without free pages", |s| largest(s, |m| m.db_in_use)),
+    ("quota", Some(Unit::Bytes), "Lowest quota of a member; 0 if none is known", |s| {
+        s.members.iter().map(|m| m.quota).filter(|quota| *quota > 0).min().map_or(0, whole)
+    }),
+    ("etcd_minors", None, "Different minor versions of etcd that the members run", |s| {
+        let minors = s.members.iter().filter_map(|m| Some(m.version.rsplit_once('.')?.0));
+        whole(minors.collect::<BTreeSet<_>>().len())
+    }),
+    ("restarts_due", None, "Planned restarts that are left, without those that wait for a window", |s| {
+        let closed = |waits: &String| waits.contains(Code::OutsideWindow.name());
+        let due = s.due().iter().filter(|work| !work.waits_for.as_ref().is_some_and(closed));
+        whole(due.map(|work| work.of.saturating_sub(work.done)).sum::<usize>())
+    }),
+    ("hibernated", None, "Whether the members of this site are stopped for a hibernation", |s| {
+        s.hibernated.is_some().into()
+    }),
+];
+
+fn whole(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+fn largest(status: &Status, of: fn(&MemberStatus) -> u64) -> i64 {
+    status.members.iter().map(of).max().map_or(0, whole)
 }
 
 /// All metrics of one agent.
@@ -51,13 +108,12 @@ pub struct Metrics {
     refusals: Family<ReasonLabel, Counter>,
     rejected: Family<Kind, Counter>,
     events: Family<Kind, Counter>,
-    voters: Family<Named, Gauge>,
-    alive: Family<Named, Gauge>,
-    margin: Family<Named, Gauge>,
-    backed_up: Family<Named, Gauge>,
-    saved_revision: Family<Named, Gauge>,
-    saved_at: Family<Named, Gauge>,
-    leads: Family<Named, Gauge>,
+    /// One for each of [`GAUGES`].
+    gauges: Vec<Family<Named, Gauge>>,
+    alarms: Family<Alarm, Gauge>,
+    leader_changes: Family<Named, Counter>,
+    /// The leader that was seen last.
+    leaders: Mutex<HashMap<Named, String>>,
     peer_age: Family<Peer, Gauge<f64, AtomicU64>>,
     peer_rtt: Family<Peer, Gauge<f64, AtomicU64>>,
     certificates: Family<Certificate, Gauge>,
@@ -81,18 +137,18 @@ impl Default for Metrics {
         let rejected =
             add!("rejected_plans", "Steps rejected by the independent check: bugs", Family::default());
         let events = add!("events", "Events by kind", Family::default());
-        let voters = add!("voters", "Voters of a federation", Family::default());
-        let alive = add!("voters_alive", "Alive voters of a federation", Family::default());
-        let margin =
-            add!("margin", "Alive voters minus quorum; negative means quorum lost", Family::default());
-        let help = "Whether enough sites hold recent backups (condition BackupReady)";
-        let backed_up = add!("backup_ready", help, Family::default());
-        let help = "Latest revision that is backed up at enough sites";
-        let saved_revision = add!("backup_revision", help, Family::default());
-        let saved_at = Family::default();
-        let help = "Unix time of the latest backup that enough sites hold";
-        registry.register_with_unit("backup_saved", help, Unit::Seconds, saved_at.clone());
-        let leads = add!("leader", "Whether a member of this site is raft leader", Family::default());
+        let gauges = GAUGES.map(|(name, unit, help, _)| {
+            let gauge = Family::default();
+            match unit {
+                Some(unit) => registry.register_with_unit(name, help, unit, gauge.clone()),
+                None => registry.register(name, help, gauge.clone()),
+            }
+            gauge
+        });
+        let alarms =
+            add!("alarm", "Whether an alarm of etcd, NOSPACE or CORRUPT, is active", Family::default());
+        let leader_changes =
+            add!("leader_changes", "Changes of the raft leader, as seen here", Family::default());
         let restarts = add!("supervisor_restarts", "Restarts of supervisors", Counter::default());
         let seconds = || exponential_buckets(0.000_1, 4.0, 9);
         let loop_seconds = Histogram::new(seconds());
@@ -125,13 +181,10 @@ impl Default for Metrics {
             refusals,
             rejected,
             events,
-            voters,
-            alive,
-            margin,
-            backed_up,
-            saved_revision,
-            saved_at,
-            leads,
+            gauges: gauges.into(),
+            alarms,
+            leader_changes,
+            leaders: Mutex::default(),
             peer_age,
             peer_rtt,
             certificates,
@@ -189,17 +242,19 @@ impl Metrics {
     /// The state of a federation.
     pub fn federation(&self, status: &Status) {
         let named = Named { federation: format!("{}/{}", status.namespace, status.name) };
-        let whole = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-        self.voters.get_or_create(&named).set(whole(status.arithmetic.voters));
-        self.alive.get_or_create(&named).set(whole(status.arithmetic.alive));
-        self.margin.get_or_create(&named).set(status.arithmetic.margin);
-        let ready = |c: &Condition| c.kind == ConditionType::BackupReady && c.status == ConditionStatus::True;
-        self.backed_up.get_or_create(&named).set(status.conditions.iter().any(ready).into());
-        let count = |n: Option<u64>| i64::try_from(n.unwrap_or_default()).unwrap_or(i64::MAX);
-        self.saved_revision.get_or_create(&named).set(count(status.backup.revision));
-        self.saved_at.get_or_create(&named).set(count(status.backup.saved_at));
-        let leads = status.executor.as_deref() == Some(status.observed_from.as_str());
-        self.leads.get_or_create(&named).set(i64::from(leads));
+        for (gauge, (.., value)) in self.gauges.iter().zip(GAUGES) {
+            gauge.get_or_create(&named).set(value(status));
+        }
+        for alarm in ["NOSPACE", "CORRUPT"] {
+            let active = status.alarms.iter().any(|active| active == alarm);
+            self.alarms
+                .get_or_create(&Alarm { federation: named.federation.clone(), alarm })
+                .set(active.into());
+        }
+        let changed = status.leader.as_ref().is_some_and(|now| {
+            self.leaders.lock().insert(named.clone(), now.clone()).is_some_and(|before| before != *now)
+        });
+        self.leader_changes.get_or_create(&named).inc_by(changed.into());
     }
 
     /// All metrics in the Prometheus text format.
@@ -211,5 +266,59 @@ impl Metrics {
             // Writing to a String does not fail. If it did, the text would end in the middle of a line.
             Err(std::fmt::Error) => String::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::condition::{MaintenanceStatus, WorkStatus};
+    use quorate_core::reason::Reason;
+
+    use super::*;
+
+    fn value(metrics: &Metrics, start: &str) -> String {
+        let text = metrics.render();
+        let line = text.lines().find(|line| line.starts_with(start)).unwrap();
+        line.rsplit_once(' ').unwrap().1.to_owned()
+    }
+
+    #[test]
+    fn an_election_that_the_same_member_wins_is_no_change_of_the_leader() {
+        let metrics = Metrics::default();
+        for leader in [None, Some("a"), None, Some("a"), None, Some("b"), Some("b"), Some("a")] {
+            metrics.federation(&Status { leader: leader.map(str::to_owned), ..Status::default() });
+        }
+        assert_eq!(value(&metrics, "quorate_leader_changes_total"), "2");
+    }
+
+    #[test]
+    fn unknown_members_and_work_outside_its_window_do_not_count() {
+        let member = |version: &str, quota| MemberStatus {
+            version: version.to_owned(),
+            quota,
+            ..MemberStatus::default()
+        };
+        let work = |done, waits: Code| WorkStatus {
+            done,
+            of: 3,
+            waits_for: Some(Reason::new(waits).to_string()),
+            ..WorkStatus::default()
+        };
+        let due = vec![work(0, Code::OutsideWindow), work(1, Code::UpdatePaused)];
+        let metrics = Metrics::default();
+        metrics.federation(&Status {
+            members: vec![member("3.6.16", 9), member("3.6.17", 7), member("3.7.4", 8), member("", 0)],
+            maintenance: Some(MaintenanceStatus { due, next: None }),
+            alarms: vec!["NOSPACE".to_owned()],
+            ..Status::default()
+        });
+        let names = [
+            "etcd_minors",
+            "quota_bytes",
+            "restarts_due",
+            r#"alarm{federation="/",alarm="NOSPACE""#,
+            r#"alarm{federation="/",alarm="CORRUPT""#,
+        ];
+        assert_eq!(names.map(|name| value(&metrics, &format!("quorate_{name}"))), ["2", "7", "2", "1", "0"]);
     }
 }

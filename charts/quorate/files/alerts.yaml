@@ -4,7 +4,7 @@
 groups:
   - name: quorate
     rules:
-      # A federation that is not bootstrapped yet, or was deleted, has no voters.
+      # A federation that is not bootstrapped yet, hibernates or was deleted has no voters.
       - alert: QuorateQuorumLost
         expr: quorate_margin < 0 and quorate_voters > 0
         for: 1m
@@ -33,6 +33,57 @@ groups:
           summary: a voter of etcd {{ $labels.federation }} is missing
           description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes continue.
           runbook_url: RUNBOOKS/alerts/voter-missing.md
+      # quorate ends most CORRUPT alarms within seconds.
+      - alert: QuorateAlarm
+        expr: quorate_alarm == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: etcd {{ $labels.federation }} has the alarm {{ $labels.alarm }}
+          description: etcd {{ $labels.federation }} refuses writes until the alarm is disarmed.
+          runbook_url: RUNBOOKS/alarm.md
+      # The trend of a nearly empty database says little. A member whose quota is unknown has 0.
+      - alert: QuorateQuotaFilling
+        expr: >-
+          predict_linear(quorate_db_in_use_bytes[24h], 72 * 3600) > quorate_quota_bytes
+          and quorate_db_in_use_bytes > (quorate_quota_bytes > 0) / 4
+          or quorate_db_size_bytes > 0.9 * (quorate_quota_bytes > 0)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: etcd {{ $labels.federation }} will reach its quota
+          description: etcd {{ $labels.federation }} has less than a tenth of its quota left, or fills it within three days at the rate of the last day.
+          runbook_url: RUNBOOKS/alerts/quota-filling.md
+      - alert: QuoratePlannedWorkStuck
+        expr: quorate_restarts_due > 0 and changes(quorate_restarts_due[5m]) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: planned work on etcd {{ $labels.federation }} makes no progress
+          description: An upgrade, a defragmentation, a restart or a drain of {{ $labels.federation }} has waited for 15 minutes, and not for a maintenance window.
+          runbook_url: RUNBOOKS/alerts/planned-work.md
+      - alert: QuorateVersionsMixed
+        expr: quorate_etcd_minors > 1
+        for: 24h
+        labels:
+          severity: warning
+        annotations:
+          summary: etcd {{ $labels.federation }} has run two minor versions for a day
+          description: A lost member of {{ $labels.federation }} is not replaced until the upgrade is finished or rolled back.
+          runbook_url: RUNBOOKS/alerts/planned-work.md
+      # Planned work moves the leader away once, and perhaps back.
+      - alert: QuorateLeaderUnstable
+        expr: increase(quorate_leader_changes_total[15m]) >= 4
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: the leader of etcd {{ $labels.federation }} keeps changing
+          description: etcd {{ $labels.federation }} has changed its leader four times or more in 15 minutes. Each election interrupts writes.
+          runbook_url: RUNBOOKS/alerts/leader-unstable.md
       # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
       - alert: QuorateBackupMissing
         expr: quorate_backup_ready == 0 and quorate_voters > 0
@@ -70,6 +121,15 @@ groups:
           severity: warning
         annotations:
           summary: the certificate "{{ $labels.certificate }}" of an agent expires soon
+          description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
+          runbook_url: RUNBOOKS/alerts/certificate-expiring.md
+      - alert: QuorateCertificateExpiresInDays
+        expr: quorate_certificate_expiry_seconds < 3 * 24 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: the certificate "{{ $labels.certificate }}" of an agent expires within three days
           description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
           runbook_url: RUNBOOKS/alerts/certificate-expiring.md
       - alert: QuorateBallotConflict
