@@ -53,7 +53,14 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
         _ if page == "kubernetes.md" || (page == "back-up.md" && in_cluster) => Runner::Kubernetes,
         ("vm-bare-metal.md" | "move.md" | "shrink.md", _)
         | ("back-up.md", "Automatic backups" | "Back up now") => Runner::Machines,
-        ("upgrade-etcd.md" | "space.md" | "maintenance-windows.md" | "hibernate.md", _) => Runner::Planned,
+        (
+            "upgrade-etcd.md"
+            | "space.md"
+            | "maintenance-windows.md"
+            | "hibernate.md"
+            | "rotate-certificates.md",
+            _,
+        ) => Runner::Planned,
         ("adopt.md", _) => Runner::Adoption,
         ("back-up.md", "Three hosts at once") => Runner::ThreeHosts,
         (

@@ -7,8 +7,8 @@ use quorate_api::document::format;
 use quorate_api::member::member_server::Member;
 use quorate_api::member::{
     BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
-    Question, ReadDirRequest, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest,
-    VouchRequest, WatchRequest,
+    Question, ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart,
+    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_member::sample;
 use quorate_snapshot::bolt::{Db, Edit, Rows};
@@ -133,6 +133,14 @@ impl Member for Supervisor {
 
     async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<Report>, Status> {
         unexpected(&format!("a defragmentation of {}", self.0.member().name))
+    }
+
+    async fn restart(&self, _: Request<RestartRequest>) -> Result<Response<Report>, Status> {
+        unexpected(&format!("a restart of {}", self.0.member().name))
+    }
+
+    async fn roots(&self, _: Request<RootsRequest>) -> Result<Response<Report>, Status> {
+        unexpected(&format!("a question for the roots of {}", self.0.member().name))
     }
 
     async fn fence(&self, _: Request<FenceRequest>) -> Result<Response<Report>, Status> {

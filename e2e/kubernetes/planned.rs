@@ -18,6 +18,7 @@ pub(crate) const CASES: &[Case] = &[
     ("planned::an_upgrade_and_two_drains_at_once", upgrade),
     ("planned::members_grow_in_place_and_shrink_by_a_restart", resize),
     ("planned::hibernate_and_wake", hibernate),
+    ("planned::the_roots_of_a_site_are_rotated", rotate),
 ];
 
 /// A federation of a case's own.
@@ -140,6 +141,38 @@ fn hibernate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         ensure!(own.ids().await? == ids, "a member was replaced");
         // The gap is the hibernation itself.
         own.end(writes, 0).await.map(|_| Measured::default())
+    }
+    .boxed_local()
+}
+
+fn rotate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let (own, west) = (Own { clusters: &clusters, name: "rotated" }, &clusters[1]);
+        let mut writes = own.begin(&json!({})).await?;
+        let leaf = async || {
+            let secret = west.get(NAMESPACE, "secret", "rotated-client-tls").await?.context("no Secret")?;
+            anyhow::Ok(secret["data"]["tls.crt"].clone())
+        };
+        let (before, command) =
+            (leaf().await?, ["certs", "rotate", "--timeout", "400", "--context", &west.name]);
+        let said = west.quorate(&command).await?;
+        ensure!(said.contains("ApplicationsUnconfirmed"), "{said}");
+        until("another certificate", CHANGED, async || Ok((leaf().await? != before).then_some(()))).await?;
+        writes.go_to(&clusters, own.name).await?;
+        let said = west.quorate(&[&command[..], &["--continue"]].concat()).await?;
+        ensure!(said.contains("no rotation"), "{said}");
+        // The next agents have only what is stored, and the ConfigMaps of the others still have the first roots.
+        mesh::without_agents(&clusters, writes.go_on()).await?;
+        for cluster in &clusters {
+            until("all agents", CHANGED, async || {
+                let status =
+                    cluster.quorate(&["status", own.name, "-o", "json", "--context", &cluster.name]).await?;
+                Ok(mesh::holds(&serde_json::from_str(&status)?, "PeersReachable").then_some(()))
+            })
+            .await?;
+        }
+        mesh::ready(&clusters).await?;
+        own.end(writes, 2).await
     }
     .boxed_local()
 }

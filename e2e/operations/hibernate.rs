@@ -53,7 +53,7 @@ fn absent(minor: Minor) -> Result<Outcome> {
         let said = course.field.watch.said();
         ensure!(!said.iter().any(|line| line.contains("QuorumLost")), "{said:#?}");
 
-        course.kill_site("west").await?;
+        course.kill_agents(&["west"]).await?;
         course.holder.as_ref().context("no lease")?.forget();
         let begun = course.now();
         apply(&course, &[])?;

@@ -19,6 +19,7 @@ mod planned;
 mod pulse;
 mod replace;
 mod restart;
+mod rotation;
 mod size;
 mod space;
 mod swap;
@@ -37,7 +38,10 @@ fn main() -> Result<ExitCode> {
     }
     // The short form has cases of both suites.
     let full = std::env::var_os("QUORATE_SUITE").is_some_and(|suite| suite == "full");
-    let day2 = [upgrade::CASES, space::CASES, window::CASES, hibernate::CASES, bucket::CASES].concat().leak();
+    let day2 =
+        [upgrade::CASES, space::CASES, window::CASES, hibernate::CASES, bucket::CASES, rotation::CASES]
+            .concat()
+            .leak();
     if std::env::var_os("QUORATE_DAY2").is_some() {
         return suite::main("day2", day2, &[]);
     }

@@ -60,7 +60,18 @@ pub(crate) async fn run(
     code: i32,
     words: &[&str],
 ) -> Result<()> {
-    let (site, lines) = (course.field.site("north")?, page::commands(page, Runner::Planned)?);
+    run_at(course, "north", (page, nth), code, words).await
+}
+
+/// The same at any site.
+pub(crate) async fn run_at(
+    course: &Course,
+    site: &str,
+    (page, nth): (&str, usize),
+    code: i32,
+    words: &[&str],
+) -> Result<()> {
+    let (site, lines) = (course.field.site(site)?, page::commands(page, Runner::Planned)?);
     let line = lines.get(nth).with_context(|| format!("{page} has no command {nth}"))?;
     let mut command = course.field.mesh.command(site);
     command.args(line.command.split_whitespace().skip(1)).arg("--state-dir").arg(site.state());

@@ -148,7 +148,7 @@ impl EtcdPorts {
             known.asked = Clock::start();
             return Some(Arc::clone(&known.sampler));
         }
-        let pair = Pair::at(self.pki.folder(), "etcd-client");
+        let pair = self.pki.etcd_client_pair();
         let made = self.pki.ensure(&Leaf::AgentEtcdClient, &pair);
         let tls = made.map_err(|error| error.to_string()).and_then(|_| {
             EtcdTls::load(self.pki.root_path(Root::Client), pair).map_err(|error| error.to_string())
@@ -170,6 +170,11 @@ impl EtcdPorts {
                 None
             }
         }
+    }
+
+    /// Closes the connections to peer ports. The next ones renew the certificate for probes if that is due.
+    pub fn renew(&self) {
+        self.peer_ports.lock().clear();
     }
 
     fn peer_port(&self, target: &Target) -> Option<Arc<PeerPort>> {

@@ -22,6 +22,7 @@ use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
 use crate::ports::{Records, Runtime};
 use crate::process::{ProcessAdoption, credentials, foreign_peers};
+use crate::rotation::{Local, Members, Rotator};
 use crate::store;
 
 /// What all federations of a site share, whatever the runtime.
@@ -37,6 +38,8 @@ pub struct Site {
     pub tls: TlsStore,
     /// The other agents.
     pub mesh: Arc<Mesh>,
+    /// The rotation of CA roots.
+    pub rotator: Arc<Rotator>,
     /// Metrics.
     pub metrics: Arc<Metrics>,
     /// The clock.
@@ -55,6 +58,8 @@ pub struct Opened {
     pub task: BoxFuture<'static, ()>,
     /// Sends messages to the task.
     pub handle: Handle,
+    /// Its local members.
+    pub members: Arc<dyn Members>,
     /// Stops its supervisors and their etcds, unless they are pods.
     pub stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
@@ -77,7 +82,19 @@ impl Site {
         listens: Listens,
         permits: Option<Permits>,
     ) -> Opened {
-        let Self { config, executable, pki, tls: _, mesh, metrics, clock, births, resting, drain } = self;
+        let Self {
+            config,
+            executable,
+            pki,
+            tls: _,
+            mesh,
+            rotator: _,
+            metrics,
+            clock,
+            births,
+            resting,
+            drain,
+        } = self;
         let folder = store::folder(&config.state_dir, federation);
         let vault = Vault::of(config, federation, executable.clone());
         let foreign = foreign_peers(pki, &folder);
@@ -110,12 +127,19 @@ impl Site {
         let (task, handle) = Federation::open(names.clone(), settings, ports, Arc::clone(metrics)).await;
         let task = Box::new(task).run(drain.clone());
         let (of, clock, federation) = (Arc::clone(&runtime), *clock, handle.clone());
+        let members = Arc::new(Local {
+            site: config.site.clone(),
+            runtime: Arc::clone(&runtime),
+            etcd: Arc::clone(&etcd),
+            handle: handle.clone(),
+            clock,
+        });
         drain.spawn_until(Backups { names, runtime: of, etcd, peers, vault, clock, federation }.run());
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })
         });
-        Opened { task: Box::pin(task), handle, stop }
+        Opened { task: Box::pin(task), handle, members, stop }
     }
 }
 

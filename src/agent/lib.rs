@@ -14,6 +14,7 @@ pub mod peers;
 pub mod ports;
 pub mod process;
 pub mod registry;
+pub mod rotation;
 mod run;
 pub mod store;
 pub mod supervisors;

@@ -107,7 +107,7 @@ impl Registry {
         if let Some(handle) = self.handle(key) {
             return handle;
         }
-        let Opened { task, handle, stop } = self.host.open(key).await;
+        let Opened { task, handle, members, stop } = self.host.open(key).await;
         {
             let mut running = self.running.lock();
             // One task per federation: a concurrent call may have been faster.
@@ -116,6 +116,7 @@ impl Registry {
             }
             running.insert(key.clone(), Running { handle: handle.clone(), stop });
         }
+        self.site.rotator.enter(key, members);
         self.site.drain.spawn(task);
         self.site.mesh.enter(key, handle.clone()).await;
         handle
@@ -170,6 +171,11 @@ impl Registry {
     /// The mesh.
     pub fn mesh(&self) -> &Arc<Mesh> {
         &self.site.mesh
+    }
+
+    /// The rotation of CA roots.
+    pub fn rotator(&self) -> &crate::rotation::Rotator {
+        &self.site.rotator
     }
 
     /// The report of this agent about itself and the mesh.

@@ -32,6 +32,7 @@ use crate::peers::{self, Mesh};
 use crate::ports::Fault;
 use crate::process::{Addresses, ProcessHost};
 use crate::registry::Registry;
+use crate::rotation::Rotator;
 use crate::store::{self, Fixed, StateFolder};
 
 /// How often manifests are read.
@@ -130,12 +131,15 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         Some(active) => active.known().await?,
         None => state.federations(),
     };
+    let secret = active.as_ref().map(Active::secret);
+    let rotator = Rotator::new(config.site.clone(), (pki.clone(), tls.clone()), Arc::clone(&mesh), secret);
     let site = Site {
         config: Arc::clone(&config),
         executable,
         pki: pki.clone(),
         tls: tls.clone(),
         mesh: Arc::clone(&mesh),
+        rotator: Arc::clone(&rotator),
         metrics: Arc::clone(&metrics),
         clock,
         births: Births::default(),
@@ -171,6 +175,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         .await;
     mesh.opening(false);
     registry.done("records are read");
+    drain.spawn_until(rotator.run());
     if let Some(active) = active {
         drain.spawn(active.work(Arc::clone(&registry), pki, drain.clone()));
     } else {
@@ -215,7 +220,8 @@ pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Dr
 /// The identity of this agent, and the roots that it trusts.
 fn identity(config: &SiteConfig) -> Result<(SitePki, TlsStore), Error> {
     let pki = SitePki::open(&config.state_dir, config.site.as_str(), &config.trust_domain)?;
-    pki.ensure(&pki::Leaf::Agent, &pki.agent_pair())?;
+    pki.repair()?;
+    pki.renew()?;
     let tls = TlsStore::load(Source {
         trust_domain: config.trust_domain.clone(),
         leaf: pki.agent_pair(),
@@ -294,12 +300,11 @@ async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
     }
 }
 
-/// Renews the agent's certificate in time, and updates the expiry metrics.
+/// Renews the agent's certificates in time, and updates the expiry metrics.
 async fn renew(pki: SitePki, tls: TlsStore, metrics: Arc<Metrics>) {
     loop {
         let mine = pki.clone();
-        let renewed =
-            tokio::task::spawn_blocking(move || mine.ensure(&pki::Leaf::Agent, &mine.agent_pair())).await;
+        let renewed = tokio::task::spawn_blocking(move || mine.renew()).await;
         match renewed {
             Ok(Ok(true)) => drop(tls.reload()),
             Ok(Ok(false)) => {}

@@ -40,6 +40,12 @@ pub mod format {
     pub const COPIES: &str = "quorate.copies/1";
     /// The manifest entry of a backup file that is copied; the answer is its SHA-256.
     pub const COPY: &str = "quorate.copy/1";
+    /// The CA roots of a site, and the demand of its rotation.
+    pub const ROTATION: &str = "quorate.rotation/1";
+    /// The reasons why that demand does not hold yet.
+    pub const ROTATION_REPLY: &str = "quorate.rotation-reply/1";
+    /// The CA roots of a member.
+    pub const HELD: &str = "quorate.held/1";
     /// The permission for a member to run etcd.
     pub const GRANT: &str = "quorate.grant/1";
     /// The report of a member.

@@ -111,6 +111,25 @@ impl Client {
         answer.ok_or_else(|| self.other_version())
     }
 
+    /// The state of the rotation of the site's CA roots.
+    pub async fn roots(&self) -> Result<quorate_core::rotation::Progress, Failure> {
+        self.get("/v1/roots").await?.ok_or_else(|| self.other_version())
+    }
+
+    /// Begins or continues a rotation.
+    pub async fn rotate(&self, action: &str) -> Result<(), Failure> {
+        match self.exchange(&format!("/v1/roots/{action}"), true).await? {
+            (200, _) => Ok(()),
+            (409, body) => {
+                let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                let failure =
+                    Failure::message(Exit::Unsafe, problem["error"].as_str().unwrap_or_default().to_owned());
+                Err(failure.hint("`quorate certs status` shows the state"))
+            }
+            _ => Err(self.other_version()),
+        }
+    }
+
     /// The last transitions of one federation, as JSON.
     pub async fn events(&self, namespace: &str, name: &str) -> Result<Option<serde_json::Value>, Failure> {
         self.get(&format!("/v1/federations/{namespace}/{name}/events")).await

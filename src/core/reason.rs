@@ -444,6 +444,18 @@ codes! {
     /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
     PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
+    /// A rotation of CA roots waits until the files of every member are up to date; on Kubernetes that takes a minute.
+    RootsUndelivered, None, "{place} at site {site} does not have the current CA roots and certificates yet",
+        "wait; if it takes more than some minutes, read the log of the agent at that site";
+    /// etcd reads CA roots only at its start.
+    RootsUnread, None, "{place} at site {site} has to be restarted to read the current CA roots",
+        "none needed: it is restarted in turn; quorate status there shows what that waits for";
+    /// A rotation of CA roots goes on only when every agent and every member of the mesh is known to be ready for it.
+    RootsUnknown, None, "it is not known which CA roots site {site} trusts: {place}",
+        "bring it back, or remove it; an agent or a supervisor of an older quorate has to be upgraded and restarted";
+    /// Only an operator knows whether applications have read their new certificates.
+    ApplicationsUnconfirmed, None, "applications may still use the old client root of site {site}",
+        "have applications at all sites read their certificates again, then run quorate certs rotate --continue";
     /// The sites are so far apart that the loss of the leader stops writes for longer than Kubernetes' controllers wait.
     SlowFailover, None, "without its leader etcd may not accept writes for {have} ms; leases of Kubernetes' controllers expire after {need} ms",
         "use nearer sites, or give the controllers on this etcd longer leases";

@@ -11,13 +11,16 @@ use quorate_api::document::format;
 use quorate_api::member::member_server::{Member, MemberServer};
 use quorate_api::member::{
     BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
-    Question, ReadDirRequest, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest, StopRequest,
-    VouchRequest, WatchRequest,
+    Question, ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart,
+    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
+use quorate_core::rotation::Held;
+use quorate_link::causes::chain;
 use quorate_link::drain::Drain;
 use quorate_link::options::Options;
+use quorate_link::pki;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::WatchStream;
@@ -150,9 +153,21 @@ impl Member for Api {
     }
 
     async fn defragment(&self, call: Call<DefragmentRequest>) -> Result<Response<Report>, Status> {
-        let id = incarnation(&call.into_inner().incarnation)?;
-        let report = self.ask(|answer| Request::Defragment(id, answer)).await?;
+        let incarnation = incarnation(&call.into_inner().incarnation)?;
+        let report = self.ask(|answer| Request::Restart { incarnation, defragment: true, answer }).await?;
         encode(&report).map(Response::new)
+    }
+
+    async fn restart(&self, call: Call<RestartRequest>) -> Result<Response<Report>, Status> {
+        let incarnation = incarnation(&call.into_inner().incarnation)?;
+        let report = self.ask(|answer| Request::Restart { incarnation, defragment: false, answer }).await?;
+        encode(&report).map(Response::new)
+    }
+
+    async fn roots(&self, _: Call<RootsRequest>) -> Result<Response<Report>, Status> {
+        // The files first: an etcd that starts after the question below reads these or newer ones.
+        let held = pki::held(&self.options.certificates).map_err(|error| Status::internal(chain(&error)))?;
+        document(format::HELD, &Held { loaded: self.ask(Request::Roots).await?, ..held }).map(Response::new)
     }
 
     async fn fence(&self, call: Call<FenceRequest>) -> Result<Response<Report>, Status> {

@@ -26,7 +26,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [{{ $fullname }}-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]

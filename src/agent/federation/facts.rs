@@ -48,6 +48,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             addresses,
             leaving: runtime.leaving(),
             outdated: runtime.outdated(),
+            stale: runtime.supervisors().stale(),
             autoscaled: runtime.autoscaled(),
             images: runtime.images(),
             // No runtime restores a member of a running cluster.

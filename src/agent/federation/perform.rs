@@ -161,6 +161,7 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => runtime.grant(&grant).await,
         Action::Defragment(slot, id) => runtime.supervisors().defragment(&slot, id).await,
+        Action::Restart(slot, id) => runtime.supervisors().restart(&slot, id).await,
         Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
         Action::Stop(slot, id) => runtime.supervisors().stop(&slot, id, None).await,
         Action::Suspend(slot) => runtime.suspend(&slot).await,

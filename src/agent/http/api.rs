@@ -1,4 +1,5 @@
-//! The JSON API: status, plan and events of each federation. The only actions are a backup, a check, and reclaiming space.
+//! The JSON API: status, plan and events of each federation. The only actions are a backup, a check, reclaiming space,
+//! and a rotation of the CA roots.
 
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub fn router(registry: Arc<Registry>) -> Router {
     Router::new()
         .route("/v1/site", get(site))
         .route("/v1/log", get(log))
+        .route("/v1/roots", get(roots))
+        .route("/v1/roots/{action}", post(rotate))
         .route("/metrics", get(super::metrics))
         .route("/v1/reach/{address}", get(reach))
         .route("/v1/federations", get(list))
@@ -68,6 +71,26 @@ fn about(
 
 async fn site(State(registry): State<Arc<Registry>>) -> Response {
     axum::Json(registry.report()).into_response()
+}
+
+async fn roots(State(registry): State<Arc<Registry>>) -> Response {
+    match registry.rotator().progress() {
+        Ok(progress) => axum::Json(progress).into_response(),
+        Err(fault) => problem(StatusCode::INTERNAL_SERVER_ERROR, fault.to_string()),
+    }
+}
+
+async fn rotate(State(registry): State<Arc<Registry>>, Path(action): Path<String>) -> Response {
+    let done = match action.as_str() {
+        "rotate" => registry.rotator().begin(false).await,
+        "compromised" => registry.rotator().begin(true).await,
+        "continue" => registry.rotator().confirm().await,
+        _ => return problem(StatusCode::NOT_FOUND, "the actions are rotate, compromised and continue"),
+    };
+    match done {
+        Ok(()) => roots(State(registry)).await,
+        Err(fault) => problem(StatusCode::CONFLICT, fault.to_string()),
+    }
 }
 
 async fn log(State(registry): State<Arc<Registry>>) -> Response {

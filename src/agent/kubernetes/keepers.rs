@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
@@ -22,6 +21,8 @@ use crate::ports::Fault;
 
 /// Interval between two lists of the pods, and between two attempts to start.
 const LOOK: Duration = Duration::from_secs(10);
+/// Interval of checks for rotated roots: copies fail while this replica has other ones than the active agent.
+const ROOTS: Duration = Duration::from_secs(30);
 
 /// Keeps copies until `drain` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
 pub(super) async fn keep(
@@ -42,7 +43,12 @@ pub(super) async fn keep(
         }
         tokio::time::sleep(LOOK).await;
     }
-    future::pending::<()>().await;
+    loop {
+        tokio::time::sleep(ROOTS).await;
+        if let Err(fault) = site::bring_own(client, section, config).await {
+            tracing::debug!(%fault, "cannot check whether the roots of this site were rotated");
+        }
+    }
 }
 
 /// Keeps the mesh's list of standby replicas current; never ends.

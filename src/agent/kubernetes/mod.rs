@@ -26,6 +26,7 @@ mod records;
 mod refusals;
 mod requests;
 mod resize;
+mod rotated;
 mod runtime;
 mod site;
 mod status;
@@ -55,6 +56,7 @@ use tower::timeout::TimeoutLayer;
 use crate::host::{Host, Site};
 use crate::ports::Fault;
 use crate::registry::Registry;
+pub(crate) use rotated::SiteSecret;
 
 /// Timeout for connecting and writing to the API server: one that is reachable accepts both within this time.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -118,6 +120,11 @@ impl Active {
         site.drain.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
         let (cluster, ledger) = (self.cluster.clone(), self.ledger.clone());
         Arc::new(host::KubernetesHost { site, section, client, sight, cluster, ledger })
+    }
+
+    /// The durable place of the site's roots.
+    pub(crate) fn secret(&self) -> SiteSecret {
+        SiteSecret::new(&self.client, &self.section)
     }
 
     /// The federations that have a record in this Kubernetes cluster.

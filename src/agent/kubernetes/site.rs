@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Client;
 use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use quorate_api::config::{Kubernetes, SiteConfig};
-use quorate_link::pki::{SitePki, SiteRoots};
+use quorate_link::pki::{Announced, SitePki, SiteRoots};
 use quorate_link::repeats::Failing;
 use serde_json::json;
 
-use super::{folder, names};
+use super::{SiteSecret, folder, names};
 use crate::ports::Fault;
 use crate::store::{Fixed, StateFolder};
 
@@ -45,13 +45,18 @@ pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteCo
     let pki = SitePki::open(&config.state_dir, config.site.as_str(), &config.trust_domain);
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), section.namespace.as_str());
     // Problems are reported by `trust`, which repeats this.
-    believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?).await;
+    let announced = SiteSecret::new(client, section).announced().await?;
+    believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?, &announced).await;
     Ok(())
 }
 
 /// Loads the roots of the site into the state folder. They are created at the first start, by the replica that writes
-/// the Secret first: a site has one permanent set of roots.
-async fn bring_own(client: &Client, section: &Kubernetes, config: &SiteConfig) -> Result<(), Fault> {
+/// the Secret first.
+pub(super) async fn bring_own(
+    client: &Client,
+    section: &Kubernetes,
+    config: &SiteConfig,
+) -> Result<(), Fault> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), section.namespace.as_str());
     let name = secret_name(section);
     for _ in 0..2 {
@@ -131,27 +136,36 @@ fn unpack(state: &Path, secret: &Secret) -> Result<(), Fault> {
 /// Publishes the site's roots for connections with other sites, and trusts the roots of others as they are added: from
 /// the chart's values (a folder) and from ConfigMaps (`kubectl quorate mesh connect`). Never ends.
 pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
+    let secret = SiteSecret::new(&client, &section);
     let maps: Api<ConfigMap> = Api::namespaced(client, section.namespace.as_str());
-    let (mut shown, failing) = (false, Failing::default());
+    let (mut shown, mut announced, failing) = (None, None, Failing::default());
     let (mut told, mut kept) = (Vec::new(), None);
     loop {
-        if !shown {
+        let roots = pki.roots().ok();
+        if shown.is_none() || shown != roots {
             shown = match show(&maps, &section, &pki).await {
                 Ok(()) => {
                     if failing.is_over() {
                         tracing::info!("roots of this site published");
                     }
-                    true
+                    roots
                 }
                 Err(error) => {
                     if failing.is_new(&error.to_string()) {
                         tracing::warn!(%error, "cannot publish the roots of this site");
                     }
-                    false
+                    None
                 }
             };
         }
-        let problems = believe(&maps, &section, &pki).await;
+        // Later announcements are in the state folder too.
+        if announced.is_none() {
+            announced = secret.announced().await.ok();
+        }
+        let problems = match &announced {
+            Some(announced) => believe(&maps, &section, &pki, announced).await,
+            None => vec![format!("Secret {} cannot be read", secret_name(&section))],
+        };
         let learned = client_roots(&pki);
         if kept.as_ref() != Some(&learned) {
             match remember(&maps, &section, &learned).await {
@@ -170,12 +184,18 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
 }
 
 /// Trusts the roots that were added; returns the problems with some of them.
-async fn believe(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Vec<String> {
+async fn believe(
+    maps: &Api<ConfigMap>,
+    section: &Kubernetes,
+    pki: &SitePki,
+    announced: &BTreeMap<String, Announced>,
+) -> Vec<String> {
     let mut problems = Vec::new();
     for (site, text) in given(maps, section).await {
-        let added = serde_json::from_str::<SiteRoots>(&text)
-            .map_err(|error| error.to_string())
-            .and_then(|roots| pki.trust().add(&site, &roots).map_err(|error| crate::chain(&error)));
+        let added =
+            serde_json::from_str::<SiteRoots>(&text).map_err(|error| error.to_string()).and_then(|roots| {
+                add(pki, &site, &roots, announced.get(&site)).map_err(|error| crate::chain(&error))
+            });
         match added {
             Ok(true) => tracing::info!(site, "roots of another site are now trusted"),
             Ok(false) => {}
@@ -191,6 +211,22 @@ async fn believe(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> 
         }
     }
     problems
+}
+
+/// Trusts a site. The roots that an operator has given may have been rotated since.
+fn add(
+    pki: &SitePki,
+    site: &str,
+    given: &SiteRoots,
+    announced: Option<&Announced>,
+) -> Result<bool, quorate_link::pki::Error> {
+    let trust = pki.trust();
+    let Some(newer) = announced.filter(|newer| newer.succeeds(given)) else { return trust.add(site, given) };
+    let first = trust.read(site)?.is_none() && trust.write(site, &newer.roots)?;
+    match trust.follow(site, newer) {
+        Ok(_) | Err(quorate_link::pki::Error::NotNewer { .. }) => Ok(first),
+        Err(error) => Err(error),
+    }
 }
 
 /// The client roots of the other sites, as far as they are known.
@@ -228,7 +264,7 @@ async fn remember(
 async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Result<(), Fault> {
     let roots = pki.roots().map_err(|error| Fault::from_error(&error))?;
     let text = serde_json::to_string_pretty(&roots).map_err(|error| Fault::from_error(&error))?;
-    let map = json!({
+    let mut map = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {
             "name": bundle_name(section),
@@ -236,6 +272,10 @@ async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Res
         },
         "data": {format!("{}.json", pki.site()): text},
     });
+    // For `kubectl quorate mesh connect`, which finds earlier roots in other clusters.
+    if let Some(announced) = pki.ring().ok().flatten().and_then(|ring| ring.announced().ok()) {
+        map["data"]["announced"] = json!(announced).to_string().into();
+    }
     let parameters = PatchParams::apply(names::MANAGER).force();
     let applied = maps.patch(&bundle_name(section), &parameters, &Patch::Apply(map)).await;
     applied.map(drop).map_err(|error| fault(&error))

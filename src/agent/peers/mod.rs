@@ -8,6 +8,7 @@ mod envelope;
 mod parting;
 mod questions;
 mod reach;
+mod roots;
 mod server;
 
 #[cfg(test)]
@@ -15,8 +16,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -105,6 +106,7 @@ pub struct Mesh {
     pki: SitePki,
     /// Counts the client roots that peers have sent.
     client_roots: watch::Sender<u64>,
+    rotator: OnceLock<Weak<crate::rotation::Rotator>>,
     highest: Mutex<BTreeMap<SiteName, u32>>,
     contacts: contact::Contacts,
     memory: PathBuf,
@@ -164,6 +166,7 @@ impl Mesh {
             keepers: watch::Sender::default(),
             pki,
             client_roots: watch::Sender::default(),
+            rotator: OnceLock::new(),
             metrics,
             said: Mutex::default(),
             wake: watch::Sender::new(0),
@@ -206,7 +209,7 @@ impl Mesh {
             return; // an earlier version
         }
         match self.pki.trust().add_client(peer.as_str(), client_root) {
-            Ok(true) => self.client_roots.send_modify(|count| *count += 1),
+            Ok(true) => self.roots_changed(),
             Ok(false) => {}
             Err(error) => self.refuse(peer.as_str(), "BadClientRoot", &crate::chain(&error)),
         }

@@ -223,6 +223,13 @@ impl Peer for Service {
         Ok(Response::new(ReachReply { error }))
     }
 
+    async fn roots(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
+        let site = self.certified(&request)?;
+        envelope::check(&self.mesh, &site, request.get_ref().envelope.as_ref())
+            .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        self.mesh.take_roots(&site, request.get_ref()).await.map(Response::new)
+    }
+
     async fn copies(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
         let read = |given: &str, body: &[u8]| document::decode::<Offer>(format::COPIES, given, body);
         let (site, key, from, Offer { files, most }) = self.read(request, read)?;

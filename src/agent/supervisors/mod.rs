@@ -2,6 +2,7 @@
 //! last report of each, and the calls of the member API. The runtime starts and ends them.
 
 pub mod files;
+mod roots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +13,13 @@ use parking_lot::Mutex;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
-    DefragmentRequest, GrantRequest, Question, ReleaseRequest, Reply, Report, SegmentPart, SegmentRequest,
-    StopRequest, VouchRequest, WatchRequest,
+    DefragmentRequest, GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart,
+    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
 };
+use quorate_core::controller::Stale;
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, MemberReport};
 use quorate_core::federation::observed::Sample;
-use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, Slot, Uid};
+use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
@@ -53,6 +55,8 @@ struct State {
     report: MemberReport,
     /// The last sample of its etcd, the age in ms when it arrived, and a clock since then.
     sample: Option<(Arc<Sample>, u64, Clock)>,
+    /// The sites whose rotation waits for a restart of its etcd.
+    stale: BTreeMap<SiteName, Stale>,
     channel: Channel,
     /// Ends the tasks of this slot.
     drain: Drain,
@@ -104,7 +108,10 @@ impl Supervisors {
     pub fn enter(&self, wanted: &Supervised, channel: Channel, drain: Drain) {
         let Supervised { uid, slot } = wanted.clone();
         let report = MemberReport::unknown(slot.clone());
-        self.slots.lock().insert(slot, Box::new(State { uid, report, sample: None, channel, drain }));
+        self.slots.lock().insert(
+            slot,
+            Box::new(State { uid, report, sample: None, stale: BTreeMap::new(), channel, drain }),
+        );
         self.touched();
     }
 
@@ -283,6 +290,12 @@ impl Supervisors {
     pub async fn defragment(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
         let request = DefragmentRequest { incarnation: incarnation.to_string() };
         self.client(slot)?.defragment(request).await.map(drop).map_err(|status| refused(&status))
+    }
+
+    /// Restarts a running etcd as it is; returns once it is started.
+    pub async fn restart(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
+        let request = RestartRequest { incarnation: incarnation.to_string() };
+        self.client(slot)?.restart(request).await.map(drop).map_err(|status| refused(&status))
     }
 
     /// Stops an incarnation; with a reason its directory is archived.

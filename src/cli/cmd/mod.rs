@@ -5,6 +5,7 @@ mod agent;
 mod apply;
 mod ask;
 mod bundle;
+mod certs;
 mod check_etcd;
 mod completion;
 mod crds;
@@ -60,6 +61,7 @@ enum Sub {
     Simulate(simulate::Args),
     Upgrade(upgrade::Args),
     Space(space::Args),
+    Certs(certs::Args),
     Snapshots(snapshots::Args),
     Recover(recover::Args),
     Explain(explain::Args),
@@ -130,6 +132,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Simulate(args) => wait(simulate::run(args)),
         Sub::Upgrade(args) => wait(upgrade::run(args)),
         Sub::Space(args) => engine()?.block_on(space::run(args)),
+        Sub::Certs(args) => wait(certs::run(args)),
         Sub::Snapshots(args) => wait(snapshots::run(args)),
         Sub::Recover(args) => wait(recover::run(args)),
         Sub::Doctor(args) => wait(doctor::run(args)),

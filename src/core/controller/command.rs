@@ -141,6 +141,8 @@ pub enum Action {
     Grant(Box<Grant>),
     /// Restarts a running etcd with a defragmentation.
     Defragment(Slot, IncarnationId),
+    /// Restarts a running etcd as it is.
+    Restart(Slot, IncarnationId),
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),
     /// Stops the etcd of an incarnation, and reads its directory.

@@ -8,8 +8,9 @@ use crate::membership::spare::{self, Turn};
 use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
 
+use super::local::Done;
 use super::rounds::{Purpose as Round, Replies};
-use super::{Command, Controller, Failure, Note, Question, Reply, Serving};
+use super::{Action, Command, Controller, Failure, Note, Question, Reply, Serving, Stale};
 
 /// After a refusal: what blocks a restart takes seconds to pass.
 const AGAIN_MS: u64 = 2_000;
@@ -123,6 +124,8 @@ enum Purpose {
     },
     /// Its database has many free pages.
     Defragment,
+    /// It has to read its CA roots again.
+    Roots,
     /// Its host wants to evict it for a while.
     Leave,
     /// It is its turn to be evicted, should its host want to.
@@ -227,10 +230,13 @@ impl Controller {
             // A change of the membership may wait for these.
             let urgent = (&to.peer_ports, &to.trusts) != (&from.peer_ports, &from.trusts);
             let options = (to != from).then(|| Purpose::Options { from: Box::new(from), to: Box::new(to) });
-            options.and_then(|purpose| due(purpose, urgent)).or_else(|| {
+            let defragment = || {
                 let (_, requested) = self.space.next.filter(|(next, _)| *next == member)?;
                 due(Purpose::Defragment, requested)
-            })
+            };
+            // Last, since every restart reads the roots.
+            let roots = || due(Purpose::Roots, self.stale(&i.slot)?.urgent);
+            options.and_then(|purpose| due(purpose, urgent)).or_else(defragment).or_else(roots)
         };
         let mut all = self.record.incarnations.iter().filter_map(due);
         // The leader waits until it is no longer leader, unless it is the only voter.
@@ -242,6 +248,14 @@ impl Controller {
     pub(super) fn leaves(&self, slot: &Slot) -> bool {
         self.facts.leaving.contains(slot)
             || (self.facts.outdated.contains(slot) && self.last.closed.is_none())
+    }
+
+    /// Why the etcd of a slot may be restarted now for its CA roots.
+    pub(super) fn stale(&self, slot: &Slot) -> Option<&Stale> {
+        let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;
+        let all =
+            self.facts.stale.iter().filter(|stale| stale.slot == *slot && stale.starts == report.starts);
+        all.max_by_key(|stale| stale.urgent).filter(|stale| stale.urgent || self.last.closed.is_none())
     }
 
     /// Whether planned work may interrupt a member now, by the local clock.
@@ -292,6 +306,12 @@ impl Controller {
                     Purpose::Defragment => {
                         self.drains.refused = None;
                         self.defragment_now(due.incarnation, due.member);
+                    }
+                    Purpose::Roots => {
+                        let Incarnation { slot, id, .. } = due.incarnation;
+                        self.drains.refused = None;
+                        self.event("Restarting", format!("{slot}: it reads the current CA roots"));
+                        self.act(Done::Other("restart"), Action::Restart(slot, id));
                     }
                     Purpose::Leave => {
                         let slot = due.incarnation.slot;

@@ -39,6 +39,8 @@ pub struct Facts {
     pub leaving: Vec<Slot>,
     /// The local slots whose host replaces the supervisor as soon as it may evict the member.
     pub outdated: Vec<Slot>,
+    /// The local members whose etcd has to read its CA roots again.
+    pub stale: Vec<Stale>,
     /// The host only starts an eviction that is permitted already.
     pub autoscaled: bool,
     /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be
@@ -58,6 +60,17 @@ pub struct Facts {
     pub backups: Option<Copies>,
     /// For how long there have been changes that no verified backup contains; none if another site makes the backups.
     pub backup_age_s: Option<u64>,
+}
+
+/// A start of etcd that has read other CA roots than a rotation demands.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stale {
+    /// Its slot.
+    pub slot: Slot,
+    /// The number of that start, as its supervisor reports it.
+    pub starts: u64,
+    /// It waits for no maintenance window.
+    pub urgent: bool,
 }
 
 /// The address of a local slot.

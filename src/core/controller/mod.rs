@@ -53,7 +53,7 @@ use births::Births;
 pub use command::{
     Action, Command, Comparison, Moment, Note, Parting, Publication, Supervised, Target, Turn, Write,
 };
-pub use facts::{Address, Env, Facts, Needs, Serving};
+pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
 pub use publish::Snapshot;
 pub use question::{Question, Reply, RequestId, RoundId, Sender};

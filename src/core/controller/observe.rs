@@ -270,7 +270,10 @@ impl Controller {
                 process: here.map_or(Process::Unknown, |r| r.process.clone()),
                 options,
                 moves_to: serving.moves_to.clone().filter(|_| listens == Some(true)),
-                restart: listens == Some(false) || strange || self.leaves(&i.slot),
+                restart: listens == Some(false)
+                    || strange
+                    || self.leaves(&i.slot)
+                    || self.stale(&i.slot).is_some(),
                 admitted: self.admits(&i.slot),
                 volume: here.and_then(|r| r.volume),
                 status: self.look.statuses.get(&i.slot).filter(shown).cloned(),

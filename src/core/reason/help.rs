@@ -208,6 +208,12 @@ impl Code {
                 "no learner is added at the new site; etcd reads peer roots only at its start, so members are restarted one at a \
                  time, the leader last and after leadership was moved away, and then the learner is added"
             }
+            Self::RootsUndelivered
+            | Self::RootsUnread
+            | Self::RootsUnknown
+            | Self::ApplicationsUnconfirmed => {
+                "the rotation stays in its phase, in which all certificates are trusted; nothing else waits for it"
+            }
             Self::SlowFailover => "nothing: the timers depend on the distance of the sites",
             Self::NameTaken => "nothing is bootstrapped, and the existing federation keeps running",
             Self::VolumesWithoutRecord => {
@@ -334,6 +340,10 @@ impl Code {
             | Self::DatabaseFull
             | Self::QuotaTooLarge
             | Self::QuotaTooSmall
+            | Self::RootsUndelivered
+            | Self::RootsUnread
+            | Self::RootsUnknown
+            | Self::ApplicationsUnconfirmed
             | Self::PeerRootsUnread => Topic::Member,
             Self::WaitingForClusters
             | Self::BallotConflict

@@ -90,6 +90,8 @@ pub enum Fault {
     Update(usize, Option<u64>, Option<u64>),
     /// The databases have many free pages; the operator may ask this site for the space.
     Fragment(Option<usize>),
+    /// CA roots are rotated, perhaps after a theft.
+    Rotate(bool),
     /// The user wants a hibernation for so long.
     Hibernate(u64),
     /// The certificates of the site end soon, for so long.
@@ -155,12 +157,13 @@ pub fn updates(rng: &mut Rng, from: u64, to: u64) -> Vec<Timed> {
     rng.chance(10).then_some(Timed { at, fault }).into_iter().collect()
 }
 
-/// Defragmentations and hibernations.
+/// Defragmentations, hibernations and rotations.
 pub fn upkeep(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
     let (at, site) = (rng.range(from, to), usize::try_from(rng.below(sites as u64)).unwrap_or(0));
     let fault = Fault::Fragment(rng.chance(50).then_some(site));
     let hibernation = Timed { at: rng.range(from, to), fault: Fault::Hibernate(rng.range(5_000, 100_000)) };
-    [Timed { at, fault }, hibernation].into_iter().filter(|_| rng.chance(5)).collect()
+    let rotation = Timed { at: rng.range(from, to), fault: Fault::Rotate(rng.chance(50)) };
+    [Timed { at, fault }, hibernation, rotation].into_iter().filter(|_| rng.chance(5)).collect()
 }
 
 fn draw(rng: &mut Rng, sites: usize) -> Fault {

@@ -69,6 +69,7 @@ impl Env for Host<'_> {
         Facts {
             unix_s: (world.now / 1_000).saturating_add_signed(site.setup.ahead_s),
             reports: followed.map(report).collect(),
+            stale: site.setup.stale.clone(),
             autoscaled: site.setup.autoscaled,
             images: world.setup.images,
             record_gone: site.setup.record_gone.is_some(),
@@ -152,6 +153,7 @@ impl World {
                 world.granted(s, v, *grant);
             }
             Action::Defragment(slot, _) => world.defragment(s, &slot),
+            Action::Restart(slot, _) => world.reread(s, &slot),
             Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {

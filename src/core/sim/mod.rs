@@ -21,6 +21,7 @@ pub mod network;
 mod observe;
 mod perform;
 pub mod rng;
+mod roots;
 pub mod run;
 pub mod scenario;
 #[cfg(test)]

@@ -76,6 +76,8 @@ pub struct SiteSetup {
     pub record_gone: Option<Result<bool, Failure>>,
     /// The sites whose peer roots it has.
     pub trusts: Vec<SiteName>,
+    /// The starts of its etcds that a rotation of CA roots has found outdated.
+    pub stale: Vec<crate::controller::Stale>,
     /// Its host only starts an eviction that is permitted already.
     pub autoscaled: bool,
     /// Its host refuses to change what it may evict.

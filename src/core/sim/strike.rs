@@ -143,6 +143,7 @@ impl World {
                 self.schedule(ms, Event::Hibernate(false));
                 self.want_hibernation(true)
             }
+            Fault::Rotate(urgent) => self.rotate(urgent),
             Fault::Fragment(asks) => self.fragment(asks),
             Fault::OlderEtcd(s, ms) => {
                 self.sites[s].older_etcd = true;

@@ -1,5 +1,6 @@
 //! The root certificates of a site.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
@@ -58,17 +59,26 @@ pub(super) struct Authority {
 impl Authority {
     pub(super) fn load(pair: &Pair) -> Result<Self, Error> {
         let text = pem::read(&pair.cert)?;
-        let certificate = pem::certificates(&pair.cert, &text)?.swap_remove(0);
+        pem::certificates(&pair.cert, &text)?;
         if !pair.key.exists() {
             return Err(Error::RootWithoutKey { path: pair.cert.clone() });
         }
-        let key = load_key(pair)?;
-        let parsed = identity::parse(&certificate)?;
-        if parsed.public_key().raw != key.subject_public_key_info() {
-            return Err(Error::RootWithOtherKey { path: pair.cert.clone() });
+        Self::with(&pair.cert, &text, load_key(pair)?)
+    }
+
+    /// From PEM texts; `path` is for errors.
+    pub(super) fn of(path: &Path, cert: &[u8], key: &str) -> Result<Self, Error> {
+        let key = KeyPair::from_pem(key).map_err(|source| Error::Make { path: path.to_owned(), source })?;
+        Self::with(path, cert, key)
+    }
+
+    fn with(path: &Path, cert: &[u8], key: KeyPair) -> Result<Self, Error> {
+        let certificate = pem::certificates(path, cert)?.swap_remove(0);
+        if identity::parse(&certificate)?.public_key().raw != key.subject_public_key_info() {
+            return Err(Error::RootWithOtherKey { path: path.to_owned() });
         }
         let issuer = Issuer::from_ca_cert_der(&certificate, key)
-            .map_err(|source| Error::Make { path: pair.cert.clone(), source })?;
+            .map_err(|source| Error::Make { path: path.to_owned(), source })?;
         Ok(Self { issuer, certificate })
     }
 }
@@ -94,6 +104,18 @@ pub(super) fn create_if_missing(pair: &Pair, root: Root, site: &str, now: System
         write_file(&pair.key, key.serialize_pem().as_bytes(), PRIVATE)?;
         key
     };
+    write_file(&pair.cert, certificate(&key, root, site, now).map_err(make)?.as_bytes(), PUBLIC)?;
+    Ok(())
+}
+
+/// Another root and its key, PEM.
+pub(super) fn fresh(root: Root, site: &str, now: SystemTime) -> Result<(String, String), Error> {
+    let made = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .and_then(|key| Ok((certificate(&key, root, site, now)?, key.serialize_pem())));
+    made.map_err(|source| Error::Make { path: root.file_name().into(), source })
+}
+
+fn certificate(key: &KeyPair, root: Root, site: &str, now: SystemTime) -> Result<String, rcgen::Error> {
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
     params.not_after = (now + LIFE).into();
@@ -101,7 +123,5 @@ pub(super) fn create_if_missing(pair: &Pair, root: Root, site: &str, now: System
     params.distinguished_name.push(DnType::CommonName, format!("quorate {} root of {site}", root.word()));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let certificate = params.self_signed(&key).map_err(make)?;
-    write_file(&pair.cert, certificate.pem().as_bytes(), PUBLIC)?;
-    Ok(())
+    Ok(params.self_signed(key)?.pem())
 }

@@ -1,12 +1,13 @@
 //! The certificates of a site: three roots, the leaves below them, and the roots of the other sites.
 //!
 //! Root keys stay in `<stateDir>/pki` (mode 0600) and never leave their site; only root certificates are exchanged. An
-//! existing root is never overwritten.
+//! existing root is replaced only by a rotation.
 
 mod authority;
 mod foreign;
 pub mod invite;
 mod leaf;
+mod ring;
 mod trust;
 
 use std::path::{Path, PathBuf};
@@ -16,7 +17,8 @@ use authority::Authority;
 pub use authority::Root;
 pub use foreign::ForeignPeers;
 pub use leaf::{ETCD_ROOT, Leaf, peer_common_name};
-pub use trust::{SiteRoots, TrustFolder};
+pub use ring::{RING, Ring, digests, held, trusted};
+pub use trust::{Announced, SiteRoots, TrustFolder};
 
 use crate::clock::Clock;
 use crate::identity::{self, Validity};
@@ -85,6 +87,14 @@ pub enum Error {
         /// The file that holds the root that is trusted.
         path: PathBuf,
     },
+    /// A site announces roots that do not follow those that are trusted.
+    #[error("the roots that site {site} announces do not succeed those in {}", path.display())]
+    NotNewer {
+        /// The other site.
+        site: String,
+        /// The folder with the roots that are trusted.
+        path: PathBuf,
+    },
 }
 
 /// A certificate file and its key file.
@@ -116,6 +126,7 @@ impl SitePki {
     /// site. Running it again changes nothing but a leaf that is due for renewal.
     pub fn init(state_dir: &Path, site: &str, trust_domain: &str) -> Result<Self, Error> {
         let pki = Self::new(state_dir, site, trust_domain)?;
+        pki.repair()?;
         for root in Root::ALL {
             authority::create_if_missing(&pki.root_pair(root), root, site, Clock::wall())?;
         }
@@ -156,7 +167,7 @@ impl SitePki {
             if !path.exists() {
                 return Err(Error::NotInitialised { path });
             }
-            Authority::load(&pki.root_pair(root))?;
+            pki.authority(root, None)?;
         }
         Ok(pki)
     }
@@ -187,7 +198,7 @@ impl SitePki {
         &self.trust_domain
     }
 
-    /// The file of a root certificate.
+    /// The file with the roots of a kind that are to be trusted; the one that signs is first.
     pub fn root_path(&self, root: Root) -> PathBuf {
         self.root_pair(root).cert
     }
@@ -198,14 +209,29 @@ impl SitePki {
 
     /// Whether a file in the folder is a root or the key of one, which cannot be created again.
     pub fn is_root(file: &str) -> bool {
-        Root::ALL.iter().any(|root| {
-            file.strip_prefix(root.file_name()).is_some_and(|ending| matches!(ending, ".crt" | ".key"))
-        })
+        file == RING
+            || Root::ALL.iter().any(|root| {
+                file.strip_prefix(root.file_name()).is_some_and(|ending| matches!(ending, ".crt" | ".key"))
+            })
     }
 
     /// The leaf of the agent.
     pub fn agent_pair(&self) -> Pair {
         Pair::at(&self.folder, "agent")
+    }
+
+    /// The leaf with which the agent is a client of the local etcds.
+    pub fn etcd_client_pair(&self) -> Pair {
+        Pair::at(&self.folder, "etcd-client")
+    }
+
+    /// Renews both leaves of the agent if that is due; true if its own one has changed.
+    pub fn renew(&self) -> Result<bool, Error> {
+        let renewed = self.ensure(&Leaf::Agent, &self.agent_pair())?;
+        if self.etcd_client_pair().cert.exists() {
+            self.ensure(&Leaf::AgentEtcdClient, &self.etcd_client_pair())?;
+        }
+        Ok(renewed)
     }
 
     /// The roots of all sites, including the local one.
@@ -247,8 +273,11 @@ impl SitePki {
 
     /// Issues the leaf again if it is missing, damaged, due (two thirds of its validity are over), or a different one.
     pub fn ensure(&self, leaf: &Leaf, pair: &Pair) -> Result<bool, Error> {
+        // Several tasks renew these two, and would mix their keys and certificates.
+        static SHARED: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _alone = matches!(leaf, Leaf::Agent | Leaf::AgentEtcdClient).then(|| SHARED.lock());
         let now = Clock::wall();
-        let authority = Authority::load(&self.root_pair(leaf.root()))?;
+        let authority = self.authority(leaf.root(), Some(leaf))?;
         if leaf::is_current(leaf, pair, &authority, self, now) {
             return Ok(false);
         }
@@ -258,7 +287,7 @@ impl SitePki {
 
     /// Issues the leaf as if it were `now`.
     pub fn issue_at(&self, leaf: &Leaf, pair: &Pair, now: SystemTime) -> Result<(), Error> {
-        leaf::issue(leaf, pair, &Authority::load(&self.root_pair(leaf.root()))?, self, now)
+        leaf::issue(leaf, pair, &self.authority(leaf.root(), Some(leaf))?, self, now)
     }
 }
 

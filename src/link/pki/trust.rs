@@ -4,8 +4,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::Error;
-use crate::durable::{PUBLIC, write_file};
+use quorate_core::id::Digest;
+
+use super::{Error, digests};
+use crate::durable::{self, PUBLIC, write_file};
 use crate::identity;
 use crate::tls::pem;
 
@@ -37,6 +39,26 @@ impl SiteRoots {
             ("client", client.is_none_or(|(own, other)| own == other)),
         ];
         all.into_iter().find_map(|(which, same)| (!same).then_some(which))
+    }
+}
+
+const ANNOUNCED: &str = "quorate.announced/1";
+
+/// The roots of a site that has rotated them, as its agent sends them.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Announced {
+    /// Rises with each change.
+    pub generation: u64,
+    /// What is to be trusted.
+    pub roots: SiteRoots,
+    /// All roots that the site has had.
+    pub lineage: Vec<Digest>,
+}
+
+impl Announced {
+    /// Whether these roots are of the same installation of the site.
+    pub fn succeeds(&self, roots: &SiteRoots) -> bool {
+        digests(&roots.agent).first().is_some_and(|root| self.lineage.contains(root))
     }
 }
 
@@ -125,8 +147,49 @@ impl TrustFolder {
 
     /// Trusts a site. Fails if the site is trusted with other roots, which an operator has to check first.
     pub fn add(&self, site: &str, roots: &SiteRoots) -> Result<bool, Error> {
+        if self.announced(site)?.is_some_and(|newer| newer.succeeds(roots)) {
+            return Ok(false);
+        }
         self.check_new(site, roots)?;
         self.write(site, roots)
+    }
+
+    fn announced_path(&self, site: &str) -> PathBuf {
+        self.folder.join(site).join("announced.json")
+    }
+
+    /// What a site has announced last, unless it was introduced anew since.
+    fn announced(&self, site: &str) -> Result<Option<Announced>, Error> {
+        let Some(known) = self.read(site)? else { return Ok(None) };
+        let last: Option<Announced> = durable::read(&self.announced_path(site), ANNOUNCED)?;
+        Ok(last.filter(|last| last.succeeds(&known)))
+    }
+
+    /// Whether [`TrustFolder::follow`] would change something.
+    pub fn is_news(&self, site: &str, told: &Announced) -> Result<bool, Error> {
+        let last = self.announced(site)?;
+        if last.as_ref() == Some(told) {
+            return Ok(false);
+        }
+        let SiteRoots { agent, peer, client } = &told.roots;
+        for text in [agent, peer].into_iter().chain(client) {
+            pem::roots(&self.folder.join(site), text.as_bytes())?;
+        }
+        let newer = last.is_none_or(|last| last.generation < told.generation);
+        if newer && self.read(site)?.is_some_and(|known| told.succeeds(&known)) {
+            return Ok(true);
+        }
+        Err(Error::NotNewer { site: site.to_owned(), path: self.folder.join(site) })
+    }
+
+    /// Trusts the roots that the agent of a trusted site has announced; false if they were known.
+    pub fn follow(&self, site: &str, told: &Announced) -> Result<bool, Error> {
+        let news = self.is_news(site, told)?;
+        if news {
+            self.write(site, &told.roots)?;
+            durable::write(&self.announced_path(site), ANNOUNCED, told)?;
+        }
+        Ok(news)
     }
 
     /// Whether `add` would succeed.
@@ -148,6 +211,11 @@ impl TrustFolder {
     /// Adds the client root that the agent of a trusted site has sent; false if it was known.
     pub fn add_client(&self, site: &str, client: &str) -> Result<bool, Error> {
         let Some(known) = self.read(site)? else { return Ok(false) };
+        // During a rotation a hello may be ahead of the announcement.
+        let sent = digests(client);
+        if known.client.as_deref().is_some_and(|own| digests(own).iter().any(|root| sent.contains(root))) {
+            return Ok(false);
+        }
         self.add(site, &SiteRoots { client: Some(client.to_owned()), ..known })
     }
 

@@ -63,6 +63,10 @@ impl Peer for Stub {
         Err(Status::unimplemented(""))
     }
 
+    async fn roots(&self, _: Request<Document>) -> Result<Response<Document>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn copies(&self, _: Request<Document>) -> Result<Response<Document>, Status> {
         Err(Status::unimplemented(""))
     }

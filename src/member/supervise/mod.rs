@@ -187,6 +187,8 @@ struct Running {
     answers: bool,
     /// What it was started with.
     options: EtcdOptions,
+    /// The CA roots that it has read, or older ones.
+    roots: Vec<quorate_core::id::Digest>,
     /// A seed that clients cannot reach yet. Once its ids are recorded, it is restarted on its regular client port.
     private: bool,
     /// A joiner that has not opened its client port yet.
@@ -434,6 +436,7 @@ impl Supervisor {
             program::find(&self.options.etcd_dir, &permit.grant.settings.version)
                 .await
                 .map_err(|error| error.trouble())?;
+        let roots = quorate_link::pki::trusted(&self.options.certificates);
         let args = command::arguments(&self.options, &self.volume, minor, permit);
         let mut args = args.map_err(|error| error.trouble())?;
         args.extend(self.room.defragments.then(|| flags::argument(room::DEFRAGMENT, minor == Minor::V3_5)));
@@ -465,6 +468,7 @@ impl Supervisor {
             log: looked_at.filter(|_| permit.how == How::Resume),
             answers: false,
             options: permit.grant.settings.clone(),
+            roots,
             private: permit.private(),
             joiner,
             _watchers: watchers,

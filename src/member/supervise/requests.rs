@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Left, MemberReport, Process};
-use quorate_core::id::{IncarnationId, Index, MemberId, Term};
+use quorate_core::id::{Digest, IncarnationId, Index, MemberId, Term};
 use quorate_link::durable;
 use quorate_link::options::{FILE, Options};
 use quorate_snapshot::wal;
@@ -24,8 +24,10 @@ pub(crate) enum Request {
     Grant(Box<Grant>, Answer<MemberReport>),
     /// The high-water mark that agents report for an incarnation.
     Vouch(guard::Vouched, Answer<MemberReport>),
-    /// Restart etcd with a defragmentation.
-    Defragment(IncarnationId, Answer<MemberReport>),
+    /// Restart the running etcd.
+    Restart { incarnation: IncarnationId, defragment: bool, answer: Answer<MemberReport> },
+    /// Return the CA roots that the running etcd has read.
+    Roots(Answer<Option<Vec<Digest>>>),
     /// Stop etcd; archive the directory if a name is given.
     Stop { incarnation: IncarnationId, archive: Option<String>, answer: Answer<MemberReport> },
     /// Fence an incarnation permanently.
@@ -85,9 +87,15 @@ impl Supervisor {
                 self.vouch(seen).await;
                 let _ = answer.send(self.reported(Ok(())));
             }
-            Request::Defragment(id, answer) => {
-                let done = self.defragment(id).await;
+            Request::Restart { incarnation, defragment, answer } => {
+                let done = self.restart_running(incarnation, defragment).await;
                 let _ = answer.send(self.reported(done));
+            }
+            Request::Roots(answer) => {
+                let _ = answer.send(Ok(match &self.phase {
+                    Phase::Running(running) => Some(running.roots.clone()),
+                    Phase::Idle { .. } | Phase::Waiting { .. } => None,
+                }));
             }
             Request::Stop { incarnation, archive, answer } => {
                 let done = self.stop(incarnation, archive.as_deref()).await;
@@ -160,15 +168,17 @@ impl Supervisor {
         self.start().await;
     }
 
-    /// etcd defragments before it serves. Only this one start does: if that fails, the next one is as before.
-    async fn defragment(&mut self, id: IncarnationId) -> Result<(), Refusal> {
+    /// With `defragment` etcd does that before it serves. Only this one start does: if that fails, the next one is as before.
+    async fn restart_running(&mut self, id: IncarnationId, defragment: bool) -> Result<(), Refusal> {
         if !self.is_here(id) || self.process != Process::Running {
             return Err(Refusal::NotRunning(id));
         }
-        tracing::info!(incarnation = %id, "restarting etcd with a defragmentation");
-        self.room.defragments = true;
+        tracing::info!(incarnation = %id, defragment, "restarting etcd");
+        self.room.defragments = defragment;
         self.restart().await;
-        self.room.defragmented();
+        if defragment {
+            self.room.defragmented();
+        }
         Ok(())
     }
 

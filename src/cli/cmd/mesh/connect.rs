@@ -58,6 +58,8 @@ struct Cluster {
     roots: SiteRoots,
     /// The roots that it trusts, by site.
     given: BTreeMap<String, SiteRoots>,
+    /// The same with its earlier roots, if it has rotated them.
+    announced: Option<quorate_link::pki::Announced>,
     /// Address of its load balancer.
     address: Option<Address>,
     /// Configuration of its agents.
@@ -122,10 +124,15 @@ pub(super) async fn run(args: Args) -> Outcome {
         }
         clusters.push(cluster);
     }
-    let view: Vec<_> = clusters
-        .iter()
-        .map(|c| (c.context.clone(), c.site.clone(), c.roots.clone(), c.given.clone()))
-        .collect();
+    // Roots that a site has rotated since are copied again.
+    let rotated = |site: &str, known: &SiteRoots| {
+        let succeeds = |c: &Cluster| c.announced.as_ref().is_some_and(|newer| newer.succeeds(known));
+        clusters.iter().any(|c| c.site == site && c.roots != *known && succeeds(c))
+    };
+    let current =
+        |c: &Cluster| c.given.clone().into_iter().filter(|(site, known)| !rotated(site, known)).collect();
+    let view: Vec<_> =
+        clusters.iter().map(|c| (c.context.clone(), c.site.clone(), c.roots.clone(), current(c))).collect();
     let mut lessons = lessons(&view);
     let mut nowhere = None;
     for lesson in &mut lessons {
@@ -232,6 +239,8 @@ async fn look(
     };
     let name = format!("{service}-bundle");
     let own = maps.get_opt(&name).await.map_err(|error| unreachable(&context, error))?;
+    let announced =
+        own.as_ref().and_then(|map| serde_json::from_str(map.data.as_ref()?.get("announced")?).ok());
     let shown = own.and_then(|map| roots_in(&map).into_iter().next());
     let Some((site, roots)) = shown else {
         let message = format!("no ConfigMap {namespace}/{name} with roots in cluster {context}");
@@ -247,7 +256,7 @@ async fn look(
     let shown: Option<Service> =
         objects.services.get_opt(service).await.map_err(|error| unreachable(&context, error))?;
     let address = shown.as_ref().and_then(Address::of);
-    Ok(Cluster { context, maps, site, roots, given, address, config, objects })
+    Ok(Cluster { context, maps, site, roots, given, announced, address, config, objects })
 }
 
 /// The roots in a ConfigMap, by site.

@@ -102,3 +102,15 @@ fn no_restart_begins_that_would_not_fit_into_the_rest_of_the_window() {
     play.0.fragment(None);
     play.keeps(120, |p| defragmented(p).is_empty());
 }
+
+#[test]
+fn only_stolen_roots_are_replaced_outside_a_window_and_no_voter_is_restarted_twice_or_as_leader() {
+    let mut play = Play::three(&THREE);
+    play.apply(&THREE, &with(&json!({"windows": [{"start": "100000", "hours": 1}]})));
+    play.wait(40);
+    play.0.rotate(false);
+    play.keeps(120, |p| p.log(None, "rereads").is_empty() && p.calls().len() == 4);
+    play.0.rotate(true);
+    play.until(120, |p| p.log(None, "rereads").len() == 3);
+    play.keeps(120, |p| p.log(None, "rereads") == [""; 3]);
+}

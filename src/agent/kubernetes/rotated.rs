@@ -1,0 +1,84 @@
+//! Stores rotated CA roots in the Secret of the site: its own, and those that other sites have announced.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::Client;
+use kube::api::{Api, PostParams};
+use quorate_api::config::Kubernetes;
+use quorate_core::id::SiteName;
+use quorate_link::durable;
+use quorate_link::pki::{Announced, RING, SitePki};
+
+use super::site;
+use crate::ports::Fault;
+
+/// The key with the roots of another site is this and its name.
+const ANNOUNCED: &str = "announced.";
+
+/// See the module.
+pub(crate) struct SiteSecret {
+    secrets: Api<Secret>,
+    name: String,
+    given: bool,
+}
+
+impl SiteSecret {
+    pub(super) fn new(client: &Client, section: &Kubernetes) -> Self {
+        let secrets = Api::namespaced(client.clone(), section.namespace.as_str());
+        Self { secrets, name: site::secret_name(section), given: section.roots.is_some() }
+    }
+
+    /// Whether the roots were made by another issuer.
+    pub(crate) const fn given(&self) -> bool {
+        self.given
+    }
+
+    /// Stores the files of the site's roots. If the Secret has another state than the folder, the folder gets that one:
+    /// the answer to an earlier write was lost, or another replica was active.
+    pub(crate) async fn store_own(&self, pki: &SitePki, files: Vec<(String, Vec<u8>)>) -> Result<(), Fault> {
+        self.update(|data| {
+            let path = pki.folder().join(RING);
+            if let Some(ByteString(stored)) = data.get(RING) {
+                let changed = durable::write_file(&path, stored, durable::PRIVATE);
+                if changed.map_err(|error| Fault::from_error(&error))? {
+                    return Err(Fault::new(format!("Secret {} had other roots; try again", self.name)));
+                }
+            }
+            data.extend(files.into_iter().map(|(name, content)| (name, ByteString(content))));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Stores what another site has announced.
+    pub(crate) async fn store_other(&self, site: &SiteName, announced: &Announced) -> Result<(), Fault> {
+        let text = serde_json::to_vec(announced).map_err(|error| Fault::from_error(&error))?;
+        self.update(|data| {
+            data.insert(format!("{ANNOUNCED}{site}"), ByteString(text));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Fails if the Secret is changed meanwhile.
+    async fn update(
+        &self,
+        change: impl FnOnce(&mut BTreeMap<String, ByteString>) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let mut secret = self.secrets.get(&self.name).await.map_err(|error| Fault::from_error(&error))?;
+        change(secret.data.get_or_insert_default())?;
+        let stored = self.secrets.replace(&self.name, &PostParams::default(), &secret).await;
+        stored.map(drop).map_err(|error| Fault::from_error(&error))
+    }
+
+    /// What other sites have announced.
+    pub(super) async fn announced(&self) -> Result<BTreeMap<String, Announced>, Fault> {
+        let secret = self.secrets.get(&self.name).await.map_err(|error| Fault::from_error(&error))?;
+        let one = |(key, ByteString(text)): (String, ByteString)| {
+            Some((key.strip_prefix(ANNOUNCED)?.to_owned(), serde_json::from_slice(&text).ok()?))
+        };
+        Ok(secret.data.into_iter().flatten().filter_map(one).collect())
+    }
+}

@@ -1,0 +1,74 @@
+//! Tells all other sites the CA roots of this one, and passes theirs on to [`Rotator`].
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_api::document::{self, format};
+use quorate_api::peer::Document;
+use quorate_api::peer::peer_client::PeerClient;
+use quorate_core::id::SiteName;
+use quorate_core::reason::{Code, Reason};
+use quorate_link::transport::Channel;
+use tonic::Status;
+
+use super::Mesh;
+use crate::ports::Sender;
+use crate::rotation::{Message, NAMED, Rotator};
+
+/// The callee asks the supervisors of all its members.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// On Kubernetes the roots of all sites share one Secret. This is enough for a hundred rotations.
+const LIMIT: usize = 64 << 10;
+
+impl Mesh {
+    /// From now on the announcements of other sites are answered.
+    pub(crate) fn answer_rotations(&self, rotator: &Arc<Rotator>) {
+        self.rotator.get_or_init(|| Arc::downgrade(rotator));
+    }
+
+    /// Has the bundles of applications written again.
+    pub(crate) fn roots_changed(&self) {
+        self.client_roots.send_modify(|count| *count += 1);
+    }
+
+    /// Sends the message to every peer; returns why its demand is not known to hold there.
+    pub(crate) async fn announce(&self, message: &Message) -> Vec<Reason> {
+        let ask = async |(site, channel): (SiteName, Channel)| {
+            let answer = tokio::time::timeout(PATIENCE, self.tell_roots(channel, message)).await;
+            let answer = answer.unwrap_or_else(|_| Err("its agent does not answer".to_owned()));
+            let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).place(why)]);
+            waits.into_iter().take(NAMED).map(|reason| reason.site(&site)).collect::<Vec<_>>()
+        };
+        futures::future::join_all(self.channels.clone().into_iter().map(ask)).await.concat()
+    }
+
+    async fn tell_roots(&self, channel: Channel, message: &Message) -> Result<Vec<Reason>, String> {
+        let body = document::encode(message).map_err(|error| error.to_string())?;
+        let envelope = Some(self.envelope(None, Sender::default()));
+        let request = Document { envelope, format: format::ROTATION.to_owned(), body };
+        let reply = PeerClient::new(channel).roots(request).await.map_err(|status| match status.code() {
+            tonic::Code::Unimplemented => "its agent is of an older version".to_owned(),
+            tonic::Code::FailedPrecondition => status.message().to_owned(),
+            _ => format!("its agent does not answer: {}", status.message()),
+        })?;
+        let Document { format: told, body, .. } = reply.into_inner();
+        document::decode(format::ROTATION_REPLY, &told, &body).map_err(|error| error.to_string())
+    }
+
+    /// Answers the announcement of a site.
+    pub(super) async fn take_roots(&self, site: &SiteName, told: &Document) -> Result<Document, Status> {
+        let rotator = self.rotator.get().and_then(Weak::upgrade);
+        let rotator = rotator.ok_or_else(|| Status::unavailable("the agent is starting"))?;
+        let message =
+            (told.body.len() <= LIMIT).then(|| document::decode(format::ROTATION, &told.format, &told.body));
+        let Some(Ok(message)) = message else {
+            self.refuse(site.as_str(), "BadDocument", "an announcement of roots");
+            return Err(Status::invalid_argument("BadDocument"));
+        };
+        let waits = rotator.follow(site, &message).await;
+        let waits = waits.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
+        let body = document::encode(&waits).map_err(|error| Status::internal(error.to_string()))?;
+        let envelope = Some(self.envelope(None, Sender::default()));
+        Ok(Document { envelope, format: format::ROTATION_REPLY.to_owned(), body })
+    }
+}

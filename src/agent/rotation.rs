@@ -1,0 +1,279 @@
+//! Performs the rotation of this site's CA roots, and follows those of other sites. [`quorate_core::rotation`] decides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::Mutex;
+use quorate_core::id::{FederationKey, SiteName};
+use quorate_core::reason::{Code, Reason};
+use quorate_core::rotation::{Demand, Phase, Progress};
+use quorate_link::clock::{self, Clock};
+use quorate_link::pki::{self, Announced, Ring, Root, SitePki};
+use quorate_link::repeats::Failing;
+use quorate_link::tls::TlsStore;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::etcd::EtcdPorts;
+use crate::federation::Handle;
+use crate::kubernetes::SiteSecret;
+use crate::peers::Mesh;
+use crate::ports::{Fault, Runtime};
+
+/// Interval of the questions to all sites during a rotation.
+const ASK: Duration = Duration::from_secs(2);
+/// The same otherwise: a site may have been introduced with earlier roots.
+const REMIND: Duration = Duration::from_mins(1);
+/// Interval of renewals of the certificates for probes, which are valid for 90 days.
+const PROBES: Duration = Duration::from_hours(24);
+/// For so long after the agent's start a federation without a status may still find members.
+const STARTING_MS: u64 = 60_000;
+/// Federations that are asked at the same time.
+const AT_ONCE: usize = 32;
+/// Reasons that one site reports.
+pub(crate) const NAMED: usize = 10;
+
+/// What a site sends to the others.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Message {
+    announced: Announced,
+    demand: Demand,
+}
+
+/// The local members of one federation.
+pub trait Members: Send + Sync {
+    /// Renews their certificates and bundles.
+    fn renew(&self);
+    /// Renews the certificate with which peer ports are probed.
+    fn renew_probe(&self);
+    /// Why the demand of a site does not hold for them.
+    fn survey<'a>(&'a self, from: &'a SiteName, demand: &'a Demand) -> BoxFuture<'a, Vec<Reason>>;
+}
+
+/// See [`Members`].
+pub(crate) struct Local<T> {
+    pub(crate) site: SiteName,
+    pub(crate) runtime: Arc<T>,
+    pub(crate) etcd: Arc<EtcdPorts>,
+    pub(crate) handle: Handle,
+    pub(crate) clock: Clock,
+}
+
+impl<T: Runtime> Members for Local<T> {
+    fn renew(&self) {
+        self.runtime.renew();
+        self.renew_probe();
+    }
+
+    fn renew_probe(&self) {
+        self.etcd.renew();
+    }
+
+    fn survey<'a>(&'a self, from: &'a SiteName, demand: &'a Demand) -> BoxFuture<'a, Vec<Reason>> {
+        let (status, supervisors) = (&self.handle.snapshot().status, self.runtime.supervisors());
+        let listed =
+            status.members.iter().filter(|m| m.site == self.site.as_str() && m.state != "dead").count();
+        let starting = status.conditions.is_empty() && self.clock.now_ms() < STARTING_MS;
+        if starting || supervisors.reports().len() < listed {
+            let place = format!("a member of {}/{} has no supervisor", status.namespace, status.name);
+            return future::ready(vec![Reason::new(Code::RootsUnknown).site(&self.site).place(place)])
+                .boxed();
+        }
+        supervisors.survey(from, demand).boxed()
+    }
+}
+
+/// See the module.
+pub struct Rotator {
+    site: SiteName,
+    pki: SitePki,
+    tls: TlsStore,
+    mesh: Arc<Mesh>,
+    /// On Kubernetes, where the state folder ends with the pod.
+    secret: Option<SiteSecret>,
+    members: Mutex<BTreeMap<FederationKey, Arc<dyn Members>>>,
+    /// Held while roots are changed.
+    writing: tokio::sync::Mutex<()>,
+    /// What a generation was last seen to wait for.
+    waits: Mutex<(u64, Vec<Reason>)>,
+    wake: Notify,
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+fn fault(error: pki::Error) -> Fault {
+    Fault::from_error(&error)
+}
+
+impl Rotator {
+    pub(crate) fn new(
+        site: SiteName,
+        (pki, tls): (SitePki, TlsStore),
+        mesh: Arc<Mesh>,
+        secret: Option<SiteSecret>,
+    ) -> Arc<Self> {
+        let (members, writing, waits, wake) = Default::default();
+        Arc::new(Self { site, pki, tls, mesh, secret, members, writing, waits, wake })
+    }
+
+    /// Adds the members of a federation.
+    pub(crate) fn enter(&self, key: &FederationKey, members: Arc<dyn Members>) {
+        self.members.lock().insert(key.clone(), members);
+    }
+
+    fn all(&self) -> Vec<Arc<dyn Members>> {
+        self.members.lock().values().cloned().collect()
+    }
+
+    /// The state of the rotation.
+    pub fn progress(&self) -> Result<Progress, Fault> {
+        let rotation = self.pki.ring_or_first().map_err(fault)?.rotation;
+        let (generation, mut waits_for) = self.waits.lock().clone();
+        waits_for.retain(|_| generation == rotation.generation && rotation.phase.is_some());
+        if rotation.phase == Some(Phase::Applications) {
+            waits_for.push(Reason::new(Code::ApplicationsUnconfirmed).site(&self.site));
+        }
+        let ends =
+            [Root::Agent, Root::Peer, Root::Client].map(|root| pki::validity(&self.pki.root_path(root)));
+        Ok(Progress {
+            site: self.site.to_string(),
+            phase: rotation.phase,
+            compromised: rotation.compromised,
+            waits_for,
+            next_expiry: ends
+                .iter()
+                .flatten()
+                .map(|valid| clock::seconds(valid.not_after))
+                .min()
+                .unwrap_or(0),
+        })
+    }
+
+    /// Begins a rotation, at an operator's request.
+    pub async fn begin(&self, compromised: bool) -> Result<(), Fault> {
+        if self.secret.as_ref().is_some_and(SiteSecret::given) {
+            return Err(Fault::new(format!(
+                "the roots of site {} come from an issuer: quorate does not replace them",
+                self.site
+            )));
+        }
+        self.change(|ring| ring.begin(self.site.as_str(), compromised).map_err(fault)).await
+    }
+
+    /// An operator confirms that applications use their new certificates.
+    pub async fn confirm(&self) -> Result<(), Fault> {
+        self.change(|ring| match ring.rotation.phase {
+            Some(Phase::Applications) => {
+                ring.rotation.advance();
+                Ok(())
+            }
+            _ => Err(Fault::new(format!("no rotation of site {} waits for its applications", self.site))),
+        })
+        .await
+    }
+
+    /// Stores a change before anything uses it.
+    async fn change(&self, change: impl FnOnce(&mut Ring) -> Result<(), Fault>) -> Result<(), Fault> {
+        let _alone = self.writing.lock().await;
+        let mut ring = self.pki.ring_or_first().map_err(fault)?;
+        change(&mut ring)?;
+        if let Some(secret) = &self.secret {
+            secret.store_own(&self.pki, ring.files().map_err(fault)?).await?;
+        }
+        self.wake.notify_one();
+        self.pki.store(&ring).map_err(fault)?;
+        let phase =
+            ring.rotation.phase.map_or_else(|| "finished".to_owned(), |phase| format!("phase {phase:?}"));
+        tracing::info!(site = %self.site, event = "RootsRotating", "rotation of the CA roots: {phase}");
+        Ok(())
+    }
+
+    /// Has everything at this site use the roots that are stored.
+    fn spread(&self) {
+        self.tls.reload();
+        self.mesh.roots_changed();
+        self.all().iter().for_each(|members| members.renew());
+    }
+
+    async fn survey(&self, from: &SiteName, demand: &Demand) -> Vec<Reason> {
+        if *demand == Demand::default() {
+            return Vec::new();
+        }
+        let all = self.all();
+        let surveys: Vec<_> = all.iter().map(|members| members.survey(from, demand)).collect();
+        let mut waits = stream::iter(surveys).buffered(AT_ONCE).concat().await;
+        waits.truncate(NAMED);
+        waits
+    }
+
+    /// Trusts the roots that another site announces, and returns why its demand does not hold here yet.
+    pub(crate) async fn follow(&self, from: &SiteName, message: &Message) -> Result<Vec<Reason>, Fault> {
+        let (Message { announced, demand }, trust) = (message, self.pki.trust());
+        let alone = self.writing.lock().await;
+        if trust.is_news(from.as_str(), announced).map_err(fault)? {
+            if let Some(secret) = &self.secret {
+                secret.store_other(from, announced).await?;
+            }
+            trust.follow(from.as_str(), announced).map_err(fault)?;
+            tracing::info!(peer = %from, generation = announced.generation, "another site has changed its CA roots");
+            self.spread();
+        }
+        drop(alone);
+        Ok(self.survey(from, demand).await)
+    }
+
+    /// Takes the rotation from phase to phase; never ends. To be called once all federations with a record are entered.
+    pub(crate) async fn run(self: Arc<Self>) {
+        self.mesh.answer_rotations(&self);
+        let rotations = async {
+            let (mut spread, failing) = (None, Failing::default());
+            loop {
+                let pause = self.step(&mut spread).await.unwrap_or_else(|fault| {
+                    if failing.is_new(&fault.to_string()) {
+                        tracing::error!(%fault, "the rotation of the CA roots cannot go on");
+                    }
+                    ASK
+                });
+                let _ = tokio::time::timeout(pause, self.wake.notified()).await;
+            }
+        };
+        let probes = async {
+            loop {
+                tokio::time::sleep(PROBES).await;
+                self.all().iter().for_each(|members| members.renew_probe());
+            }
+        };
+        future::join(rotations, probes).await;
+    }
+
+    /// Returns the time until the next step. `spread`: the generation that this site uses.
+    async fn step(&self, spread: &mut Option<u64>) -> Result<Duration, Fault> {
+        let alone = self.writing.lock().await;
+        let Some(ring) = self.pki.ring().map_err(fault)? else { return Ok(REMIND) };
+        let (generation, phase) = (ring.rotation.generation, ring.rotation.phase);
+        if *spread != Some(generation) {
+            self.pki.store(&ring).and_then(|()| self.pki.renew()).map_err(fault)?;
+            self.spread();
+            *spread = Some(generation);
+        }
+        drop(alone);
+        let message = Message { announced: ring.announced().map_err(fault)?, demand: ring.rotation.demand() };
+        let (own, others) =
+            future::join(self.survey(&self.site, &message.demand), self.mesh.announce(&message)).await;
+        let done = own.is_empty() && others.is_empty();
+        *self.waits.lock() = (generation, [own, others].concat());
+        if done && phase.is_some_and(|phase| phase != Phase::Applications) {
+            let advance = |ring: &mut Ring| {
+                // An operator may have made the demand stricter meanwhile.
+                if ring.rotation.generation == generation {
+                    ring.rotation.advance();
+                }
+                Ok(())
+            };
+            self.change(advance).await?;
+        }
+        Ok(if phase.is_some() { ASK } else { REMIND })
+    }
+}

@@ -1,0 +1,63 @@
+//! Asks the supervisors whether their members are ready for the next phase of a rotation of CA roots.
+
+use std::time::Duration;
+
+use quorate_api::document::{self, format};
+use quorate_api::member::{Report, RootsRequest};
+use quorate_core::controller::Stale;
+use quorate_core::id::{SiteName, Slot};
+use quorate_core::reason::{Code, Reason};
+use quorate_core::rotation::{Demand, Held};
+
+use super::{Supervisors, refused};
+use crate::ports::Fault;
+
+/// A supervisor answers from its files, unless it is restarting its etcd.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+impl Supervisors {
+    /// Why the demand of a site does not hold here. Marks the members that need a restart for it.
+    pub async fn survey(&self, from: &SiteName, demand: &Demand) -> Vec<Reason> {
+        let mut waits = Vec::new();
+        // The number of a start is read before the question: an answer is never taken for that of a later start.
+        for report in self.reports() {
+            let slot = report.slot;
+            let name = format!("member {}/{}", self.federation.namespace, slot.name(&self.federation.name));
+            let verdict = match self.held(&slot).await {
+                Ok(held) => demand.judge(&held),
+                Err(fault) => {
+                    waits.push(
+                        Reason::new(Code::RootsUnknown).site(&slot.site).place(format!("{name}: {fault}")),
+                    );
+                    continue;
+                }
+            };
+            waits.extend(verdict.err().map(|code| Reason::new(code).site(&slot.site).place(name)));
+            let stale = Stale { slot: slot.clone(), starts: report.starts, urgent: demand.compromised };
+            self.mark(&slot, from, (verdict == Err(Code::RootsUnread)).then_some(&stale));
+        }
+        waits
+    }
+
+    async fn held(&self, slot: &Slot) -> Result<Held, Fault> {
+        let answer = tokio::time::timeout(PATIENCE, self.client(slot)?.roots(RootsRequest {})).await;
+        let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
+        let Report { format: told, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();
+        document::decode(format::HELD, &told, &body).map_err(|error| Fault::from_error(&error))
+    }
+
+    fn mark(&self, slot: &Slot, from: &SiteName, stale: Option<&Stale>) {
+        let changed = self.slots.lock().get_mut(slot).is_some_and(|state| match stale {
+            Some(stale) => state.stale.insert(from.clone(), stale.clone()).as_ref() != Some(stale),
+            None => state.stale.remove(from).is_some(),
+        });
+        if changed {
+            self.touched();
+        }
+    }
+
+    /// The starts of etcds that a rotation has found outdated.
+    pub fn stale(&self) -> Vec<Stale> {
+        self.slots.lock().values().flat_map(|state| state.stale.values().cloned()).collect()
+    }
+}
