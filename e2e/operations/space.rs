@@ -43,7 +43,11 @@ fn gibibyte(minor: Minor) -> Result<Outcome> {
         let client = client(&course).await?;
         for number in 0..1_024 {
             let folder = if number % 2 == 0 { "kept" } else { "gone" };
-            client.put(&format!("/{folder}/{number}"), vec![b'x'; MIB]).await?;
+            // A busy disk lets a request time out.
+            let put = async || client.put(&format!("/{folder}/{number}"), vec![b'x'; MIB]).await;
+            if put().await.is_err() {
+                put().await?;
+            }
         }
         delete(&client, "/gone/").await?;
         let revision = client.barrier().await?;
@@ -77,7 +81,8 @@ fn gibibyte(minor: Minor) -> Result<Outcome> {
 
 /// Writes until etcd refuses, and waits until all sites report the alarm.
 async fn fill(course: &Course, client: &EtcdClient) -> Result<()> {
-    for number in 0..200 {
+    let first = client.barrier().await?;
+    for number in first..first + 200 {
         if let Err(error) = client.put(&format!("/app/logs/{number}"), vec![b'x'; MIB]).await {
             ensure!(error.refused() == Some(Refused::NoSpace), "{error}");
             let alarmed = |now: &Statuses| now.values().all(|status| status.alarms == ["NOSPACE"]);
@@ -118,6 +123,17 @@ fn nothing_deleted(minor: Minor) -> Result<Outcome> {
         let course = begin(field, &[SMALL]).await?;
         let client = client(&course).await?;
         fill(&course, &client).await?;
+        // Large values leave free pages behind, which are filled too.
+        while client.streams().await?.status().await?.raft_used_db_size() < 61 << 20 {
+            for voter in course.field.voters().await? {
+                voter.streams().await?.defragment().await?;
+            }
+            for alarm in client.alarms().await? {
+                client.disarm(alarm).await?;
+            }
+            fill(&course, &client).await?;
+        }
+        course.holder.as_ref().context("no lease")?.forget();
         run(&course, RECLAIM, 3, &["DatabaseFull"]).await?;
         ensure!(!client.alarms().await?.is_empty(), "the alarm was disarmed");
         apply(&course, &["etcd: {quotaBytes: 33554432}"])?;
