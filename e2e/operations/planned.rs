@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_core::condition::Status;
 use quorate_e2e::field::Field;
 use quorate_e2e::page::{self, Runner};
 use quorate_e2e::suite::{Case, Minor, Outcome};
@@ -46,6 +47,14 @@ pub(crate) async fn common_hash(course: &Course, revision: Option<i64>) -> Resul
     }
     ensure!(hashes.len() == 3 && hashes.iter().all(|hash| *hash == hashes[0]), "HashKV differs: {hashes:?}");
     Ok((revision, hashes[0]))
+}
+
+/// Waits until planned work waits for this reason.
+pub(crate) async fn waits_for(course: &Course, reason: &str) -> Result<()> {
+    let waits = |status: &Status| {
+        status.due().iter().flat_map(|work| &work.waits_for).any(|why| why.contains(reason))
+    };
+    course.executing(reason, waits).await
 }
 
 /// How often an event has occurred.

@@ -9,7 +9,7 @@ use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::{EtcdClient, Refused};
 
 use crate::course::{Course, PATIENCE};
-use crate::planned::{SITES, apply, begin, common_hash, count, end, on, run};
+use crate::planned::{SITES, apply, begin, common_hash, count, end, on, run, waits_for};
 
 pub(crate) const CASES: &[Case] = &[
     on(ALL, "defragmentation::of_a_gibibyte", gibibyte),
@@ -137,7 +137,7 @@ fn nothing_deleted(minor: Minor) -> Result<Outcome> {
         run(&course, RECLAIM, 3, &["DatabaseFull"]).await?;
         ensure!(!client.alarms().await?.is_empty(), "the alarm was disarmed");
         apply(&course, &["etcd: {quotaBytes: 33554432}"])?;
-        course.said(&["QuotaTooSmall"]).await?;
+        waits_for(&course, "QuotaTooSmall").await?;
         apply(&course, &["etcd: {quotaBytes: 134217728}"])?;
         let raised =
             |status: &Status| status.members.iter().all(|m| m.quota == 128 << 20) && status.due().is_empty();

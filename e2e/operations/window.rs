@@ -5,7 +5,7 @@ use quorate_core::condition::Status;
 use quorate_e2e::suite::{Case, Minor, Outcome, on_sites};
 use quorate_link::clock::Clock;
 
-use crate::planned::{SITES, apply, begin, count, end, on, run};
+use crate::planned::{SITES, apply, begin, count, end, on, run, waits_for};
 
 pub(crate) const CASES: &[Case] = &[on(&[Minor::V3_7], "window::holds_restarts_back_until_it_opens", held)];
 
@@ -23,7 +23,7 @@ fn held(minor: Minor) -> Result<Outcome> {
         let (etcds, begun) = (course.field.etcds(), course.now());
         let quota = format!("etcd: {{quotaBytes: {QUOTA}}}");
         apply(&course, &[&quota, &window(6, 1)?])?;
-        course.said(&["OutsideWindow"]).await?;
+        waits_for(&course, "OutsideWindow").await?;
         let next =
             |status: &Status| status.maintenance.as_ref().is_some_and(|planned| planned.next.is_some());
         course.until("the next window", |now| now.values().all(next)).await?;

@@ -4,7 +4,7 @@
 use super::local::Done;
 use super::{Action, Command, Controller};
 use crate::federation::member::{Incarnation, Process};
-use crate::federation::view::{Space, View, Wish};
+use crate::federation::view::{MemberView, Space, View, Wish};
 use crate::id::{MemberId, Revision, Slot};
 use crate::membership::{disruption, space};
 use crate::reason::{Code, Reason};
@@ -17,6 +17,8 @@ const STALE_MS: u64 = 3_000;
 const DISARM_MS: u64 = 2_000;
 /// A request is given up after this time without progress, so that it restarts no member long afterwards.
 const PATIENCE_MS: u64 = 15 * 60_000;
+/// Free pages that are not worth a second restart.
+const LITTLE: u64 = 1 << 20;
 
 /// What this agent does about space.
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(super) struct Reclaiming {
     running: Option<Box<(Slot, MemberId, Space)>>,
     /// The stage of the operator's request, and since when it has made no progress.
     request: Option<Box<(Stage, u64)>>,
+    /// The voters when the request began, each with its last defragmentation.
+    before: Vec<(MemberId, Option<u64>)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,6 +130,7 @@ impl Controller {
     /// The next stage; none when the request is fulfilled.
     fn advance_request(&mut self, view: &View, stage: Stage, since: u64) -> Result<Option<Stage>, Reason> {
         let local = self.look.voters().next().cloned();
+        let mark = |m: &MemberView| (m.id, m.space.defragmented_s());
         Ok(Some(match stage {
             Stage::Asked if self.look.true_at >= since => {
                 possible(view)?;
@@ -133,10 +138,15 @@ impl Controller {
                 let revision = self.newest_revision();
                 self.commands.push(Command::Compact(local.ok_or_else(none)?, revision));
                 self.event("ReclaimingSpace", format!("compacting up to revision {revision}"));
+                self.space.before = view.voters().map(mark).collect();
                 Stage::Compacting(revision)
             }
             Stage::Resting(until) if self.now >= until => {
-                Stage::Restarting(view.voters().map(|m| (m.id, m.space.defragmented_s())).collect())
+                // The compaction makes an automatic defragmentation due, which may have been faster.
+                let before = std::mem::take(&mut self.space.before);
+                let needs =
+                    |m: &&MemberView| before.contains(&mark(m)) || m.space.size > m.space.in_use + LITTLE;
+                Stage::Restarting(view.voters().filter(needs).map(mark).collect())
             }
             Stage::Restarting(mut left) if view.leader.is_some() => {
                 let done = |id, before| {

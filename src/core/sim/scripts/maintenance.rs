@@ -114,3 +114,13 @@ fn only_stolen_roots_are_replaced_outside_a_window_and_no_voter_is_restarted_twi
     play.until(120, |p| p.log(None, "rereads").len() == 3);
     play.keeps(120, |p| p.log(None, "rereads") == [""; 3]);
 }
+
+#[test]
+fn a_request_does_not_repeat_a_defragmentation_that_its_compaction_has_made_due() {
+    let mut play = Play::three(&THREE);
+    play.tell("east", Input::Reclaim);
+    play.until(10, |p| !p.log(None, "ReclaimingSpace").is_empty());
+    play.0.fragment(None);
+    play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());
+    play.keeps(120, |p| defragmented(p).len() == 3);
+}
