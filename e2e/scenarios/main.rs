@@ -30,7 +30,7 @@ const PENDING: &[Pending] = &[
     Pending { name: "s33_promotion_not_in_raft", reason: UPGRADE },
     Pending { name: "s34_zombie_members", reason: UPGRADE },
     Pending { name: "s47_defragmentation_during_a_snapshot", reason: DEFRAGMENTATION },
-    Pending { name: "s50_ca_rotation", reason: "needs the rotation of certificate authorities" },
+    Pending { name: "s50_ca_rotation", reason: "is not written yet; rotations themselves run in make day2" },
     Pending { name: "s57_upgrade_in_flight", reason: UPGRADE },
 ];
 
