@@ -520,6 +520,12 @@ spec:
                 x-kubernetes-validations:
                 - message: electionMs must be at least 5 x the heartbeat of the same etcd and at most 50000
                   rule: "(has(self.heartbeatMs) ? self.heartbeatMs : 100) > 0 && (has(self.electionMs) ? self.electionMs : 1000) >= 5 * (has(self.heartbeatMs) ? self.heartbeatMs : 100) && (has(self.electionMs) ? self.electionMs : 1000) <= 50000"
+              hibernate:
+                description: >-
+                  Stops all members after a verified backup. Their volumes stay, and they start
+                  again when this is removed.
+                nullable: true
+                type: boolean
               kubernetes:
                 description: |-
                   Settings of the members on Kubernetes: resources, scheduling, volumes, and the Service for clients. Absent: the
@@ -701,6 +707,48 @@ spec:
                         type: string
                     type: object
                 type: object
+              maintenance:
+                description: Defragmentation, and when members may be restarted.
+                nullable: true
+                properties:
+                  defragmentation:
+                    description: Whether a member with many free pages is defragmented without a request.
+                    enum:
+                    - Auto
+                    - "Off"
+                    nullable: true
+                    type: string
+                  windows:
+                    description: |-
+                      The times in which members are restarted for another version, other settings or a defragmentation. Absent:
+                      at any time.
+                    items:
+                      description: A maintenance window that repeats.
+                      properties:
+                        hours:
+                          description: How long it stays open.
+                          format: int32
+                          maximum: 168.0
+                          minimum: 1.0
+                          type: integer
+                        start:
+                          description: "When it opens, in the five fields of a CronJob: `0 2 * * sat`."
+                          maxLength: 128
+                          type: string
+                        timeZone:
+                          description: "The time zone of `start`, by its IANA name: `Europe/Berlin`. Absent: UTC."
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                      required:
+                      - hours
+                      - start
+                      type: object
+                    maxItems: 16
+                    nullable: true
+                    type: array
+                    x-kubernetes-list-type: atomic
+                type: object
               members:
                 description: "Total number of voters: odd, at most 7. Absent: 3 for up to four clusters, 5 for more."
                 format: int32
@@ -812,7 +860,7 @@ spec:
               version:
                 description: |-
                   Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
-                  members on machines are restarted with it, one at a time.
+                  members are restarted with it, one at a time.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -858,6 +906,12 @@ spec:
             description: The status of a federation.
             nullable: true
             properties:
+              alarms:
+                description: "etcd's active alarms: `NOSPACE`, `CORRUPT`."
+                items:
+                  type: string
+                type: array
+                x-kubernetes-list-type: atomic
               arithmetic:
                 description: Quorum and fault tolerance.
                 nullable: true
@@ -993,6 +1047,27 @@ spec:
                 format: int64
                 minimum: 0.0
                 type: integer
+              hibernated:
+                description: Set while the members here are stopped for a hibernation.
+                nullable: true
+                properties:
+                  revision:
+                    description: The revision of that backup.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  sealed:
+                    description: >-
+                      The last backup is proven to have every acknowledged write. Otherwise the
+                      volumes may be the only complete copy.
+                    type: boolean
+                  since:
+                    description: When the members here were stopped, in seconds since 1970.
+                    format: int64
+                    minimum: 0.0
+                    type: integer
+                type: object
               intent:
                 description: The pending intent, or the last one.
                 nullable: true
@@ -1001,11 +1076,60 @@ spec:
                 description: The id of the raft leader.
                 nullable: true
                 type: string
+              maintenance:
+                description: Planned work; absent if none is due and no window is closed.
+                nullable: true
+                properties:
+                  due:
+                    description: What is under way, or waits.
+                    items:
+                      description: One kind of planned work.
+                      properties:
+                        done:
+                          description: Voters that are alive and do not need it.
+                          format: int32
+                          minimum: 0.0
+                          type: integer
+                        kind:
+                          description: "`Upgrade`, `Downgrade`, `Defragmentation`, or `Restart` for other settings and for drains."
+                          type: string
+                        member:
+                          description: The member that is away, or else the next one.
+                          nullable: true
+                          type: string
+                        of:
+                          description: All voters.
+                          format: int32
+                          minimum: 0.0
+                          type: integer
+                        version:
+                          description: The version that an upgrade or downgrade leads to.
+                          nullable: true
+                          type: string
+                        waitsFor:
+                          description: What blocks the next restart.
+                          nullable: true
+                          type: string
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  next:
+                    description: >-
+                      When the next maintenance window opens; absent while one is open, and without
+                      windows.
+                    nullable: true
+                    type: string
+                type: object
               members:
                 description: The members of the etcd.
                 items:
                   description: One member.
                   properties:
+                    dbInUse:
+                      description: The part of that which holds data, rounded up to a hundredth of it.
+                      format: int64
+                      minimum: 0.0
+                      type: integer
                     dbSize:
                       description: Size of its database in bytes.
                       format: int64
@@ -1023,6 +1147,11 @@ spec:
                     peerURL:
                       description: Its peer URL, as etcd lists it.
                       type: string
+                    quota:
+                      description: The quota that it runs with, in bytes.
+                      format: int64
+                      minimum: 0.0
+                      type: integer
                     reason:
                       description: Why it is not alive.
                       nullable: true
@@ -1039,6 +1168,12 @@ spec:
                     version:
                       description: Its etcd's version.
                       type: string
+                    volumeFree:
+                      description: Free bytes on its volume, within an eighth.
+                      format: int64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     zone:
                       description: Its zone.
                       type: string
@@ -1182,35 +1317,6 @@ spec:
                 description: The federation's uid, created by the bootstrap ballot.
                 nullable: true
                 type: string
-              update:
-                description: The change of etcd's version that is under way, or blocked.
-                nullable: true
-                properties:
-                  done:
-                    description: Voters that are alive with it.
-                    format: int32
-                    minimum: 0.0
-                    type: integer
-                  kind:
-                    description: "`Downgrade` while a voter runs a newer minor than the spec names, else `Upgrade`."
-                    type: string
-                  member:
-                    description: The member that is away, or else the next one.
-                    nullable: true
-                    type: string
-                  of:
-                    description: All voters.
-                    format: int32
-                    minimum: 0.0
-                    type: integer
-                  version:
-                    description: The version that the spec names.
-                    type: string
-                  waitsFor:
-                    description: What blocks the next restart.
-                    nullable: true
-                    type: string
-                type: object
             type: object
         required:
         - spec
