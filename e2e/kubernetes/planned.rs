@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
 use crate::disruptions::drain;
 use crate::writes::Writes;
 use crate::{Case, Measured, mesh};
@@ -119,6 +119,17 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         own.apply(&spec("1Gi")).await?;
         ensure!(own.until("more memory", has("1Gi")).await? == before, "a container was restarted");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
+        // Below the request: no pod is given up for it.
+        own.apply(&spec("32Mi")).await?;
+        for cluster in &clusters {
+            until("a refusal", CHANGED, async || {
+                let agents = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/component=agent", "--tail=200"];
+                Ok(cluster.kubectl(&agents).await?.contains("memory limit of 32Mi").then_some(()))
+            })
+            .await?;
+        }
+        let kept = own.until("the pod", |_, pod| pod["metadata"]["annotations"]["quorate.dev/outdated"].is_null());
+        ensure!(kept.await? == before, "a container was restarted");
         own.apply(&spec("768Mi")).await?;
         let after = own.until("less memory", has("768Mi")).await?;
         ensure!(after.iter().all(|id| !before.contains(id)), "a limit was lowered in place");
@@ -135,7 +146,8 @@ fn hibernate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         own.apply(&json!({"hibernate": true})).await?;
         own.until("no pod and a seal", |status, pod| pod.is_null() && status["hibernated"]["sealed"] == true)
             .await?;
-        own.apply(&json!({})).await?;
+        // A version that was named meanwhile waits for the wake, and for its checks.
+        own.apply(&json!({"version": "3.6.99"})).await?;
         own.until("the wake", |status, pod| !pod.is_null() && status["hibernated"].is_null()).await?;
         own.settled().await?;
         ensure!(own.ids().await? == ids, "a member was replaced");

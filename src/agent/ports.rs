@@ -76,6 +76,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn share(&self, sites: Vec<SiteName>);
     /// Renews certificates and bundles that have changed, without waiting for the next periodic check.
     fn renew(&self);
+    /// Whether the certificates that the host hands to applications were written after the last change of any roots.
+    fn applications_current(&self) -> bool {
+        true
+    }
     /// Whether the certificates of a slot stay valid for more than a day, or a quarter of their lifetime (rule I9).
     fn certificates_good(&self, slot: &Slot) -> bool;
 }

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
-use quorate_core::rotation::{Demand, Phase, Progress};
+use quorate_core::rotation::{Demand, Phase, Progress, Rotation};
 use quorate_link::clock::{self, Clock};
 use quorate_link::pki::{self, Announced, Ring, Root, SitePki};
 use quorate_link::repeats::Failing;
@@ -82,7 +82,11 @@ impl<T: Runtime> Members for Local<T> {
             return future::ready(vec![Reason::new(Code::RootsUnknown).site(&self.site).place(place)])
                 .boxed();
         }
-        supervisors.survey(from, demand).boxed()
+        let late = (!self.runtime.applications_current()).then(|| {
+            let place = format!("Secret {}/{}-client-tls", status.namespace, status.name);
+            Reason::new(Code::RootsUndelivered).site(&self.site).place(place)
+        });
+        supervisors.survey(from, demand).map(|waits| waits.into_iter().chain(late).collect()).boxed()
     }
 }
 
@@ -127,13 +131,20 @@ impl Rotator {
         self.members.lock().values().cloned().collect()
     }
 
+    /// Why the demand did not hold at the last check; none before the first one of this state.
+    fn waits(&self, rotation: &Rotation) -> Option<Vec<Reason>> {
+        let (generation, waits) = self.waits.lock().clone();
+        (generation == rotation.generation).then_some(waits)
+    }
+
     /// The state of the rotation.
     pub fn progress(&self) -> Result<Progress, Fault> {
         let rotation = self.pki.ring_or_first().map_err(fault)?.rotation;
-        let (generation, mut waits_for) = self.waits.lock().clone();
-        waits_for.retain(|_| generation == rotation.generation && rotation.phase.is_some());
-        if rotation.phase == Some(Phase::Applications) {
-            waits_for.push(Reason::new(Code::ApplicationsUnconfirmed).site(&self.site));
+        let mut waits_for = self.waits(&rotation).filter(|_| rotation.phase.is_some());
+        if let Some(none) =
+            waits_for.as_mut().filter(|all| all.is_empty() && rotation.phase == Some(Phase::Applications))
+        {
+            none.push(Reason::new(Code::ApplicationsUnconfirmed).site(&self.site));
         }
         let ends =
             [Root::Agent, Root::Peer, Root::Client].map(|root| pki::validity(&self.pki.root_path(root)));
@@ -141,7 +152,7 @@ impl Rotator {
             site: self.site.to_string(),
             phase: rotation.phase,
             compromised: rotation.compromised,
-            waits_for,
+            waits_for: waits_for.unwrap_or_default(),
             next_expiry: ends
                 .iter()
                 .flatten()
@@ -164,11 +175,10 @@ impl Rotator {
 
     /// An operator confirms that applications use their new certificates.
     pub async fn confirm(&self) -> Result<(), Fault> {
-        self.change(|ring| match ring.rotation.phase {
-            Some(Phase::Applications) => {
-                ring.rotation.advance();
-                Ok(())
-            }
+        self.change(|ring| match (ring.rotation.phase, self.waits(&ring.rotation).as_deref()) {
+            (Some(Phase::Applications), Some([])) => ring.advance(self.site.as_str()).map_err(fault),
+            // A site that was introduced meanwhile with the old roots would be locked out.
+            (Some(Phase::Applications), Some([reason, ..])) => Err(Fault::new(reason.to_string())),
             _ => Err(Fault::new(format!("no rotation of site {} waits for its applications", self.site))),
         })
         .await
@@ -267,10 +277,8 @@ impl Rotator {
         if done && phase.is_some_and(|phase| phase != Phase::Applications) {
             let advance = |ring: &mut Ring| {
                 // An operator may have made the demand stricter meanwhile.
-                if ring.rotation.generation == generation {
-                    ring.rotation.advance();
-                }
-                Ok(())
+                let same = ring.rotation.generation == generation;
+                if same { ring.advance(self.site.as_str()).map_err(fault) } else { Ok(()) }
             };
             self.change(advance).await?;
         }

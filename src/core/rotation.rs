@@ -32,6 +32,8 @@ pub struct Rotation {
     pub phase: Option<Phase>,
     /// A key was stolen: no restart waits for a window, and no member keeps the old roots.
     pub compromised: bool,
+    /// The theft was reported when the keys of this rotation existed already: another one has to follow.
+    pub again: bool,
     /// The roots that are to be trusted, the oldest first. One set is ahead of its rotation: members read it with any
     /// restart, so that this rotation needs none.
     pub sets: Vec<Set>,
@@ -82,11 +84,19 @@ pub struct Progress {
 impl Rotation {
     /// A site that has never rotated.
     pub fn of(first: Set) -> Self {
-        Self { generation: 0, phase: None, compromised: false, sets: vec![first], retired: Vec::new() }
+        Self {
+            generation: 0,
+            phase: None,
+            compromised: false,
+            again: false,
+            sets: vec![first],
+            retired: Vec::new(),
+        }
     }
 
     /// Begins a rotation, with as many of the fresh roots as it needs. One that is under way can only become urgent.
     pub fn begin(&mut self, compromised: bool, fresh: [Set; 2]) {
+        self.again = self.phase.is_some() && (self.again || compromised);
         if self.phase.is_none() {
             if compromised {
                 // Their keys were beside the stolen one.

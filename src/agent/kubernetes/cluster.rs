@@ -380,26 +380,29 @@ impl Cluster {
         let Workload { federation, slot, described, section } = workload;
         let slot_name = slot.name(&federation.name);
         let owner = Owner { federation, reference: described.owner.as_ref() };
-        let before =
-            self.secret(federation, &names::member(&slot_name)).await?.and_then(|secret| secret.data);
-        let secret = objects::member_secret(&owner, slot, files);
-        let changed = before.is_some() && before != secret.data;
-        self.apply(federation, &secret).await?;
-        let running =
+        let before = self.secret(federation, &names::member(&slot_name)).await?.unwrap_or_default();
+        let set =
             self.api::<StatefulSet>(federation).get_opt(&slot_name).await.map_err(|error| refusal(&error))?;
-        // The budget has to exist before a pod that could be evicted.
-        self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
-        if let Some(set) = running.as_ref().filter(|_| described.workloads.is_some()) {
-            Box::pin(self.resize(federation, set, &section.resources)).await?;
-        }
-        let storage = running.as_ref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
-        let made = Kubernetes { storage, ..(*section).clone() };
-        let running = running.as_ref().and_then(image);
-        let image = match (version, running.clone()) {
+        let running = set.as_ref().and_then(image);
+        // The Secret outlives the StatefulSet: after a hibernation the spec may name a version that is not checked yet.
+        let image = match (version, running.as_ref().or_else(|| before.annotations().get(names::LAST_IMAGE)))
+        {
             (Some(version), _) => found(section, version)?,
-            (None, Some(running)) => running,
+            (None, Some(last)) => last.clone(),
             (None, None) => found(section, described.version.as_deref().unwrap_or(spec::DEFAULT_VERSION))?,
         };
+        let mut secret = objects::member_secret(&owner, slot, files);
+        secret.annotations_mut().insert(names::LAST_IMAGE.to_owned(), image.clone());
+        let changed = before.data.is_some() && before.data != secret.data;
+        self.apply(federation, &secret).await?;
+        // The budget has to exist before a pod that could be evicted.
+        self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
+        let storage = set.as_ref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
+        let mut made = Kubernetes { storage, ..(*section).clone() };
+        if let Some(set) = set.as_ref().filter(|_| described.workloads.is_some()) {
+            let next = || objects::member_set(&owner, &made, slot, &image);
+            made.resources = Box::pin(self.resize(federation, set, next, &section.resources)).await?;
+        }
         let same = running.as_ref() == Some(&image);
         if described.workloads.is_some() || !same {
             let applied = self.apply(federation, &objects::member_set(&owner, &made, slot, &image)).await;

@@ -47,6 +47,8 @@ pub(super) struct Front {
     pub(super) known: Known,
     /// Counts the requests to move applications of other sites back to their own members.
     pub(super) releases: watch::Sender<u64>,
+    /// The count of changes of roots with which the Secret of applications is up to date.
+    pub(super) written: watch::Sender<Option<u64>>,
 }
 
 /// The state that the federation's task publishes.
@@ -174,6 +176,7 @@ impl Front {
                 }
                 drop(turn);
             }
+            self.written.send_replace((!here || done.secret.is_some()).then_some(renewed.1));
             if home.is_some_and(|at| at <= clock.elapsed()) {
                 home = None;
                 self.releases.send_modify(|count| *count += 1);

@@ -20,6 +20,8 @@ pub(super) const IMAGE: &str = "quorate.dev/image";
 pub(super) const LEAVE: &str = "quorate.dev/leave";
 /// Annotation on a pod whose resources cannot be changed in place: it is replaced by a planned restart.
 pub(super) const OUTDATED: &str = "quorate.dev/outdated";
+/// On the Secret of a member: the image that its StatefulSet had last.
+pub(super) const LAST_IMAGE: &str = "quorate.dev/last-image";
 /// Label of pods that may connect to a federation as clients, with its name; used where NetworkPolicies are enabled.
 pub(super) const CLIENT: &str = "quorate.dev/client";
 /// Annotation set by the operator on a `FederatedEtcd`: each new value triggers a full reconcile of all its objects.

@@ -43,43 +43,54 @@ fn shrinks(now: &ResourceRequirements, wanted: &Resources) -> bool {
 }
 
 impl Cluster {
-    /// Resizes the pod of a slot in place, or marks it for a planned restart. To be called before its StatefulSet is
-    /// changed: the template tells what was asked for, whatever an autoscaler has made of the pod.
+    /// Resizes the pod of a slot in place, or marks it for a planned restart. To be called before its StatefulSet
+    /// becomes `next`: the template tells what was asked for, whatever an autoscaler has made of the pod. Returns the
+    /// resources for the template.
     pub(super) async fn resize(
         &self,
         federation: &FederationKey,
         set: &StatefulSet,
+        next: impl FnOnce() -> StatefulSet,
         wanted: &Resources,
-    ) -> Result<(), Fault> {
-        let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
-        if !differs(&of_etcd(template), wanted) {
-            return Ok(());
+    ) -> Result<Resources, Fault> {
+        let before = of_etcd(set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()));
+        if !differs(&before, wanted) {
+            return Ok(wanted.clone());
         }
-        let Some(pod) = self.pod(federation, &set.name_any()).await? else { return Ok(()) };
-        let (pods, name, parameters) = (self.api::<Pod>(federation), pod.name_any(), PatchParams::default());
+        let Some(pod) = self.pod(federation, &set.name_any()).await? else { return Ok(wanted.clone()) };
+        let trial = PatchParams::apply(names::MANAGER).force().dry_run();
+        match self.api::<StatefulSet>(federation).patch(&set.name_any(), &trial, &Patch::Apply(next())).await
+        {
+            Ok(_) => {}
+            // No pod is given up for one that cannot be created. The caller gets the same refusal, and reports it.
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
+                return Ok(wanted.clone());
+            }
+            Err(error) => return Err(refusal(&error)),
+        }
+        let (pods, name) = (self.api::<Pod>(federation), pod.name_any());
         let patch =
             Patch::Strategic(json!({"spec": {"containers": [{"name": objects::ETCD, "resources": wanted}]}}));
-        let restart = if shrinks(&of_etcd(pod.spec.as_ref()), wanted) {
-            Some("its memory limit falls".to_owned())
-        } else {
-            match pods.patch_subresource("resize", &name, &parameters, &patch).await {
-                Ok(_) => None,
-                // Another QoS class, or a resource that cannot be resized.
-                Err(kube::Error::Api(status)) if status.code == 422 => Some(status.message.clone()),
-                // Above a quota or a limit range: another pod would be refused too, so this one has to stay.
-                Err(kube::Error::Api(status)) if status.code == 403 => {
-                    tracing::warn!(%federation, pod = name, error = status.message, "cannot resize the pod");
-                    None
-                }
-                Err(error) => return Err(refusal(&error)),
+        let shrinks = shrinks(&of_etcd(pod.spec.as_ref()), wanted);
+        let parameters = PatchParams { dry_run: shrinks, ..PatchParams::default() };
+        let restart = match pods.patch_subresource("resize", &name, &parameters, &patch).await {
+            Ok(_) => shrinks.then(|| "its memory limit falls".to_owned()),
+            // A Kubernetes without this subresource, another QoS class, or a resource that cannot be resized.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 422) => Some(status.message.clone()),
+            // Outside a quota or a limit range: the next pod would be refused too.
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                tracing::warn!(%federation, pod = name, error = status.message, "the pod keeps its resources");
+                let texts = |all: Option<BTreeMap<String, Quantity>>| {
+                    all.into_iter().flatten().map(|(name, Quantity(text))| (name, text)).collect()
+                };
+                return Ok(Resources { requests: texts(before.requests), limits: texts(before.limits) });
             }
+            Err(error) => return Err(refusal(&error)),
         };
         tracing::info!(%federation, pod = name, restart, "other resources for a member");
         let mark = json!({"metadata": {"annotations": {names::OUTDATED: restart.map(|_| "true")}}});
-        pods.patch_metadata(&name, &parameters, &Patch::Merge(mark))
-            .await
-            .map(drop)
-            .map_err(|error| refusal(&error))
+        let marked = pods.patch_metadata(&name, &PatchParams::default(), &Patch::Merge(mark)).await;
+        marked.map(|_| wanted.clone()).map_err(|error| refusal(&error))
     }
 }
 

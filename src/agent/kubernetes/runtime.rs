@@ -65,6 +65,8 @@ pub(super) struct Shared {
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the Secrets, as last written.
     trusts: Mutex<Vec<SiteName>>,
+    /// See [`Front::written`].
+    written: watch::Sender<Option<u64>>,
     foreign: ForeignPeers,
     /// The local slots that have a Service.
     slots: watch::Sender<Vec<Slot>>,
@@ -114,6 +116,7 @@ impl KubernetesRuntime {
             lasting: Lasting::new(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
+            written: watch::Sender::default(),
             foreign,
             slots: watch::Sender::default(),
             told: watch::Sender::default(),
@@ -187,6 +190,7 @@ impl KubernetesRuntime {
                 leaves: shared.leaves.subscribe(),
             },
             releases,
+            written: shared.written.clone(),
         };
         let (mut said, mut seen) = (shared.said.subscribe(), shared.sight.changes.of(&shared.federation));
         async move {
@@ -667,6 +671,10 @@ impl Runtime for KubernetesRuntime {
 
     fn renew(&self) {
         self.shared.renewals.send_modify(|count| *count += 1);
+    }
+
+    fn applications_current(&self) -> bool {
+        *self.shared.written.borrow() == Some(*self.shared.site.mesh.client_roots().borrow())
     }
 
     fn certificates_good(&self, slot: &Slot) -> bool {

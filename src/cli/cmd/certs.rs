@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
+use quorate_core::reason::Code;
 use quorate_core::rotation::{Phase, Progress};
 use quorate_link::clock::Clock;
 
@@ -72,8 +73,12 @@ pub(super) async fn run(args: Args) -> Outcome {
         Sub::Status(Common { output, target }) => (target.client()?.roots().await?, output),
         Sub::Rotate { compromised, confirm, timeout, common: Common { output, target } } => {
             let client = target.client()?;
-            if compromised && client.roots().await?.phase.is_some() {
-                eprintln!("warning: the keys of this rotation exist already; run this again after its end");
+            let (phase, timeout) = (client.roots().await?.phase, Duration::from_secs(timeout));
+            if compromised && phase.is_some() {
+                eprintln!("the keys of the rotation that is under way exist already: another one follows it");
+            }
+            if confirm && phase == Some(Phase::Applications) {
+                rested(&client, timeout).await?;
             }
             client
                 .rotate(if confirm {
@@ -84,7 +89,7 @@ pub(super) async fn run(args: Args) -> Outcome {
                     "rotate"
                 })
                 .await?;
-            (rested(&client, Duration::from_secs(timeout)).await?, output)
+            (rested(&client, timeout).await?, output)
         }
     };
     print(&match output {
@@ -100,9 +105,8 @@ async fn rested(client: &Client, timeout: Duration) -> Result<Progress, Failure>
     let (clock, mut spinner) = (Clock::start(), Spinner::start("rotating the CA roots"));
     loop {
         let progress = client.roots().await?;
-        let Some(phase) = progress.phase.filter(|phase| *phase != Phase::Applications) else {
-            return Ok(progress);
-        };
+        let needed = progress.waits_for.iter().any(|reason| reason.code == Code::ApplicationsUnconfirmed);
+        let Some(phase) = progress.phase.filter(|_| !needed) else { return Ok(progress) };
         let waits = progress.waits_for.first().map(|reason| format!(": {reason}")).unwrap_or_default();
         if clock.elapsed() >= timeout {
             let message = format!("timed out after {} s in phase {phase:?}{waits}", timeout.as_secs());

@@ -274,7 +274,9 @@ impl Controller {
         let idle = self.drains.host == Host::Bound && self.now >= self.drains.spare_at;
         let turn = self.turn_of().filter(|turn| idle && self.drains.used != Some(turn.number))?;
         let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
-        let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads)?;
+        let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads);
+        // The host would use the turn for work that waits for a window.
+        let own = own.filter(|own| !self.facts.outdated.contains(&own.slot))?;
         Some(Due {
             incarnation: own.clone(),
             member: turn.member,

@@ -98,8 +98,13 @@ fn a_rotation_under_way_only_becomes_urgent_and_applications_are_first() {
     assert_eq!([false, true].map(|application| rotation.signing(application)), [Some(set(0)), Some(set(1))]);
     let before = rotation.clone();
     rotation.begin(true, [set(3), set(4)]);
-    assert_eq!(rotation, Rotation { generation: 3, compromised: true, ..before });
+    assert_eq!(rotation, Rotation { generation: 3, compromised: true, again: true, ..before });
     assert!(rotation.demand().compromised);
+    rotation.begin(false, [set(3), set(4)]);
+    (0..3).for_each(|_| rotation.advance());
+    assert_eq!((rotation.phase, rotation.again), (None, true));
+    rotation.begin(true, [set(3), set(4)]);
+    assert_eq!((rotation.sets, rotation.again), (vec![set(1), set(3), set(4)], false));
 }
 
 #[test]

@@ -61,6 +61,12 @@ impl Ring {
         Ok(())
     }
 
+    /// Ends the phase. A rotation that has to follow begins in the same step.
+    pub fn advance(&mut self, site: &str) -> Result<(), Error> {
+        self.rotation.advance();
+        if self.rotation.phase.is_none() && self.rotation.again { self.begin(site, true) } else { Ok(()) }
+    }
+
     /// What other sites are told.
     pub fn announced(&self) -> Result<Announced, Error> {
         let Rotation { generation, sets, retired, .. } = &self.rotation;
