@@ -380,10 +380,14 @@ impl Cluster {
         let Workload { federation, slot, described, section } = workload;
         let slot_name = slot.name(&federation.name);
         let owner = Owner { federation, reference: described.owner.as_ref() };
-        let before = self.secret(federation, &names::member(&slot_name)).await?.unwrap_or_default();
-        let set =
-            self.api::<StatefulSet>(federation).get_opt(&slot_name).await.map_err(|error| refusal(&error))?;
-        let running = set.as_ref().and_then(image);
+        let before = Box::new(self.secret(federation, &names::member(&slot_name)).await?.unwrap_or_default());
+        let set = self
+            .api::<StatefulSet>(federation)
+            .get_opt(&slot_name)
+            .await
+            .map_err(|error| refusal(&error))?
+            .map(Box::new);
+        let running = set.as_deref().and_then(image);
         // The Secret outlives the StatefulSet: after a hibernation the spec may name a version that is not checked yet.
         let image = match (version, running.as_ref().or_else(|| before.annotations().get(names::LAST_IMAGE)))
         {
@@ -397,7 +401,7 @@ impl Cluster {
         self.apply(federation, &secret).await?;
         // The budget has to exist before a pod that could be evicted.
         self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
-        let storage = set.as_ref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
+        let storage = set.as_deref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
         let mut made = Kubernetes { storage, ..(*section).clone() };
         if let Some(set) = set.as_ref().filter(|_| described.workloads.is_some()) {
             let next = || objects::member_set(&owner, &made, slot, &image);
