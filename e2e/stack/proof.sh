@@ -24,7 +24,7 @@ case ${1:-} in
     tools=$("$stack/setup.sh" mutants)
     work=$(target_dir)/mutants
     mkdir -p "$work"
-    PATH="$tools:$PATH" cargo mutants --list --json --package quorate-core --file 'src/core/membership/*.rs' \
+    PATH="$tools:$PATH" cargo mutants --list --json --package quorate-core --file 'src/core/membership/*.rs' --file src/core/rotation.rs \
       --file 'src/core/intent/*.rs' --file 'src/core/executor/*.rs' --file src/core/ballot.rs --file src/core/identity.rs \
       --file src/core/recovery.rs >"$work/list.json"
     cargo run --quiet -p quorate-mutants -- "$work/list.json" "$work" "${@:2}"
