@@ -11,11 +11,11 @@ use crate::reason::{Code, Reason};
 const WORTH: u64 = 100_000_000;
 /// Between two defragmentations of a member: a database that is compacted every few minutes has many free pages
 /// each time, and would be restarted as often. A failed one is not repeated earlier either.
-const REST_S: u64 = 24 * 3_600;
+const REST_S: u64 = 86_400;
 /// The same near the quota.
 const FULL_REST_S: u64 = 3_600;
-/// Free space beside the copy, for two files of the log.
-const LOG: u64 = 128 << 20;
+/// Free space beside the copy, for two files of the log: 128 MiB.
+const LOG: u64 = 134_217_728;
 
 /// The NOSPACE alarms.
 pub fn alarms(view: &View) -> impl Iterator<Item = &Alarm> {

@@ -7,8 +7,8 @@ use crate::reason::{Code, Reason};
 
 /// How long a restart takes without a defragmentation, with the proof of health, s.
 const RESTART_S: u64 = 60;
-/// Bytes per second that a defragmentation copies on a slow disk.
-const SPEED: u64 = 25 << 20;
+/// Bytes per second that a defragmentation copies on a slow disk: 25 MiB.
+const SPEED: u64 = 26_214_400;
 /// Half of the shortest window is left to every federation; a restart always has to fit into that.
 const LONGEST_S: u64 = 900;
 
