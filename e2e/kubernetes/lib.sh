@@ -153,14 +153,30 @@ hub_up() { # call it locked
   weigh_pods
 }
 
-# All containers are below this cgroup, since kubelets make none per class of service.
-pods=k8s.io
+# All containers are below this cgroup.
+pods=quorate-kubernetes
+
+# A cgroup in every hierarchy, with all controllers.
+make_cgroups() { # FOLDER
+  local mount at part file
+  for mount in /sys/fs/cgroup /sys/fs/cgroup/*; do
+    [[ -f $mount/cgroup.procs && $(stat -c %m "$mount") == "$mount" ]] || continue
+    at=$mount
+    for part in ${1//\// }; do
+      [[ $mount != /sys/fs/cgroup ]] || sed 's/[^ ][^ ]*/+&/g' "$at/cgroup.controllers" >"$at/cgroup.subtree_control"
+      mkdir -p "$at/$part"
+      for file in cpuset.cpus cpuset.mems; do # cgroup v1 starts without any
+        [[ -f $at/cgroup.controllers || ! -f $at/$file ]] || cat "$at/$file" >"$at/$part/$file"
+      done
+      at=$at/$part
+    done
+  done
+}
 
 # Gives etcd a processor when it needs one, as on its own node. The cgroup of all containers would otherwise weigh as
 # much as a single process beside it, and the control planes of three clusters have dozens of those.
 weigh_pods() {
   local v1=/sys/fs/cgroup/cpu v2=/sys/fs/cgroup
-  [[ -d $v1/$pods || -d $v2/$pods ]] || : >"$run/.pods"
   if [[ -d $v1 ]]; then
     mkdir -p "$v1/$pods"
     echo 262144 >"$v1/$pods/cpu.shares"
@@ -183,9 +199,8 @@ hub_down() { # call it locked; only the last cluster removes the network
     umount /run/netns 2>/dev/null || true
     rmdir /run/netns 2>/dev/null || true
   fi
-  rmdir_cgroups quorate-kubernetes
-  [[ ! -e $run/.pods ]] || rmdir_cgroups $pods
-  rm -f "$run/.hub" "$run/.netns" "$run/.pods" "$run/kubeconfig"
+  rmdir_cgroups $pods
+  rm -f "$run/.hub" "$run/.netns" "$run/kubeconfig"
 }
 
 # The cgroups below a folder of every hierarchy: one with cgroup v2, one per controller with v1. The kernel releases the

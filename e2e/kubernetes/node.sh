@@ -62,14 +62,14 @@ state = "/run/containerd"
 E
 # Nothing answers there; a pod that uses the DNS of its node gets an error at once.
 echo "nameserver 10.99.0.1" >"$dir/resolv.conf"
-# failCgroupV1: kubelet 1.35 and newer refuse cgroup v1 otherwise. Without cgroups per class of service several kubelets
-# can share a machine, and cgroupRoot keeps what they make in one place.
+# failCgroupV1: kubelet 1.35 and newer refuse cgroup v1 otherwise. Each kubelet has a cgroupRoot of its own, so that
+# several can share a machine. Without cgroups for pods it would panic at the first resize.
+make_cgroups "quorate-kubernetes/$name/$number"
 cat >"$dir/kubelet.yaml" <<E
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 failCgroupV1: false
 cgroupDriver: cgroupfs
-cgroupsPerQOS: false
 cgroupRoot: /quorate-kubernetes/$name/$number
 enforceNodeAllocatable: []
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
