@@ -518,6 +518,11 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
         .effective,
         retired: Some(Generation(1)),
         deleted: true,
+        hibernated: Some(Box::new(crate::federation::hibernation::Hibernated {
+            since_s: 1,
+            ends: Vec::new(),
+            seal: None,
+        })),
         incarnations: vec![life(2, Voter), life(2, Lost), life(3, Voter)],
         ..kept.clone()
     };

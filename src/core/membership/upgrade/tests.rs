@@ -111,6 +111,7 @@ fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
         case.wish.options.version = "3.6".into();
         case.wish.max_backup_age_s = Some(900);
         case.wish.update = Update { pause: true, allow_downgrade, ..Update::default() };
+        case.wish.maintenance.hibernates = true;
         case.wish = preview::with_version(&case.wish, version);
         case.next()
     };
