@@ -27,7 +27,7 @@ const SOON: Duration = Duration::from_mins(1);
 /// How many keys are read at a time.
 const PAGE: i64 = 2_000;
 
-/// What the writers of a cluster write: each key once, with a value that no earlier writer had.
+/// What the writers of a cluster write: each key once, with a prefix and a value that no earlier writer had.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
     cluster: String,
@@ -36,7 +36,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     fn key(&self, number: usize) -> String {
-        format!("application/{}/{number:09}", self.cluster)
+        format!("application/{}/{}/{number:09}", self.cluster, self.value)
     }
 
     /// How many of the first `acknowledged` keys a member does not return with their value.
