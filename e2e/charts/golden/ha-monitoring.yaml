@@ -89,7 +89,7 @@ data:
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
         "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
-        "3.7": "gcr.io/etcd-development/etcd:v3.7.3"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
       storage:
         size: "8Gi"
       resources:
@@ -650,6 +650,239 @@ data:
               "legendFormat": "{{certificate}}"
             }
           ]
+        },
+        {
+          "id": 11,
+          "title": "Database and quota",
+          "description": "The largest database of a federation, and the lowest quota.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 40
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "bytes",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_db_size_bytes{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} file"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_db_in_use_bytes{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} in use"
+            },
+            {
+              "refId": "C",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "min by (federation) (quorate_quota_bytes{federation=~\"$federation\"} > 0)",
+              "legendFormat": "{{federation}} quota"
+            }
+          ]
+        },
+        {
+          "id": 12,
+          "title": "Planned work",
+          "description": "Restarts that wait for a maintenance window are not counted.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 12,
+            "y": 40
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_restarts_due{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} restarts due"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_etcd_minors{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} minor versions"
+            },
+            {
+              "refId": "C",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_hibernated{federation=~\"$federation\"}) > 0",
+              "legendFormat": "{{federation}} hibernated"
+            }
+          ]
+        },
+        {
+          "id": 13,
+          "title": "Age of the newest backup",
+          "description": "It also rises while no client writes.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 48
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "s",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "time() - max by (federation) (quorate_backup_saved_seconds{federation=~\"$federation\"} > 0)",
+              "legendFormat": "{{federation}}"
+            }
+          ]
+        },
+        {
+          "id": 14,
+          "title": "Alarms and changes of the leader",
+          "description": "During an alarm etcd refuses writes.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 12,
+            "y": 48
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation, alarm) (quorate_alarm{federation=~\"$federation\"}) > 0",
+              "legendFormat": "{{federation}} {{alarm}}"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (increase(quorate_leader_changes_total{federation=~\"$federation\"}[15m]))",
+              "legendFormat": "{{federation}} changes in 15 min"
+            }
+          ]
         }
       ]
     }
@@ -701,6 +934,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -714,8 +951,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -821,7 +1061,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [quorate-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
@@ -946,7 +1186,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 4a58e570d24bdd240fd40d73443fa08e192222fc07172dbd95cdbfee98046e08
+        checksum/config: d8ac377fbd2ceee9eb249b357f49931c9af832c5ac6e10b70397402bfd977fb5
         example.com/team: storage
       labels:
         helm.sh/chart: quorate-0.1.0
@@ -1127,7 +1367,7 @@ spec:
   groups:
     - name: quorate
       rules:
-        # A federation that is not bootstrapped yet, or was deleted, has no voters.
+        # A federation that is not bootstrapped yet, hibernates or was deleted has no voters.
         - alert: QuorateQuorumLost
           expr: quorate_margin < 0 and quorate_voters > 0
           for: 1m
@@ -1156,6 +1396,57 @@ spec:
             summary: a voter of etcd {{ $labels.federation }} is missing
             description: A voter of {{ $labels.federation }} has not been alive for 15 minutes. Writes continue.
             runbook_url: https://runbooks.example.com/quorate/alerts/voter-missing.md
+        # quorate ends most CORRUPT alarms within seconds.
+        - alert: QuorateAlarm
+          expr: quorate_alarm == 1
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: etcd {{ $labels.federation }} has the alarm {{ $labels.alarm }}
+            description: etcd {{ $labels.federation }} refuses writes until the alarm is disarmed.
+            runbook_url: https://runbooks.example.com/quorate/alarm.md
+        # The trend of a nearly empty database says little. A member whose quota is unknown has 0.
+        - alert: QuorateQuotaFilling
+          expr: >-
+            predict_linear(quorate_db_in_use_bytes[24h], 72 * 3600) > quorate_quota_bytes
+            and quorate_db_in_use_bytes > (quorate_quota_bytes > 0) / 4
+            or quorate_db_size_bytes > 0.9 * (quorate_quota_bytes > 0)
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: etcd {{ $labels.federation }} will reach its quota
+            description: etcd {{ $labels.federation }} has less than a tenth of its quota left, or fills it within three days at the rate of the last day.
+            runbook_url: https://runbooks.example.com/quorate/alerts/quota-filling.md
+        - alert: QuoratePlannedWorkStuck
+          expr: quorate_restarts_due > 0 and changes(quorate_restarts_due[5m]) == 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: planned work on etcd {{ $labels.federation }} makes no progress
+            description: An upgrade, a defragmentation, a restart or a drain of {{ $labels.federation }} has waited for 15 minutes, and not for a maintenance window.
+            runbook_url: https://runbooks.example.com/quorate/alerts/planned-work.md
+        - alert: QuorateVersionsMixed
+          expr: quorate_etcd_minors > 1
+          for: 24h
+          labels:
+            severity: warning
+          annotations:
+            summary: etcd {{ $labels.federation }} has run two minor versions for a day
+            description: A lost member of {{ $labels.federation }} is not replaced until the upgrade is finished or rolled back.
+            runbook_url: https://runbooks.example.com/quorate/alerts/planned-work.md
+        # Planned work moves the leader away once, and perhaps back.
+        - alert: QuorateLeaderUnstable
+          expr: increase(quorate_leader_changes_total[15m]) >= 4
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: the leader of etcd {{ $labels.federation }} keeps changing
+            description: etcd {{ $labels.federation }} has changed its leader four times or more in 15 minutes. Each election interrupts writes.
+            runbook_url: https://runbooks.example.com/quorate/alerts/leader-unstable.md
         # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
         - alert: QuorateBackupMissing
           expr: quorate_backup_ready == 0 and quorate_voters > 0
@@ -1193,6 +1484,15 @@ spec:
             severity: warning
           annotations:
             summary: the certificate "{{ $labels.certificate }}" of an agent expires soon
+            description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
+            runbook_url: https://runbooks.example.com/quorate/alerts/certificate-expiring.md
+        - alert: QuorateCertificateExpiresInDays
+          expr: quorate_certificate_expiry_seconds < 3 * 24 * 3600
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: the certificate "{{ $labels.certificate }}" of an agent expires within three days
             description: The certificate "{{ $labels.certificate }}" expires in {{ $value | humanizeDuration }}. Without it the agents cannot connect to each other.
             runbook_url: https://runbooks.example.com/quorate/alerts/certificate-expiring.md
         - alert: QuorateBallotConflict

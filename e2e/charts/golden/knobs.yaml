@@ -737,6 +737,239 @@ data:
               "legendFormat": "{{certificate}}"
             }
           ]
+        },
+        {
+          "id": 11,
+          "title": "Database and quota",
+          "description": "The largest database of a federation, and the lowest quota.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 40
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "bytes",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_db_size_bytes{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} file"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_db_in_use_bytes{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} in use"
+            },
+            {
+              "refId": "C",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "min by (federation) (quorate_quota_bytes{federation=~\"$federation\"} > 0)",
+              "legendFormat": "{{federation}} quota"
+            }
+          ]
+        },
+        {
+          "id": 12,
+          "title": "Planned work",
+          "description": "Restarts that wait for a maintenance window are not counted.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 12,
+            "y": 40
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_restarts_due{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} restarts due"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_etcd_minors{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}} minor versions"
+            },
+            {
+              "refId": "C",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (quorate_hibernated{federation=~\"$federation\"}) > 0",
+              "legendFormat": "{{federation}} hibernated"
+            }
+          ]
+        },
+        {
+          "id": 13,
+          "title": "Age of the newest backup",
+          "description": "It also rises while no client writes.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 48
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "s",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "time() - max by (federation) (quorate_backup_saved_seconds{federation=~\"$federation\"} > 0)",
+              "legendFormat": "{{federation}}"
+            }
+          ]
+        },
+        {
+          "id": 14,
+          "title": "Alarms and changes of the leader",
+          "description": "During an alarm etcd refuses writes.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 12,
+            "y": 48
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation, alarm) (quorate_alarm{federation=~\"$federation\"}) > 0",
+              "legendFormat": "{{federation}} {{alarm}}"
+            },
+            {
+              "refId": "B",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "max by (federation) (increase(quorate_leader_changes_total{federation=~\"$federation\"}[15m]))",
+              "legendFormat": "{{federation}} changes in 15 min"
+            }
+          ]
         }
       ]
     }
@@ -798,6 +1031,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -811,8 +1048,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -933,7 +1173,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [quorate-mesh-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]

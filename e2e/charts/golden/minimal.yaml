@@ -65,7 +65,7 @@ data:
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
         "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
-        "3.7": "gcr.io/etcd-development/etcd:v3.7.3"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
       storage:
         size: "8Gi"
       resources:
@@ -125,6 +125,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -138,8 +142,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -245,7 +252,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [quorate-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
@@ -370,7 +377,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: ca5d9e6c282fa2e58921cf68c11bc36465592e36a155287f7eac689df831a3b0
+        checksum/config: b140172a6d44ab415c00d152d90fe6f4cb00842d86f9fa5e82dd23e10315de00
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

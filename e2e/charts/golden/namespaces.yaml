@@ -67,7 +67,7 @@ data:
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
         "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
-        "3.7": "gcr.io/etcd-development/etcd:v3.7.3"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
       storage:
         size: "8Gi"
       resources:
@@ -172,7 +172,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [mesh-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
@@ -231,6 +231,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -244,8 +248,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -300,6 +307,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -313,8 +324,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -482,7 +496,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 53e41a38d2de392d2f19fb283710800905f983c5f557b699b7fb88b0471e14e3
+        checksum/config: 40d5ed2660f9713618e11012011b76f42fbc84b6c3f432ac5eebe3ddbf3eb7b8
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

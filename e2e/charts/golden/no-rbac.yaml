@@ -65,7 +65,7 @@ data:
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
         "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
-        "3.7": "gcr.io/etcd-development/etcd:v3.7.3"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
       storage:
         size: "8Gi"
       resources:
@@ -177,7 +177,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: ca5d9e6c282fa2e58921cf68c11bc36465592e36a155287f7eac689df831a3b0
+        checksum/config: b140172a6d44ab415c00d152d90fe6f4cb00842d86f9fa5e82dd23e10315de00
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

@@ -164,7 +164,7 @@ data:
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
         "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
-        "3.7": "gcr.io/etcd-development/etcd:v3.7.3"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
       storage:
         class: "fast"
         size: "20Gi"
@@ -231,6 +231,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it.
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch, create, patch, delete]
@@ -244,8 +248,11 @@ rules:
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
-    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: another version of etcd
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
     verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -351,7 +358,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [quorate-site]
-    verbs: [get]
+    verbs: [get, update]
   # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
   - apiGroups: [""]
     resources: [configmaps]
@@ -479,7 +486,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 38de3a866d6a8a808967fe36acf0423b3ac2695fe01044b7ec65941afcb55a57
+        checksum/config: 228c4d03f51845fcd196376f0443c0bb3ecb59f76be4ef4bcf544d5afef9b24a
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate
