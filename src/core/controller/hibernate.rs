@@ -164,7 +164,8 @@ impl Controller {
             let suspend = |end| Some((Done::Suspended(slot.clone(), end), Action::Suspend(slot.clone())));
             match self.report(&slot).map(|report| (&report.process, &report.dir)) {
                 Some((Process::Stopped, Some(DirFacts::Present { term, index, .. }))) => {
-                    suspend(Some(Mark { term: *term, index: *index }))
+                    // The log of a member that was just removed proves nothing about the voters.
+                    suspend(wish.slots.contains(&slot).then_some(Mark { term: *term, index: *index }))
                 }
                 Some((
                     Process::Stopped | Process::AwaitingGrant | Process::Quarantined(_) | Process::Fenced,

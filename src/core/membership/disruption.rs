@@ -76,6 +76,14 @@ pub struct Tokens {
     held_at: Option<u64>,
 }
 
+/// Whether its etcd does not answer yet. It may still look alive, by a sample from before its restart.
+fn starts(view: &View, m: &MemberView) -> bool {
+    let mut local = m.site().and_then(|site| view.heard(site)).into_iter().flat_map(|told| &told.members);
+    local.any(|local| {
+        local.member == Some(m.id) && local.process == crate::federation::member::Process::Starting
+    })
+}
+
 impl Tokens {
     /// Checks whether the token's member is back. To be called with each fresh view.
     pub fn note(&mut self, view: &View, now: u64) {
@@ -99,8 +107,8 @@ impl Tokens {
             Some(m) if m.admitted => m.life.dead(),
             Some(m) if m.life.alive() => {
                 let other = m.options.is_some() && m.options != token.before;
-                (over || other || m.space.defragmented_s() > token.defragmented_s)
-                    && (token.spare || sound(view, m).is_ok())
+                let restarted = other || m.space.defragmented_s() > token.defragmented_s;
+                (over || (restarted && !starts(view, m))) && (token.spare || sound(view, m).is_ok())
             }
             Some(m) => m.life.dead(),
             None => true,

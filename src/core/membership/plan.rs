@@ -305,8 +305,10 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
-    let next = |id| {
-        upgrade::next(view, wish) == Some(Ok(Move::Restart(id))) || space::next(view, wish) == Some(Ok(id))
+    // Only one of the two names a member: otherwise each could send leadership to the member of the other.
+    let next = |id| match upgrade::next(view, wish) {
+        Some(Ok(Move::Restart(next))) => next == id,
+        _ => space::next(view, wish) == Some(Ok(id)),
     };
     let due = disruption::leader_is_next(view, wish, view.leader.is_some_and(next));
     let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
