@@ -308,6 +308,7 @@ fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
     // Only one of the two names a member: otherwise each could send leadership to the member of the other.
     let next = |id| match upgrade::next(view, wish) {
         Some(Ok(Move::Restart(next))) => next == id,
+        Some(Err(reason)) if reason.code == Code::Soaking => false,
         _ => space::next(view, wish) == Some(Ok(id)),
     };
     let due = disruption::leader_is_next(view, wish, view.leader.is_some_and(next));
