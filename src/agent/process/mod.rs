@@ -211,11 +211,12 @@ impl Runtime for ProcessRuntime {
         if supervisors.has(&wanted.slot) {
             return Ok(());
         }
+        let asked = self.shared.renewals.subscribe();
         slot::prepared(&self.shared, wanted).await?;
         let channel = supervisors.connect(wanted, &slot::member_api(&self.shared, &wanted.slot)?)?;
         let drain = self.drain.child();
         supervisors.enter(wanted, channel, drain.clone());
-        drain.spawn_until(slot::keep(Arc::clone(&self.shared), wanted.clone()));
+        drain.spawn_until(slot::keep(Arc::clone(&self.shared), wanted.clone(), asked));
         Ok(())
     }
 

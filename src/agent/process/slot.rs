@@ -9,6 +9,7 @@ use quorate_api::config::SiteConfig;
 use quorate_core::id::Slot;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::{durable, host};
+use tokio::sync::watch;
 
 use super::{Address, Shared, child};
 use crate::ports::{Fault, Supervised};
@@ -107,8 +108,9 @@ fn free(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Keeps the supervisor of a slot running and its reports coming, until dropped.
-pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised) {
+/// Keeps the supervisor of a slot running and its reports coming, until dropped. `asked` has the requests for a
+/// renewal since before its files were written.
+pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised, mut asked: watch::Receiver<u64>) {
     let volume = shared.volume(&wanted.slot);
     let mut failures = 0_usize;
     loop {
@@ -133,7 +135,7 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised) {
                 shared.started(&wanted.slot, running.identity());
                 tokio::select! {
                     () = running.ended() => {}
-                    () = follow(&shared, &wanted) => {}
+                    () = follow(&shared, &wanted, &mut asked) => {}
                 }
                 shared.supervisors.report(&wanted.slot, None);
                 tracing::warn!(slot = %wanted.slot, "the supervisor ended; restarting it");
@@ -151,9 +153,8 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised) {
 }
 
 /// Follows the reports and renews certificates; never ends by itself.
-async fn follow(shared: &Arc<Shared>, wanted: &Supervised) {
+async fn follow(shared: &Arc<Shared>, wanted: &Supervised, asked: &mut watch::Receiver<u64>) {
     let renewals = async {
-        let mut asked = shared.renewals.subscribe();
         loop {
             // Never fails: `shared` holds the sender. Without a request the check runs after `RENEW`.
             let _ = tokio::time::timeout(RENEW, asked.changed()).await;
