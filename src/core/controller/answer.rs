@@ -7,11 +7,12 @@ use super::durable::{After, Change};
 use super::hearsay::Lead;
 use super::{Command, Controller, Note, Question, Reply, RequestId};
 use crate::ballot::Ballot;
+use crate::federation::change::Change::Remove;
 use crate::federation::observed::{ListedMember, RecordSummary};
 use crate::id::SiteName;
 use crate::intent::record::{Record, Witness};
 use crate::intent::retirement::Retired;
-use crate::intent::{Intent, Resolution};
+use crate::intent::{Intent, IntentKind, Resolution};
 use crate::reason::Reason;
 
 #[derive(Debug)]
@@ -158,7 +159,8 @@ impl Controller {
 
     /// Records the result of an intent.
     fn ended(&mut self, id: RequestId, site: SiteName, resolution: &Resolution) {
-        if self.missing.is_some() || !self.believes(&site, "report rejected: result of an intent") {
+        let removes = matches!(resolution.intent.kind, IntentKind::Change(Remove { .. }));
+        if self.missing.is_some() || !self.believes(&site, removes, "report rejected: result of an intent") {
             return self.refuse(id, &site, Reply::Resolved(Ok(false)));
         }
         self.look.soon();

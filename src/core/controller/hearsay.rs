@@ -3,7 +3,7 @@
 //!
 //! Without a leader in the local etcd, a lying site cannot be told from one that knows more. Then no step is
 //! acknowledged. But results of intents and the removal of this site are accepted: a site that was away or removed
-//! would never learn of them otherwise.
+//! would never learn of them otherwise. A site that hibernates accepts no removal: it can ask its etcd after the wake.
 
 use super::{Command, Controller};
 use crate::federation::observed::ListedMember;
@@ -36,14 +36,15 @@ impl Controller {
         asks
     }
 
-    /// Whether a site executes, as a local voter confirms by its leader. Accepted if there is no local voter.
+    /// Whether a site executes, as a local voter confirms by its leader. Accepted if there is no local voter,
+    /// unless that is only stopped for a hibernation.
     ///
     /// # Errors
     /// `NotExecutor` if another site executes, `ExecutorUnavailable` if the local voters know no leader.
     pub(super) fn executes(&self, site: &SiteName) -> Result<(), Reason> {
         let leader = match &self.requests.lead {
-            Lead::Unknown => return Ok(()),
-            Lead::Asked | Lead::Known(None) => return Err(Code::ExecutorUnavailable.into()),
+            Lead::Unknown if self.hibernation().is_none() => return Ok(()),
+            Lead::Unknown | Lead::Asked | Lead::Known(None) => return Err(Code::ExecutorUnavailable.into()),
             Lead::Known(Some(leader)) => leader,
         };
         // The site that declares an external etcd speaks for its members.
@@ -56,19 +57,22 @@ impl Controller {
     }
 
     /// Whether a site's report is accepted: not if another site executes, which publishes the same or checks it again.
-    pub(super) fn believes(&mut self, site: &SiteName, otherwise: &'static str) -> bool {
-        let contradicted = self.executes(site).err().filter(|reason| reason.code == Code::NotExecutor);
+    /// `removes`: it is about the removal of a member or a site.
+    pub(super) fn believes(&mut self, site: &SiteName, removes: bool, otherwise: &'static str) -> bool {
+        let waits = removes && self.hibernation().is_some();
+        let contradicted =
+            self.executes(site).err().filter(|reason| waits || reason.code == Code::NotExecutor);
         if let Some(reason) = &contradicted {
             self.refusal_of(site, otherwise, reason);
         }
         contradicted.is_none()
     }
 
-    /// The record without removals that the local etcd contradicts.
+    /// The record without removals that the local etcd contradicts, or cannot be asked about before a wake.
     pub(super) fn undenied(&self, mut next: Record) -> Record {
         let removed = &self.record.removed;
-        let now = self.now;
-        next.removed.retain(|id| removed.contains(id) || !self.look.denies_removal(*id, now));
+        let denied = |id| self.hibernation().is_some() || self.look.denies_removal(id, self.now);
+        next.removed.retain(|id| removed.contains(id) || !denied(*id));
         next
     }
 }

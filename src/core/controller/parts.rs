@@ -217,7 +217,7 @@ impl Controller {
 
     /// Such a site reports that this one was removed.
     pub(super) fn retire(&mut self, site: &SiteName, told: &Retired) {
-        if !self.believes(site, "report rejected: removal of this site") {
+        if !self.believes(site, true, "report rejected: removal of this site") {
             return;
         }
         let Some(next) = self.record.retire(told) else { return };

@@ -207,7 +207,14 @@ impl Tokens {
         }
         let now = arithmetic(view);
         if now.alive <= now.quorum {
-            return Err(about(Code::NoSlack).numbers(now.alive as u64, now.quorum as u64 + 1));
+            let missing = view.voters().find(|other| !other.life.alive()).map_or_else(
+                || "there are too few voters".to_owned(),
+                |other| {
+                    let site = other.site().map_or("(not known)", SiteName::as_str);
+                    format!("voter {} at site {site} is missing", other.id)
+                },
+            );
+            return Err(about(Code::NoSlack).numbers(now.alive as u64, now.quorum as u64 + 1).place(missing));
         }
         if view.leader_changes >= 2 {
             return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));

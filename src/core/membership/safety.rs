@@ -390,15 +390,20 @@ fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> boo
         && p.view.voters().any(|m| wanted(p.wish, m))
 }
 
+/// Whether a member can take leadership. Right after a change of its URL its site still reports the old one, and
+/// [`super::check`] does not count that report.
+fn may_lead(m: &MemberView) -> bool {
+    let follows = m.moves_to.as_ref() != Some(&m.peer_url);
+    !m.learner && m.life.alive() && follows && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG)
+}
+
 /// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
 /// alone at its site if possible, not at `avoid`.
 pub fn transferee<'a>(view: &'a View, wish: &Wish, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
     let target = everything_moves(view, wish) && view.voters().any(|m| wanted(wish, m));
     let doubled = |m: &MemberView| wish.slots.iter().filter(|slot| m.site() == Some(&slot.site)).count() > 1;
     view.voters()
-        .filter(|m| {
-            Some(m.id) != view.leader && m.life.alive() && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG)
-        })
+        .filter(|m| Some(m.id) != view.leader && may_lead(m))
         .filter(|m| (avoid.is_none() || m.site() != avoid) && (!target || wanted(wish, m)))
         .min_by_key(|m| (!wanted(wish, m), doubled(m), m.lag, m.id))
 }
@@ -408,11 +413,7 @@ pub fn i10_transferee(p: Proposed<'_>) -> Verdict {
     let StepKind::MoveLeader { to } = p.kind else {
         return Ok(());
     };
-    let good = p
-        .view
-        .member(*to)
-        .is_some_and(|m| !m.learner && m.life.alive() && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG));
-    if good {
+    if p.view.member(*to).is_some_and(may_lead) {
         Ok(())
     } else {
         Err(Reason::new(Code::NoTransferee)

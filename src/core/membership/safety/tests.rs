@@ -305,3 +305,15 @@ fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
     let reason = settled(Proposed { view: &view, wish: &wish, kind, operation }).unwrap_err();
     assert_eq!(reason.code, Code::NotSettled);
 }
+
+#[test]
+fn leadership_waits_until_a_site_has_followed_the_new_url_of_its_member() {
+    let moved = |to: fn(&MemberView) -> crate::id::PeerUrl| {
+        verdict(i10_transferee, &StepKind::MoveLeader { to: MemberId(3) }, |view, _| {
+            let m = third(view);
+            (m.learner, m.moves_to) = (false, Some(to(m)));
+        })
+    };
+    assert_eq!(moved(|_| crate::id::PeerUrl("https://elsewhere:2380".into())), Ok(()));
+    assert_eq!(moved(|m| m.peer_url.clone()), Err(Code::NoTransferee));
+}

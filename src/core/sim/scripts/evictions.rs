@@ -45,6 +45,20 @@ fn hosts_that_are_drained_at_once_take_their_voters_one_after_the_other() {
 }
 
 #[test]
+fn no_host_is_drained_while_a_voter_is_down_and_the_reason_names_it() {
+    let mut play = Play::three(&THREE);
+    let followers: Vec<_> = THREE.into_iter().filter(|name| play.leader() != Some(name)).collect();
+    play.end(followers[0], Process::Unknown);
+    play.wait(10);
+    play.volume(followers[1]).leaving = true;
+    play.keeps(120, |p| admitted(p).is_empty());
+    let waits = play.log(Some(followers[1]), "RestartWaits").concat();
+    assert!(waits.contains(&format!("at site {} is missing", followers[0])), "{waits}");
+    play.returns(followers[0]);
+    play.until(120, |p| admitted(p) == [followers[1]]);
+}
+
+#[test]
 fn a_host_that_does_not_use_its_turn_loses_it() {
     let mut play = draining();
     play.volume("west").leaving = false;
