@@ -137,6 +137,14 @@ members:
     requests:
       cpu: 100m
       memory: 256Mi
+  # -- Resources of the Job that restores a backup or the data of a survivor, on the node of the first member. If it fails or does not
+  # start, the member restores them itself.
+  restoreResources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 1Gi
   # -- Whether the agent creates a NetworkPolicy for the members of each federation.
   networkPolicy: false
   # -- Whether Cluster Autoscaler and Karpenter may drain nodes with members: in turns of 30 minutes one member of the whole federation

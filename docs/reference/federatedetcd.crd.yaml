@@ -148,6 +148,26 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  previousCredentials:
+                    description: "The credentials for `previousStore`, like `credentials`. Absent: the credentials of the agents."
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: is not valid; see `quorate validate`
+                      messageExpression: "'\"' + self + '\" is no name of a Secret'"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  previousStore:
+                    description: |-
+                      The store that was used before this one. Its backups are copied to `store`; it is only read. Remove this when
+                      `status.backup.moving.done` is true.
+                    maxLength: 512
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: is not valid; see `quorate validate`
+                      messageExpression: "'\"' + self + '\" must begin with s3://, gs://, az:// or file:///'"
+                      rule: self.matches('^(s3|gs|az)://') || self.startsWith('file:///')
                   store:
                     description: |-
                       The URL of an additional bucket or folder for backups: `s3://bucket/path`, `gs://`, `az://`, `file:///`. Absent:
@@ -164,7 +184,11 @@ spec:
                 - message: maxAgeSeconds must be at least 2 x changesIntervalSeconds
                   rule: "(has(self.maxAgeSeconds) ? self.maxAgeSeconds : 900) >= 2 * (has(self.changesIntervalSeconds) ? self.changesIntervalSeconds : 60)"
                 - message: credentials are for a store; name it too
-                  rule: "!has(self.credentials) || has(self.store)"
+                  rule: >-
+                    (!has(self.credentials) || has(self.store)) && (!has(self.previousCredentials)
+                    || has(self.previousStore))
+                - message: previousStore is copied to store, which must be another one
+                  rule: "!has(self.previousStore) || (has(self.store) && self.store != self.previousStore)"
               bootstrap:
                 description: The first start (bootstrap) of the federation.
                 nullable: true
@@ -958,6 +982,34 @@ spec:
                   enabled:
                     description: Whether backups are made.
                     type: boolean
+                  moving:
+                    description: The copy of `spec.backup.previousStore`.
+                    nullable: true
+                    properties:
+                      copied:
+                        description: The files of the previous store that are in the present one.
+                        format: int32
+                        minimum: 0.0
+                        type: integer
+                      done:
+                        description: The present store can restore all that the previous one can.
+                        type: boolean
+                      from:
+                        description: The previous store.
+                        type: string
+                      of:
+                        description: All its files.
+                        format: int32
+                        minimum: 0.0
+                        type: integer
+                      to:
+                        description: The present one.
+                        type: string
+                      waitsFor:
+                        description: What blocks the copy.
+                        nullable: true
+                        type: string
+                    type: object
                   revision:
                     description: Each of `sites` has a backup up to this revision.
                     format: int64

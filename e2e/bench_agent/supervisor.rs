@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 use quorate_api::document::format;
 use quorate_api::member::member_server::Member;
 use quorate_api::member::{
-    BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
-    Question, ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart,
-    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
+    BringReply, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest, PreflightRequest, Question,
+    ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart, SegmentRequest,
+    StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_member::sample;
 use quorate_snapshot::bolt::{Db, Edit, Rows};
@@ -131,8 +131,8 @@ impl Member for Supervisor {
         unexpected(&format!("a stop of {}", self.0.member().name))
     }
 
-    async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<Report>, Status> {
-        unexpected(&format!("a defragmentation of {}", self.0.member().name))
+    async fn preflight(&self, _: Request<PreflightRequest>) -> Result<Response<Report>, Status> {
+        unexpected(&format!("a check of the data of {}", self.0.member().name))
     }
 
     async fn restart(&self, _: Request<RestartRequest>) -> Result<Response<Report>, Status> {

@@ -164,7 +164,10 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     let said = clusters[0].quorate(&[&arguments, from].concat()).await?;
     let said: Value = serde_json::from_str(&said).context(said)?;
     mesh::until_settled(clusters, MAIN, 3, RESTORED).await?;
+    let mut by_a_job = false;
     for cluster in clusters {
+        let log = cluster.kubectl(&["logs", "-n", NAMESPACE, &mesh::pod(cluster), "-c", "etcd"]).await?;
+        by_a_job |= log.contains("the data were restored in advance");
         let now = mesh::status(cluster, MAIN).await?;
         ensure!(
             now["clusterId"] != before["clusterId"],
@@ -173,6 +176,7 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
         );
         ensure!(now["epoch"].as_u64() > before["epoch"].as_u64(), "{} is in the old epoch", cluster.name);
     }
+    ensure!(by_a_job, "no member has started on data that a Job had restored");
     Ok(said)
 }
 

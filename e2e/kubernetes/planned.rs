@@ -72,6 +72,15 @@ impl Own<'_> {
         Ok(ids.chain([status["clusterId"].clone()]).collect())
     }
 
+    async fn claims(&self) -> Result<Vec<Value>> {
+        let mut uids = Vec::new();
+        for cluster in self.clusters {
+            let claim = cluster.get(NAMESPACE, "pvc", &format!("data-{}", self.pod(cluster))).await?;
+            uids.push(claim.context("no claim")?["metadata"]["uid"].clone());
+        }
+        Ok(uids)
+    }
+
     async fn end(&self, writes: Writes, fewest: usize) -> Result<Measured> {
         self.settled().await?;
         writes.go_on().await?;
@@ -116,6 +125,7 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let has = |limit| move |_: &Value, pod: &Value| etcd(pod)["resources"]["limits"]["memory"] == limit;
         let writes = own.begin(&spec("512Mi")).await?;
         let before = own.until("the first limit", has("512Mi")).await?;
+        let claims = own.claims().await?;
         own.apply(&spec("1Gi")).await?;
         ensure!(own.until("more memory", has("1Gi")).await? == before, "a container was restarted");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
@@ -133,6 +143,7 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         own.apply(&spec("768Mi")).await?;
         let after = own.until("less memory", has("768Mi")).await?;
         ensure!(after.iter().all(|id| !before.contains(id)), "a limit was lowered in place");
+        ensure!(own.claims().await? == claims, "a claim was replaced");
         own.end(writes, 2).await
     }
     .boxed_local()

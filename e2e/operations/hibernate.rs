@@ -58,14 +58,14 @@ fn absent(minor: Minor) -> Result<Outcome> {
         let begun = course.now();
         apply(&course, &[])?;
         course.writes().await?;
-        eprintln!("writes {:.1?} after the wake", course.now().saturating_sub(begun));
+        let wake_s = Some(course.now().saturating_sub(begun).as_secs());
         course.start("west").await?;
         awake(&course).await?;
         let written = course.field.site("east")?.client().await?.get(&last, true).await?.context("lost")?;
         ensure!(written.mod_revision.cast_unsigned() <= revision, "{written:?} is not in {revision}");
         ensure!(course.field.members() == members, "a member was replaced");
         ensure!(common_hash(&course, Some(before.0)).await? == before, "HashKV has changed");
-        course.end(&SITES, &SLOTS, 1).await
+        Ok(Outcome { wake_s, ..course.end(&SITES, &SLOTS, 1).await? })
     })
 }
 

@@ -61,6 +61,7 @@ fn main() -> Result<ExitCode> {
         delete::CASES,
         adopt::CASES,
         how_to::CASES,
+        upgrade::RESTORES,
         if full { &[] } else { day2 },
     ]
     .concat();

@@ -114,7 +114,12 @@ async fn feel(field: &Field, clients: &mut BTreeMap<String, EtcdClient>) -> Vec<
             asked.spawn(beat(client));
         }
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    let mut beats = Vec::new();
+    // A task is cancelled when the case ends.
+    while let Some(beat) = asked.join_next().await {
+        beats.extend(beat.ok().flatten());
+    }
+    beats
 }
 
 async fn client(

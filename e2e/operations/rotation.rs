@@ -1,12 +1,16 @@
 //! The CA roots are replaced under load.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use quorate_demo::mesh::MESH_PORT;
+use quorate_e2e::field::FEDERATION;
 use quorate_e2e::stranger::handshake;
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
+use quorate_link::options::{self, Options};
 use quorate_link::pki::{Leaf, Pair, Root};
 
 use crate::course::Course;
@@ -86,6 +90,36 @@ impl Loot {
     }
 }
 
+/// Shows the peer certificate of each member to the peer port of each other one, until `work` is done. Fails if one is
+/// rejected, or if a pair never connects.
+async fn while_all_pairs_trust(course: &Course, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let mut connected = BTreeSet::new();
+    let probes = async {
+        for (from, to) in
+            SITES.iter().flat_map(|from| SITES.map(|to| (*from, to))).filter(|(a, b)| a != b).cycle()
+        {
+            let volume = course.field.site(from)?.member(FEDERATION, &format!("{FEDERATION}-{from}-0"));
+            let own = Options::load(&volume.join(options::FILE))?.certificates;
+            let address = format!("{}:2380", course.field.site(to)?.address);
+            // A member that restarts does not answer at all.
+            match handshake(&address, &rustls::version::TLS13, &own.peer_roots, &own.peer_client()).await {
+                Ok(_) => drop(connected.insert((from, to))),
+                Err(error) => {
+                    ensure!(!format!("{error:#}").contains("alert"), "{to} rejects {from}: {error:#}");
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        done = work => done?,
+        rejected = probes => rejected?,
+    }
+    ensure!(connected.len() == 6, "only these have connected: {connected:?}");
+    Ok(())
+}
+
 fn theft(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let course = begin(field, &[]).await?;
@@ -104,10 +138,13 @@ fn theft(minor: Minor) -> Result<Outcome> {
             tokio::time::timeout(crate::course::PATIENCE, named).await?;
             course.start("west").await
         };
-        tokio::try_join!(run_at(&course, "east", COMPROMISED, 0, &["theft", "Applications"]), away)?;
-        course.kill_agents(&["east"]).await?;
-        course.start("east").await?;
-        confirm(&course, "east").await?;
+        let rotation = async {
+            tokio::try_join!(run_at(&course, "east", COMPROMISED, 0, &["theft", "Applications"]), away)?;
+            course.kill_agents(&["east"]).await?;
+            course.start("east").await?;
+            confirm(&course, "east").await
+        };
+        Box::pin(while_all_pairs_trust(&course, rotation)).await?;
         course.settled(&course.field.sites, &SLOTS).await?;
         ensure!(count(&course, "Restarting") == 6, "{:#?}", course.told());
         ensure!(loot.accepted(&course).await? == [false; 4], "{:?}", loot.accepted(&course).await);

@@ -1,24 +1,31 @@
 //! Databases shrink under load.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::DeleteOptions;
 use quorate_core::condition::Status;
 use quorate_core::id::Revision;
+use quorate_demo::process::Kind;
 use quorate_demo::watch::Statuses;
+use quorate_e2e::field::{FEDERATION, Field};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::{EtcdClient, Refused};
 
 use crate::course::{Course, PATIENCE};
-use crate::planned::{SITES, apply, begin, common_hash, count, end, on, run, waits_for};
+use crate::planned::{SITES, SLOTS, apply, begin, common_hash, count, on, run, waits_for};
 
 pub(crate) const CASES: &[Case] = &[
     on(ALL, "defragmentation::of_a_gibibyte", gibibyte),
+    on(&[Minor::V3_6], "defragmentation::with_etcd_killed_in_the_middle", killed),
     Case { short: Some(Minor::V3_6), ..on(ALL, "nospace::and_out_with_one_command", no_space) },
     on(&[Minor::V3_6], "nospace::stays_while_nothing_is_deleted", nothing_deleted),
 ];
 
 const MIB: usize = 1 << 20;
 const SMALL: &str = "etcd: {quotaBytes: 67108864}";
+const OFF: &str = "maintenance: {defragmentation: \"Off\"}";
 const SHOW: (&str, usize) = ("space.md", 0);
 const RECLAIM: (&str, usize) = ("space.md", 1);
 
@@ -37,30 +44,70 @@ async fn backed_up(course: &Course, revision: i64) -> Result<()> {
     course.until("a backup at all sites", |now| now.values().all(has)).await.map(drop)
 }
 
+/// Whether nothing is due, and size and use of each database are good, in MiB.
+fn sized(now: &Statuses, good: impl Fn(u64, u64) -> bool) -> bool {
+    let all = |status: &Status| status.members.iter().all(|m| good(m.db_size >> 20, m.db_in_use >> 20));
+    now.values().all(|status| all(status) && status.arithmetic.alive == 3 && status.due().is_empty())
+}
+
+/// Databases of so many MiB, half of them free pages, while defragmentation is off.
+async fn fragmented(field: Arc<Field>, mib: u64) -> Result<(Course, EtcdClient)> {
+    let course = begin(field, &[OFF]).await?;
+    let client = client(&course).await?;
+    for number in 0..mib {
+        let folder = if number % 2 == 0 { "kept" } else { "gone" };
+        // A busy disk lets a request time out.
+        let put = async || client.put(&format!("/{folder}/{number}"), vec![b'x'; MIB]).await;
+        if put().await.is_err() {
+            put().await?;
+        }
+    }
+    delete(&client, "/gone/").await?;
+    let revision = client.barrier().await?;
+    backed_up(&course, revision).await?;
+    client.compact_fully(revision).await?;
+    course.until("free pages", |now| sized(now, |size, used| size >= mib && used < mib * 54 / 100)).await?;
+    ensure!(count(&course, "Defragmenting") == 0, "although it is off: {:#?}", course.told());
+    Ok((course, client))
+}
+
+/// The member comes back on its old file or on the new one.
+fn killed(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &SITES, &[], |field| async move {
+        let (mut course, client) = fragmented(field, 160).await?;
+        let members = course.field.members();
+        course.forget_margin();
+        course.holder.as_ref().context("no lease")?.forget();
+        apply(&course, &[])?;
+        let copies = |course: &Course, site: &str| {
+            let volume = course.field.site(site).ok()?.member(FEDERATION, &format!("{FEDERATION}-{site}-0"));
+            let mut files = std::fs::read_dir(volume.join("data/member/snap")).ok()?.flatten();
+            files.find(|file| file.file_name().to_string_lossy().starts_with("db.tmp"))
+        };
+        let copying = |course: &Course| Ok(SITES.into_iter().find(|site| copies(course, site).is_some()));
+        let site = course.for_a("the second file", copying).await?;
+        let begun = course.now();
+        ensure!(course.field.mesh.run.kill(site, Kind::Etcd).len() == 1, "no etcd ran at {site}");
+        apply(&course, &[OFF])?;
+        course.until("three voters", |now| sized(now, |_, used| used >= 80)).await?;
+        ensure!(course.field.members() == members, "a member was replaced");
+        let lease_gap_ms = Some(ended(&mut course, &client, begun).await?);
+        Ok(Outcome { lease_gap_ms, ..course.end_between(&SITES, &SLOTS, 0, 1).await? })
+    })
+}
+
+/// Ends the measurement, and compares the data: HashKV reads the whole database, which slows clients down. Returns the
+/// longest gap of the lease.
+async fn ended(course: &mut Course, client: &EtcdClient, begun: Duration) -> Result<u64> {
+    course.planned_since(begun);
+    let lease = course.holder.take().context("no lease")?.end(client).await?;
+    course.writer.stop().await;
+    common_hash(course, None).await.map(|_| lease)
+}
+
 fn gibibyte(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
-        let course = begin(field, &["maintenance: {defragmentation: \"Off\"}"]).await?;
-        let client = client(&course).await?;
-        for number in 0..1_024 {
-            let folder = if number % 2 == 0 { "kept" } else { "gone" };
-            // A busy disk lets a request time out.
-            let put = async || client.put(&format!("/{folder}/{number}"), vec![b'x'; MIB]).await;
-            if put().await.is_err() {
-                put().await?;
-            }
-        }
-        delete(&client, "/gone/").await?;
-        let revision = client.barrier().await?;
-        backed_up(&course, revision).await?;
-        client.compact_fully(revision).await?;
-        let sized = |now: &Statuses, good: fn(u64, u64) -> bool| {
-            let all =
-                |status: &Status| status.members.iter().all(|m| good(m.db_size >> 20, m.db_in_use >> 20));
-            now.values().all(|status| all(status) && status.arithmetic.alive == 3 && status.due().is_empty())
-        };
-        course.until("free pages", |now| sized(now, |size, used| size >= 1_024 && used < 550)).await?;
-        ensure!(count(&course, "Defragmenting") == 0, "although it is off: {:#?}", course.told());
-
+        let (mut course, client) = fragmented(field, 1_024).await?;
         course.forget_margin();
         course.holder.as_ref().context("no lease")?.forget();
         let (members, begun) = (course.field.members(), course.now());
@@ -68,14 +115,8 @@ fn gibibyte(minor: Minor) -> Result<Outcome> {
         course.until("smaller databases", |now| sized(now, |size, _| (512..600).contains(&size))).await?;
         let counts = ["Defragmenting", "LeaderMoved"].map(|event| count(&course, event));
         ensure!(counts == [3, 1] && course.field.members() == members, "{:#?}", course.told());
-        let mut course = course;
-        course.planned_since(begun);
-        let lease = course.holder.take().context("no lease")?.end(&client).await?;
-        // HashKV reads the whole database, which slows the writer down.
-        course.writer.stop().await;
-        common_hash(&course, None).await?;
-        let ended = course.now();
-        Ok(Outcome { lease_gap_ms: Some(lease), ..end(course, ended).await? })
+        let lease_gap_ms = Some(ended(&mut course, &client, begun).await?);
+        Ok(Outcome { lease_gap_ms, ..course.end_between(&SITES, &SLOTS, 0, 1).await? })
     })
 }
 
@@ -112,8 +153,7 @@ fn no_space(minor: Minor) -> Result<Outcome> {
             course.told()
         );
         common_hash(&course, None).await?;
-        let writing = course.now();
-        Ok(Outcome { nospace_s, ..end(course, writing).await? })
+        Ok(Outcome { nospace_s, ..course.end_between(&SITES, &SLOTS, 0, 1).await? })
     })
 }
 
@@ -144,7 +184,6 @@ fn nothing_deleted(minor: Minor) -> Result<Outcome> {
         course.executing("the larger quota", raised).await?;
         run(&course, RECLAIM, 0, &["no alarm"]).await?;
         course.writes().await?;
-        let writing = course.now();
-        end(course, writing).await
+        course.end_between(&SITES, &SLOTS, 0, 1).await
     })
 }

@@ -1,28 +1,41 @@
 //! etcd changes its version under load: `make day2`.
 
+use std::fs::File;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use etcd_client::UserAddOptions;
 use quorate_core::condition::Status;
+use quorate_core::id::Revision;
+use quorate_demo::verify::verify;
 use quorate_demo::watch::Statuses;
-use quorate_e2e::field::{Field, built, etcd};
+use quorate_e2e::field::{FEDERATION, Field, built, etcd};
 use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
+use quorate_snapshot::bolt::Edit;
+use quorate_snapshot::inspect;
 
 use crate::course::{Course, executes};
 use crate::planned::{self, SITES, common_hash, count, end, on};
 
 pub(crate) const CASES: &[Case] = &[
-    on(&[Minor::V3_6], "patch::a_newer_one", patch),
+    on(&[Minor::V3_6], "patch::a_newer_one_with_authentication", patch),
     on(&[Minor::V3_5], "ladder::up_and_down_with_an_agent_killed_in_each_step", ladder),
     on(ALL, "lost_disk::between_two_minors", lost_disk),
     on(&[Minor::V3_6], "checks::refuse_before_the_first_restart", checks),
+    on(&[Minor::V3_5], "checks::name_the_row_of_a_removed_member", stale_row),
     Case {
         short: Some(Minor::V3_5),
         ..on(&[Minor::V3_5], "rollback::from_a_member_that_does_not_start", rollback)
     },
 ];
+
+/// This one ends in another etcd cluster, which no planned work does.
+pub(crate) const RESTORES: &[Case] = &[Case {
+    short: Some(Minor::V3_6),
+    ..on(&[Minor::V3_6], "restore::refuses_a_newer_backup", newer_backup)
+}];
 
 const AT_ONCE: &str = "update: {soakSeconds: 0}";
 const DOWN: &str = "update: {soakSeconds: 0, allowDowngrade: true}";
@@ -77,10 +90,22 @@ async fn reach(course: &Course, version: &str) -> Result<()> {
     common_hash(course, None).await.map(drop).with_context(|| format!("with {version}"))
 }
 
+/// Enables authentication as an operator does, with a user for the application.
+async fn authenticate(course: &Course) -> Result<()> {
+    let mut etcd = course.field.site("east")?.client().await?.streams().await?;
+    for user in ["root", "demo"] {
+        etcd.user_add(user, "", Some(UserAddOptions::new().with_no_pwd())).await?;
+        etcd.user_grant_role(user, "root").await?;
+    }
+    etcd.auth_enable().await?;
+    course.writes().await
+}
+
 fn patch(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let newer = built("3.6.17").await?;
         let course = begin(field, minor).await?;
+        authenticate(&course).await?;
         let (members, begun) = (course.field.members(), course.now());
         install(&course.field, &SITES, "3.6.17", &newer)?;
         want(&course, "3.6.17", &[AT_ONCE])?;
@@ -175,6 +200,61 @@ fn checks(minor: Minor) -> Result<Outcome> {
         reach(&course, "3.6").await?;
         ensure!(course.field.etcds() == etcds, "an etcd was restarted: {:#?}", course.told());
         end(course, begun).await
+    })
+}
+
+/// etcd 3.5 repairs such a row at its start, so the file is replaced while etcd has the real one open.
+fn stale_row(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &SITES, &[], |field| async move {
+        let next = etcd(Minor::V3_6).await?;
+        let course = begin(field, minor).await?;
+        let (etcds, begun) = (course.field.etcds(), course.now());
+        course.until("a backup", |now| now.values().all(|status| status.backed_up(Revision(1)))).await?;
+        install(&course.field, &SITES, "3.6", &next)?;
+        let volume = course.field.site("west")?.member(FEDERATION, "main-west-0");
+        let (file, real) = (volume.join("data/member/snap/db"), volume.join("db"));
+        let mut members = inspect::stored(&File::open(&file)?)?.members;
+        members.push(inspect::Member { id: 0xdead, ..members[0].clone() });
+        let row = |m: &inspect::Member| Ok((format!("{:x}", m.id).into_bytes(), serde_json::to_vec(m)?));
+        let rows = members.iter().map(row).collect::<Result<_>>()?;
+        std::fs::rename(&file, &real)?;
+        let stale = File::create_new(&file)?;
+        let mut edit = Edit::create(&stale, 4_096);
+        edit.replace(b"members", &rows)?;
+        edit.commit()?;
+        want(&course, "3.6", &["update: {pause: true}"])?;
+        course.said(&["MemberRowsDiffer", "site west", "dead is a voter there, and missing"]).await?;
+        std::fs::rename(real, file)?;
+        course.said(&["UpdatePaused"]).await?;
+        want(&course, "3.5", &[])?;
+        reach(&course, "3.5").await?;
+        ensure!(course.field.etcds() == etcds, "an etcd was restarted: {:#?}", course.told());
+        end(course, begun).await
+    })
+}
+
+fn newer_backup(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &SITES, &[], |field| async move {
+        let older = etcd(Minor::V3_5).await?;
+        let course = begin(field, minor).await?;
+        install(&course.field, &SITES, "3.5", &older)?;
+        let written = course.writer.stop().await;
+        let revision = Revision(course.field.site("north")?.client().await?.barrier().await?);
+        let now =
+            course.until("a backup", |now| now.values().all(|status| status.backed_up(revision))).await?;
+        for site in ["east", "west"] {
+            course.kill_site(site).await?;
+        }
+        let confirm = format!("{}/{}", now["north"].uid.context("no uid")?, now["north"].epoch.next());
+        let restore = format!("restore: {{mode: Snapshot, confirm: {confirm}, lostSites: [east, west]}}");
+        want(&course, "3.5", &["members: 3", &restore])?;
+        course.said(&["BackupNewer", "north", "etcd 3.6"]).await?;
+        want(&course, "3.6", &["members: 3", &restore])?;
+        let serves = |status: &Status| status.epoch > now["north"].epoch && running(status, "3.6") == 1;
+        course.until("north to serve", |now| now.get("north").is_some_and(serves)).await?;
+        let lost = verify(&[course.field.site("north")?.client().await?], written).await?.lost;
+        ensure!(lost == 0, "{lost} of {written} writes are lost");
+        Ok(Outcome { acknowledged: written, cluster_ids: 2, voters: 1, ..Outcome::default() })
     })
 }
 

@@ -21,7 +21,7 @@ fn held(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let course = begin(field, &[]).await?;
         let (etcds, begun) = (course.field.etcds(), course.now());
-        let quota = format!("etcd: {{quotaBytes: {QUOTA}}}");
+        let quota = format!("etcd: {{quotaBytes: {QUOTA}, maxTxnOps: 1000, maxRequestBytes: 4194304}}");
         apply(&course, &[&quota, &window(6, 1)?])?;
         waits_for(&course, "OutsideWindow").await?;
         let next =
@@ -34,6 +34,7 @@ fn held(minor: Minor) -> Result<Outcome> {
         let done =
             |status: &Status| status.members.iter().all(|m| m.quota == QUOTA) && status.due().is_empty();
         course.executing("the new quota", done).await?;
+        // The three options share one restart.
         ensure!(count(&course, "Restarting") == 3, "{:#?}", course.told());
         end(course, begun).await
     })

@@ -65,6 +65,7 @@ fn main() -> Result<ExitCode> {
                 "tests": outcomes.len(), "passed": passed, "failed": failed, "lost": lost,
                 "cluster_ids": outcomes.iter().flatten().map(|outcome| outcome.cluster_ids).max(), "longest_gap_ms": gaps,
                 "lease_gap_ms": most(|outcome| outcome.lease_gap_ms), "nospace_s": most(|outcome| outcome.nospace_s),
+                "wake_s": most(|outcome| outcome.wake_s),
             })
         }
         "reports" => json!({ "cases": outcomes.len(), "passed": passed, "failed": failed, "lost": lost }),

@@ -38,6 +38,8 @@ pub struct Outcome {
     pub lease_gap_ms: Option<u64>,
     /// From the command that ends a NOSPACE alarm to the next acknowledged write.
     pub nospace_s: Option<u64>,
+    /// From the spec that ends a hibernation to the next acknowledged writes.
+    pub wake_s: Option<u64>,
 }
 
 /// One case.

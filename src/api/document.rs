@@ -46,6 +46,8 @@ pub mod format {
     pub const ROTATION_REPLY: &str = "quorate.rotation-reply/1";
     /// The CA roots of a member.
     pub const HELD: &str = "quorate.held/1";
+    /// Whether etcd 3.6 would start on the data of a member.
+    pub const PREFLIGHT: &str = "quorate.preflight/1";
     /// The permission for a member to run etcd.
     pub const GRANT: &str = "quorate.grant/1";
     /// The report of a member.

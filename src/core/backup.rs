@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 pub use crate::federation::copies::{Copies, Wanted, Work};
 use crate::federation::spec::{BackupSpec, Spec};
 use crate::federation::status::BackupStatus;
+pub use crate::federation::status::Moving;
 use crate::federation::view::View;
 use crate::id::{Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
@@ -104,7 +105,13 @@ impl BackupStatus {
 /// The backup status for users: the revision up to which enough sites hold everything, and those sites. With too few
 /// sites, what they have in common.
 pub fn status(view: &View) -> BackupStatus {
-    common(&told(view).collect::<Vec<_>>(), view.sites.len().min(SITES))
+    let moving = moving(view).cloned().map(Box::new);
+    BackupStatus { moving, ..common(&told(view).collect::<Vec<_>>(), view.sites.len().min(SITES)) }
+}
+
+/// The copy from a previous store, as the site that makes the backups reports it.
+pub fn moving(view: &View) -> Option<&Moving> {
+    view.sites.iter().find_map(|site| view.heard(&site.name)?.backup.as_ref()?.moving.as_deref())
 }
 
 fn common(told: &[(&SiteName, &Copies)], enough: usize) -> BackupStatus {
@@ -125,6 +132,7 @@ fn common(told: &[(&SiteName, &Copies)], enough: usize) -> BackupStatus {
         revision: common.last.0.try_into().ok(),
         saved_at: Some(common.at_s),
         sites: sites.map(|(site, _)| site.to_string()).collect::<BTreeSet<_>>().into_iter().collect(),
+        moving: None,
     }
 }
 
@@ -197,6 +205,7 @@ mod tests {
                 keepers,
                 wanted,
                 trouble: None,
+                moving: None,
             };
             Arc::make_mut(site.observation.as_mut().unwrap()).backup = Some(copies);
         }
@@ -250,6 +259,7 @@ mod tests {
                 keepers: 0,
                 wanted: Wanted::default(),
                 trouble: None,
+                moving: None,
             });
             let status = common(&names.iter().zip(&copies).collect::<Vec<_>>(), 3);
             (status.revision, status.sites.join(" "))

@@ -1,5 +1,6 @@
 //! Planned work as users see it: its progress, and its lines of the plan. Pure.
 
+use crate::backup;
 use crate::federation::status::{MaintenanceStatus, PlanLine, WorkStatus};
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::FederationKey;
@@ -8,8 +9,9 @@ use crate::membership::{disruption, space, upgrade, window};
 use crate::reason::Reason;
 
 const DEFRAGMENTATION: &str = "Defragmentation";
+const BACKUP_MOVE: &str = "BackupMove";
 /// The operations of the lines of [`plan`]. No exception applies to them.
-pub const OPERATIONS: [&str; 3] = ["Upgrade", "Downgrade", DEFRAGMENTATION];
+pub const OPERATIONS: [&str; 4] = ["Upgrade", "Downgrade", DEFRAGMENTATION, BACKUP_MOVE];
 
 fn direction(view: &View, wish: &Wish) -> &'static str {
     OPERATIONS[usize::from(upgrade::goes_down(view, wish))]
@@ -56,7 +58,7 @@ pub fn status(
     (!due.is_empty() || next.is_some()).then_some(MaintenanceStatus { due, next })
 }
 
-/// One line for each restart that is left.
+/// One line for each restart that is left, and one for a copy of backups.
 pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
     let (behind, version) = (upgrade::behind(view, wish), &wish.options.version);
     let line = |m: &MemberView, operation: &str, what: String, last: bool| {
@@ -81,9 +83,18 @@ pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
     let updates = behind
         .iter()
         .map(|m| line(m, direction(view, wish), format!("with etcd {version}"), last == Some(m.id)));
+    let moving = backup::moving(view).filter(|moving| !moving.done).map(|moving| PlanLine {
+        step: format!("Copy the backups from {} to {}", moving.from, moving.to),
+        operation: BACKUP_MOVE.to_owned(),
+        before: arithmetic(view).to_string(),
+        after: arithmetic(view).to_string(),
+        waits: moving.waits_for.iter().cloned().collect(),
+        remarks: Vec::new(),
+    });
     let due = space::due(view, wish);
     due.iter()
         .map(|m| line(m, DEFRAGMENTATION, "to defragment it".to_owned(), false))
         .chain(updates)
+        .chain(moving)
         .collect()
 }

@@ -336,6 +336,12 @@ codes! {
     /// A recovery from surviving members is requested, and the spec assigns no member to the site with the most recent data.
     SurvivorLeftOut, Some(Rule::I11), "not restored: the most recent data are at site {site}, to which the spec assigns no member",
         "name that site in spec.clusters with as many members as before, at least until the restore is complete";
+    /// The data directory of the first member is being restored.
+    RestoreRunning, None, "etcd does not run at site {site} yet: {place}",
+        "wait; a Job that fails or does not start is replaced by a restore in the pod of the member";
+    /// etcd does not start on data that a newer minor has written.
+    BackupNewer, None, "not restored at site {site}: {place}",
+        "set spec.version to that minor in every cluster";
     /// A restore is requested that confirms another federation.
     RestoreOther, Some(Rule::I7), "not restored: spec.restore.confirm names another federation than the one at site {site}",
         "write what `quorate plan` prints";
@@ -376,7 +382,7 @@ codes! {
     TokenUnsure, None, "the executor has led for {have} ms; only after {need} ms every restart that its predecessor permitted is over",
         "wait";
     /// With this voter stopped, one more failure would stop writes.
-    NoSlack, None, "{have} voters are alive, a planned restart of member {member} at site {site} needs {need}",
+    NoSlack, None, "{have} voters are alive, a planned restart of member {member} at site {site} needs {need}; {place}",
         "bring missing members back; of two voters none can be restarted";
     /// A membership step runs or is next; restarts wait for it.
     StepsFirst, None, "a membership step comes before a restart",
@@ -399,6 +405,12 @@ codes! {
     /// The change involves a version of etcd with a known defect.
     VersionUnsafe, None, "member {member} at site {site} does not change its version: {place}",
         "install the newest patch of that minor at every site";
+    /// etcd 3.6 does not start on data that a client of the v2 API has written, as it may have before an adoption.
+    V2Data, None, "member {member} at site {site} has data of the v2 API, with which 3.6 does not start: {place}",
+        "an entry of the log is gone after the next raft snapshot; keys are not in backups, so restoring a backup removes them";
+    /// etcd 3.5 reads its members from the v2 store, 3.6 from the database. Early patches of 3.5 let the two differ.
+    MemberRowsDiffer, None, "the database of member {member} at site {site} has other members than etcd: {place}",
+        "replace that member: delete its data, and it joins again with those of the leader";
     /// etcd changes by one minor at a time.
     UpgradeSkipsMinor, None, "member {member} at site {site} cannot go from {place} in one step",
         "set spec.version to the minor in between first";

@@ -10,9 +10,9 @@ use futures::stream::{self, BoxStream};
 use quorate_api::document::format;
 use quorate_api::member::member_server::{Member, MemberServer};
 use quorate_api::member::{
-    BringReply, DefragmentRequest, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest,
-    Question, ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart,
-    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
+    BringReply, FenceRequest, GrantRequest, HelloRequest, LogsReply, LogsRequest, PreflightRequest, Question,
+    ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart, SegmentRequest,
+    StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
@@ -27,6 +27,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request as Call, Response, Status, Streaming};
 
 use crate::guard::Vouched;
+use crate::preflight::Preflight;
 use crate::process::logs;
 use crate::remote::Release;
 use crate::supervise::{Answer, Refusal, Request};
@@ -39,6 +40,7 @@ struct Api {
     report: watch::Receiver<MemberReport>,
     release: Release,
     drain: Drain,
+    preflight: Preflight,
 }
 
 /// The service, ready for the transport.
@@ -49,9 +51,8 @@ pub(crate) fn router(
     release: Release,
     drain: Drain,
 ) -> Router {
-    tonic::service::Routes::new(MemberServer::new(Api { options, requests, report, release, drain }))
-        .prepare()
-        .into_axum_router()
+    let api = Api { options, requests, report, release, drain, preflight: Preflight::default() };
+    tonic::service::Routes::new(MemberServer::new(api)).prepare().into_axum_router()
 }
 
 impl Api {
@@ -152,15 +153,15 @@ impl Member for Api {
         encode(&report).map(Response::new)
     }
 
-    async fn defragment(&self, call: Call<DefragmentRequest>) -> Result<Response<Report>, Status> {
-        let incarnation = incarnation(&call.into_inner().incarnation)?;
-        let report = self.ask(|answer| Request::Restart { incarnation, defragment: true, answer }).await?;
-        encode(&report).map(Response::new)
+    async fn preflight(&self, _: Call<PreflightRequest>) -> Result<Response<Report>, Status> {
+        let verdict = self.preflight.run(&self.options).await.map_err(Status::unavailable)?;
+        document(format::PREFLIGHT, &verdict).map(Response::new)
     }
 
     async fn restart(&self, call: Call<RestartRequest>) -> Result<Response<Report>, Status> {
-        let incarnation = incarnation(&call.into_inner().incarnation)?;
-        let report = self.ask(|answer| Request::Restart { incarnation, defragment: false, answer }).await?;
+        let RestartRequest { incarnation: id, defragment } = call.into_inner();
+        let incarnation = incarnation(&id)?;
+        let report = self.ask(|answer| Request::Restart { incarnation, defragment, answer }).await?;
         encode(&report).map(Response::new)
     }
 

@@ -13,6 +13,7 @@ pub mod guard;
 mod http;
 mod itself;
 mod lend;
+mod preflight;
 pub mod process;
 mod remote;
 mod rescue;
@@ -24,4 +25,5 @@ mod supervise;
 pub mod volume;
 
 pub use process::helper::exec_etcd;
+pub use restore::in_advance as restore_in_advance;
 pub use supervise::{Error, HandOver, Service};

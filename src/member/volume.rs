@@ -72,6 +72,11 @@ impl Volume {
         self.root.join("backup.qseg")
     }
 
+    /// The folder in which the data directory of a seed is restored.
+    pub fn restore(&self) -> PathBuf {
+        self.root.join("restore")
+    }
+
     /// etcd's log output.
     pub fn etcd_log(&self) -> PathBuf {
         self.root.join("etcd.log")

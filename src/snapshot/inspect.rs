@@ -11,6 +11,7 @@ use crate::seal::{self, SEAL};
 
 /// The size of a database is a multiple of this, that of a snapshot with its checksum is not.
 pub(crate) const SECTOR: u64 = 512;
+const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 /// A member as stored in the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +81,33 @@ pub fn glance<S: Source>(source: S) -> Result<Glance, Error> {
     Ok(Glance { revision, members })
 }
 
+/// What etcd has stored about its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stored {
+    /// The members.
+    pub members: Vec<Member>,
+    /// See [`Facts::storage_version`].
+    pub storage_version: Option<String>,
+}
+
+/// Reads that from a database, and nothing of its keyspace.
+pub fn stored<S: Source>(source: S) -> Result<Stored, Error> {
+    let length = source.size()?;
+    let db = Db::open(source, length - length % SECTOR)?;
+    let buckets = db.buckets()?;
+    let storage_version = text(&db, &buckets, name::META, STORAGE_VERSION)?;
+    Ok(Stored { members: members(&db, &buckets)?, storage_version })
+}
+
+fn text<S: Source>(
+    db: &Db<S>,
+    buckets: &[Bucket],
+    bucket: &[u8],
+    key: &[u8],
+) -> Result<Option<String>, bolt::Error> {
+    Ok(mvcc::rows(db, buckets, bucket)?.remove(key).and_then(|value| String::from_utf8(value).ok()))
+}
+
 /// Reads every page once. Returns the revision at which an etcd with these data starts.
 pub fn skim<S: Source>(source: S) -> Result<u64, Error> {
     let whole = source.size()?;
@@ -114,12 +142,8 @@ pub fn inspect<S: Source>(source: S) -> Result<Facts, Error> {
     let revision = mvcc::revision(&db, &buckets, compaction)?;
     let hash = mvcc::hash_kv(&db, &buckets, compaction, revision)?;
     let members = members(&db, &buckets)?;
-    let text = |bucket, key: &[u8]| {
-        let value = mvcc::rows(&db, &buckets, bucket)?.remove(key);
-        Ok::<_, bolt::Error>(value.and_then(|value| String::from_utf8(value).ok()))
-    };
-    let (cluster_version, storage_version) =
-        (text(name::CLUSTER, b"clusterVersion")?, text(name::META, b"storageVersion")?);
+    let cluster_version = text(&db, &buckets, name::CLUSTER, b"clusterVersion")?;
+    let storage_version = text(&db, &buckets, name::META, STORAGE_VERSION)?;
     let (mut rows, mut leases) = (0, 0);
     // This also finds damage in buckets that were not read yet.
     for bucket in &buckets {

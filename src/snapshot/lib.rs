@@ -4,7 +4,7 @@
 //! - an [`artefact`] is one backup file, written by quorate (a [`segment`]) or by another tool;
 //! - a [`chain`] is a backup set, a full snapshot with its incremental backups, and merges them into one database;
 //! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents,
-//!   [`usage`] what fills it;
+//!   [`usage`] what fills it, [`v2`] whether it has data of the v2 API;
 //! - [`retention`] selects expired backups.
 //!
 //! The crate uses neither the network nor a clock, and its threads end with the call that started them. No file is
@@ -28,6 +28,7 @@ pub mod retention;
 pub mod seal;
 pub mod segment;
 pub mod usage;
+pub mod v2;
 pub mod wal;
 
 pub use error::Error;

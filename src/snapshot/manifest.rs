@@ -233,6 +233,18 @@ impl Checkpoint {
         let verified = live.iter().map(|kept| &kept.segment.id).filter(|id| verified(entries, id)).cloned();
         Self { verified: verified.collect(), live }
     }
+
+    /// The files of two manifests of one federation, in the order of their revisions: retention relies on that order.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        let known: BTreeSet<_> = self.live.iter().map(|kept| kept.segment.id.clone()).collect();
+        self.live.extend(other.live.into_iter().filter(|kept| !known.contains(&kept.segment.id)));
+        self.live.sort_by_key(|kept| (kept.epoch, kept.segment.last_rev, kept.segment.kind != Kind::Full));
+        // What is known of a file here counts, even if it was good elsewhere.
+        let others = other.verified.into_iter().filter(|id| !known.contains(id));
+        let verified: BTreeSet<_> = self.verified.into_iter().chain(others).collect();
+        Self { live: self.live, verified: verified.into_iter().collect() }
+    }
 }
 
 impl Entry {
@@ -262,13 +274,14 @@ pub fn verified(entries: &[Entry], full: &str) -> bool {
     said.rfind(|verify| verify.segment == full).is_some_and(|verify| verify.ok)
 }
 
+/// The ids of the backup files that entries delete.
+pub fn retired(entries: &[Entry]) -> BTreeSet<&String> {
+    entries.iter().filter_map(|entry| entry.retire.as_ref()).flat_map(|retire| &retire.segments).collect()
+}
+
 /// The existing backup files, in order: those that no later entry deletes.
 pub fn live(entries: &[Entry]) -> Vec<(&Entry, &Segment)> {
-    let gone: BTreeSet<_> = entries
-        .iter()
-        .filter_map(|entry| entry.retire.as_ref())
-        .flat_map(|retire| &retire.segments)
-        .collect();
+    let gone = retired(entries);
     let segments = entries.iter().filter_map(|entry| Some((entry, entry.segment.as_ref()?)));
     segments.filter(|(_, segment)| !gone.contains(&segment.id)).collect()
 }

@@ -51,6 +51,19 @@ pub(crate) fn bytes(message: &[u8], number: u64) -> Result<&[u8], Malformed> {
     Ok(&[])
 }
 
+/// Reads a field of bytes as far as the beginning of a message has it; empty if it is not there.
+pub(crate) fn beginning(head: &[u8], number: u64) -> &[u8] {
+    let mut rest = head;
+    while let Ok(Some((found, after))) = field(rest) {
+        match found {
+            Field::Bytes(at, value) if at == number => return value,
+            _ => rest = after,
+        }
+    }
+    let cut = varint(rest).ok().flatten().filter(|(key, _)| *key == (number << 3 | 2));
+    cut.and_then(|(_, after)| varint(after).ok()?).map_or(&[], |(_length, value)| value)
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Message(pub(crate) Vec<u8>);
 

@@ -161,6 +161,20 @@ mod tests {
     }
 
     #[test]
+    fn sets_from_a_previous_store_expire_before_the_present_ones() {
+        let until = |id, revision| {
+            let mut entry = segment(id, 0);
+            entry.segment.as_mut().unwrap().last_rev = revision;
+            entry
+        };
+        let present = [until("f2", 5), until("d2", 9), verified("f2", true)];
+        let previous = [until("f1", 1), until("d1", 7), until("f2", 5), verified("f1", true)];
+        let checkpoint = Some(manifest::Checkpoint::of(&present).and(manifest::Checkpoint::of(&previous)));
+        let both = Entry { checkpoint, ..entry(Kind::Checkpoint, 0) }.unfold();
+        assert_eq!((live(&both).len(), gone(&both, Keep::Newest(1)).as_str()), (4, "f1 d1"));
+    }
+
+    #[test]
     fn the_newest_verified_chain_and_what_came_after_it_stay() {
         let mut entries: Vec<_> =
             ["f1", "d1", "f2", "d2", "f3", "d3", "f4"].into_iter().map(|id| segment(id, 0)).collect();

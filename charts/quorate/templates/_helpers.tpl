@@ -173,8 +173,9 @@ kubernetes:
     {{ $name }}: {{ . | toJson }}
     {{- end }}
     {{- end }}
-  {{- with .Values.members.resources }}
-  resources:
+  {{- range $field := list "resources" "restoreResources" }}
+  {{- with get $.Values.members $field }}
+  {{ $field }}:
     {{- range $kind, $amounts := . }}
     {{ $kind }}:
       {{- range $name, $amount := $amounts }}
@@ -182,6 +183,7 @@ kubernetes:
       {{- else }} {}
       {{- end }}
     {{- end }}
+  {{- end }}
   {{- end }}
   {{- with include "quorate.pods" .Values.members | fromJson }}
   pods: {{ . | toJson }}
@@ -292,7 +294,7 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [batch]
   resources: [jobs]
-  # One runs the image of another version of etcd before any member gets it.
+  # One runs the image of another version of etcd before any member gets it, another one restores a backup.
   verbs: [create]
 - apiGroups: [""]
   resources: [services]

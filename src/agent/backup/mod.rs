@@ -10,6 +10,7 @@ mod child;
 mod copy;
 mod file;
 pub mod keeper;
+mod moving;
 pub(crate) mod pack;
 mod save;
 mod store;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future};
 use quorate_core::backup::{Schedule, needs_keepers};
 use quorate_core::federation::observed::{LocalMember, Status};
+use quorate_core::federation::spec::BackupSpec;
 use quorate_core::id::{Epoch, SiteName, Slot, Uid};
 use quorate_link::clock::Clock;
 use tokio::sync::watch;
@@ -70,6 +72,8 @@ struct Duty {
     store: Option<String>,
     /// The name of its credentials; none = those of the agent.
     credentials: Option<String>,
+    /// The store before that one, with the name of its credentials.
+    previous: Option<(String, Option<String>)>,
     schedule: Schedule,
 }
 
@@ -93,11 +97,8 @@ fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
     let slot = snapshot.sealing.as_ref().or_else(|| Some(leading(snapshot, me)?.0))?.clone();
     let spec = snapshot.effective.as_ref()?;
     let others = spec.sites().filter(|site| *site != me).cloned().collect();
-    let (store, credentials) = spec
-        .backup
-        .as_ref()
-        .map(|backup| (backup.store.clone(), backup.credentials.clone()))
-        .unwrap_or_default();
+    let BackupSpec { store, credentials, previous_store, previous_credentials, .. } =
+        spec.backup.clone().unwrap_or_default();
     let (uid, epoch) = (snapshot.status.uid?, snapshot.status.epoch);
     Some(Duty {
         uid,
@@ -107,6 +108,7 @@ fn duty(snapshot: &Snapshot, me: &SiteName) -> Option<Duty> {
         others,
         store,
         credentials,
+        previous: previous_store.map(|url| (url, previous_credentials)),
         schedule: Schedule::of(spec),
     })
 }
@@ -132,6 +134,7 @@ impl<R: Runtime> Backups<R> {
                 self.vault.open(uid).await;
             }
             let changed = other(&mut snapshots, &self.names.site, duty.as_ref(), uid);
+            self.vault.moving(None);
             let work = async {
                 let Some(duty) = &duty else {
                     self.vault.resign();
@@ -143,7 +146,12 @@ impl<R: Runtime> Backups<R> {
                 let store = duty.store.iter().map(|url| Holder::Store(url, None));
                 let copies = sites.chain(store).map(|holder| self.copy(duty, holder));
                 // Boxed: only the agent beside a leader needs this.
-                let all = future::join3(self.save(duty), future::join_all(copies), self.copy_here(duty));
+                let all = future::join4(
+                    self.save(duty),
+                    future::join_all(copies),
+                    self.copy_here(duty),
+                    self.move_on(duty),
+                );
                 Box::pin(all).await;
             };
             tokio::select! {

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use futures::{FutureExt as _, future};
+use futures::FutureExt as _;
+use futures::future::{self, OptionFuture};
 use quorate_link::backup::incoming::Incoming;
 use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::store::Store;
-use quorate_snapshot::manifest::{Entry, Kind, live};
+use quorate_snapshot::manifest::{Entry, Kind, Segment, live};
 use quorate_snapshot::seal;
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -16,17 +17,43 @@ use super::{Backups, Duty, fault};
 use crate::host;
 use crate::ports::{Fault, Runtime, Variables};
 
-/// Bytes that are read from a local file at once.
+/// Bytes that are read from a file at once.
 const PART: u64 = 1 << 20;
 
 /// A store and what it is known to contain.
 pub(super) struct Stock {
-    store: Store,
-    journal: Journal,
+    pub(super) store: Store,
+    pub(super) journal: Journal,
     /// Its own credentials, if it has any.
     credentials: Option<Variables>,
     /// Whether it separates two writers. Otherwise nothing is ever deleted (docs/design/backup.md).
-    excludes: bool,
+    pub(super) excludes: bool,
+}
+
+/// Opens a store with these credentials, or with those of the agent.
+pub(super) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, Fault> {
+    let opened = match credentials {
+        Some(variables) => Store::open_with(url, variables.iter().cloned()),
+        None => Store::open(url),
+    };
+    opened.map_err(|error| fault(&error.into()))
+}
+
+/// Copies a backup file. It appears in the other store only if it is the one that its entry describes.
+pub(super) async fn copy(from: &Store, to: &Store, federation: &str, segment: &Segment) -> Result<(), Fault> {
+    let place = format!("{}/{}", folder(federation), segment.key);
+    let mut incoming = Incoming::begin(to, federation, &segment.id).await.map_err(|error| fault(&error))?;
+    let mut at = 0;
+    while at < segment.size {
+        let end = (at + PART).min(segment.size);
+        let part = from.range(&place, at..end).await.map_err(|error| fault(&error.into()))?;
+        incoming.write(&part).await.map_err(|error| fault(&error))?;
+        at = end;
+    }
+    if seal::text(&incoming.sha256()) != segment.sha256 {
+        return Err(Fault::new(format!("{place} is damaged in {}", from.url())));
+    }
+    incoming.finish().await.map(drop).map_err(|error| fault(&error))
 }
 
 impl Stock {
@@ -36,13 +63,7 @@ impl Stock {
         site: &str,
         federation: &str,
     ) -> Result<Self, Fault> {
-        let open = |url: &str| {
-            let opened = match &credentials {
-                Some(variables) => Store::open_with(url, variables.iter().cloned()),
-                None => Store::open(url),
-            };
-            opened.map_err(|error| fault(&error.into()))
-        };
+        let open = |url: &str| open(url, credentials.as_ref());
         let mut store = open(url)?;
         let probe = format!("{}/probe/{}", folder(federation), Uuid::from_u128(host::uuid()));
         let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
@@ -65,20 +86,7 @@ impl Stock {
     /// Copies the file of an entry, then adds the entry.
     async fn take(&mut self, from: &Store, entry: Entry) -> Result<(), Fault> {
         let segment = entry.segment.as_ref().ok_or_else(|| Fault::new("the entry names no file"))?;
-        let place = format!("{}/{}", folder(&entry.federation), segment.key);
-        let begun = Incoming::begin(&self.store, &entry.federation, &segment.id).await;
-        let mut incoming = begun.map_err(|error| fault(&error))?;
-        let mut at = 0;
-        while at < segment.size {
-            let end = (at + PART).min(segment.size);
-            let part = from.range(&place, at..end).await.map_err(|error| fault(&error.into()))?;
-            incoming.write(&part).await.map_err(|error| fault(&error))?;
-            at = end;
-        }
-        let (_, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
-        if seal::text(&sha256) != segment.sha256 {
-            return Err(Fault::new(format!("{place} is damaged here")));
-        }
+        copy(from, &self.store, &entry.federation, segment).await?;
         self.journal.append(entry).await.map(drop).map_err(|error| fault(&error))
     }
 }
@@ -99,11 +107,13 @@ impl<R: Runtime> Backups<R> {
         Ok(())
     }
 
-    async fn opened(&self, duty: &Duty, url: &str) -> Result<Box<Stock>, Fault> {
-        let credentials = match &duty.credentials {
-            Some(name) => Some(self.runtime.credentials(name).await?),
-            None => None,
-        };
+    /// The variables of the credentials with a name.
+    pub(super) async fn credentials(&self, name: Option<&String>) -> Result<Option<Variables>, Fault> {
+        OptionFuture::from(name.map(|name| self.runtime.credentials(name))).await.transpose()
+    }
+
+    pub(super) async fn opened(&self, duty: &Duty, url: &str) -> Result<Box<Stock>, Fault> {
+        let credentials = self.credentials(duty.credentials.as_ref()).await?;
         let (site, federation) = (self.names.site.as_str(), duty.uid.to_string());
         Ok(Box::new(Stock::open(url, credentials, site, &federation).await?))
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _, pin_mut};
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
-use quorate_core::backup::{Copies, Wanted, Work};
+use quorate_core::backup::{Copies, Moving, Wanted, Work};
 use quorate_core::id::{Epoch, FederationKey, Revision, SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backup::incoming::{Incoming, key};
@@ -181,6 +181,7 @@ impl Vault {
             keepers: 0,
             wanted: Wanted::default(),
             trouble: None,
+            moving: None,
         };
         Self(Arc::new(Inner {
             site,
@@ -342,6 +343,16 @@ impl Vault {
             }
         }
         self.tell(None);
+    }
+
+    /// Publishes the progress of the copy from a previous store; none if there is no such copy.
+    pub(super) fn moving(&self, moving: Option<Moving>) {
+        let moving = moving.map(Box::new);
+        // Without a notification, which would offer all files to all sites again.
+        self.0.held.send_if_modified(|held| {
+            held.moving = moving;
+            false
+        });
     }
 
     /// A standby replica of this site holds the newest backups.

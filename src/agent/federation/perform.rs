@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_core::backup;
 use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
 use quorate_core::executor::{Call, CallResult};
+use quorate_core::federation::observed::Version;
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
@@ -59,7 +60,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Inspect(version) => self.spawn(|io| async move {
                 let late = |_| Err(Reason::new(Code::HostFault).place(format!("etcd {version} does not answer to --version")));
-                let found = tokio::time::timeout(ACTION, Box::pin(io.runtime.inspect(&version))).await.unwrap_or_else(late);
+                let found = tokio::time::timeout(ACTION, Box::pin(inspect(&*io.runtime, &version))).await.unwrap_or_else(late);
                 Input::Inspected(version, found)
             }),
             Command::Downgrade(slot, minor) => {
@@ -153,6 +154,12 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     }
 }
 
+/// Runs the program of a version, and has the supervisors check that it starts on their data.
+async fn inspect(runtime: &impl Runtime, version: &str) -> Result<Version, Reason> {
+    let found = runtime.inspect(version).await?;
+    runtime.supervisors().preflight(found).await.map(|()| found)
+}
+
 async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
     match action {
         Action::Place(slots) => runtime.place(&slots).await,
@@ -160,8 +167,9 @@ async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => runtime.grant(&grant).await,
-        Action::Defragment(slot, id) => runtime.supervisors().defragment(&slot, id).await,
-        Action::Restart(slot, id) => runtime.supervisors().restart(&slot, id).await,
+        Action::Restart { slot, id, defragment } => {
+            runtime.supervisors().restart(&slot, id, defragment).await
+        }
         Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
         Action::Stop(slot, id) => runtime.supervisors().stop(&slot, id, None).await,
         Action::Suspend(slot) => runtime.suspend(&slot).await,

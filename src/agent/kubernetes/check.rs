@@ -46,18 +46,27 @@ impl Cluster {
         let job = objects::check_job(&owner, &described.section(site, section), version, &image);
         let name = job.name_any();
         let failed = |error: kube::Error| unchecked(format!("Job {name}: {}", cluster::refusal(&error)));
-        let its = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={name}"));
-        let pods = self.api::<Pod>(federation).list(&its).await.map_err(failed)?.items;
+        let pods = self.pods_of(federation, &job).await.map_err(failed)?;
         if let Some(found) = pods.iter().find_map(result) {
             return Ok(found);
         }
-        match self.api::<Job>(federation).create(&PostParams::default(), &job).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if status.code == 409 => {}
-            Err(error) => return Err(failed(error)),
-        }
+        self.start(federation, &job).await.map_err(failed)?;
         Err(unchecked(
             pods.iter().find_map(trouble::of).unwrap_or_else(|| format!("Job {name} has no result")),
         ))
+    }
+
+    /// Creates a Job unless it exists.
+    pub(super) async fn start(&self, federation: &FederationKey, job: &Job) -> kube::Result<()> {
+        match self.api::<Job>(federation).create(&PostParams::default(), job).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+            created => created.map(drop),
+        }
+    }
+
+    /// The pods of a Job.
+    pub(super) async fn pods_of(&self, federation: &FederationKey, job: &Job) -> kube::Result<Vec<Pod>> {
+        let its = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={}", job.name_any()));
+        Ok(self.api::<Pod>(federation).list(&its).await?.items)
     }
 }

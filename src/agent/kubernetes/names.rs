@@ -139,6 +139,11 @@ pub(super) fn pod(slot_name: &str) -> String {
     format!("{slot_name}-0")
 }
 
+/// The claim that the StatefulSet of a slot creates.
+pub(super) fn claim(slot: &str) -> String {
+    format!("{VOLUME}-{}", pod(slot))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

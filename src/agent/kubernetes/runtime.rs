@@ -1,5 +1,7 @@
 //! The runtime whose members are pods: one StatefulSet, one Service and one Secret for each local slot.
 
+mod restore;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
-use quorate_core::federation::member::{Grant, Origin};
+use quorate_core::federation::member::Grant;
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
 use quorate_core::reason::Reason;
@@ -28,7 +30,6 @@ use super::objects::port;
 use super::reach::{Reach, Sight};
 use super::records::MARK_KEY;
 use super::{folder, names, paths};
-use crate::backup::pack::packed;
 use crate::etcd::Listen;
 use crate::federation::Handle;
 use crate::host::Site;
@@ -84,6 +85,8 @@ pub(super) struct Shared {
     said: watch::Sender<Vec<MemberEndpoint>>,
     /// The version that was checked last, and the result. The images only change with the agent's configuration.
     checked: Mutex<Option<Box<(String, Found)>>>,
+    /// The restore for a seed that has not got its grant yet.
+    restoring: Mutex<Option<restore::Restoring>>,
 }
 
 /// See the module.
@@ -126,6 +129,7 @@ impl KubernetesRuntime {
             shares: watch::Sender::default(),
             said: watch::Sender::default(),
             checked: Mutex::default(),
+            restoring: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -242,7 +246,8 @@ impl KubernetesRuntime {
     }
 
     /// Connects to the supervisor of a slot, and starts the tasks that follow its reports and keep its objects current.
-    fn enter(&self, wanted: &Supervised) -> Result<(), Fault> {
+    /// `asked` has the requests for a renewal since before these were written.
+    fn enter(&self, wanted: &Supervised, asked: watch::Receiver<u64>) -> Result<(), Fault> {
         let shared = &self.shared;
         let channel = shared.supervisors.connect(wanted, &shared.member_api(&wanted.slot)?)?;
         let drain = shared.site.drain.child();
@@ -251,7 +256,7 @@ impl KubernetesRuntime {
         drain.spawn_until(async move {
             let address = || shared.member_api(&wanted.slot);
             let reports = shared.supervisors.follow(&wanted, address);
-            futures::future::join(shared.renewing(&wanted), reports).await;
+            futures::future::join(shared.renewing(&wanted, asked), reports).await;
         });
         Ok(())
     }
@@ -468,8 +473,8 @@ impl Shared {
     }
 
     /// Keeps the objects of a slot up to date and renews its certificates in time; never ends by itself.
-    async fn renewing(self: &Arc<Self>, wanted: &Supervised) {
-        let (mut asked, failing) = (self.renewals.subscribe(), Failing::default());
+    async fn renewing(self: &Arc<Self>, wanted: &Supervised, mut asked: watch::Receiver<u64>) {
+        let failing = Failing::default();
         // The first reconcile of the federation determines the sites whose applications may connect.
         let _ = tokio::time::timeout(AGAIN, self.shares.subscribe().wait_for(Option::is_some)).await;
         loop {
@@ -531,8 +536,9 @@ impl Runtime for KubernetesRuntime {
             return Ok(());
         }
         self.place(std::slice::from_ref(&wanted.slot)).await?;
+        let asked = self.shared.renewals.subscribe();
         self.shared.prepared(wanted, None).await?;
-        self.enter(wanted)
+        self.enter(wanted, asked)
     }
 
     async fn resume(&self) -> Result<(), Fault> {
@@ -548,12 +554,11 @@ impl Runtime for KubernetesRuntime {
         let wanted = Supervised { uid: grant.uid, slot: grant.slot.clone() };
         let shared = &self.shared;
         shared.prepared(&wanted, Some(&grant.settings.version)).await?;
-        let mut grant = grant.clone();
-        if let Some(Origin::Backup(place)) = &mut grant.restore {
-            let file = packed(&shared.site.executable, Path::new(place), grant.uid).await?;
-            *place = shared.supervisors.bring(&grant.slot, file).await?;
+        if grant.restore.is_some() {
+            return Box::pin(shared.grant_restored(grant)).await;
         }
-        shared.supervisors.grant(&grant).await
+        shared.end_restore(&grant.slot);
+        shared.supervisors.grant(grant).await
     }
 
     async fn inspect(&self, version: &str) -> Result<Version, Reason> {
@@ -577,6 +582,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
+        self.shared.end_restore(slot);
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);
         self.shared.served.lock().remove(slot);
@@ -698,6 +704,6 @@ impl KubernetesRuntime {
             return Ok(());
         }
         self.place(std::slice::from_ref(&wanted.slot)).await?;
-        self.enter(&wanted)
+        self.enter(&wanted, shared.renewals.subscribe())
     }
 }

@@ -60,7 +60,7 @@ impl Cluster {
     /// the storage class does not permit it.
     pub(super) async fn grow(&self, federation: &FederationKey, slot: &str, size: &str) -> Result<(), Fault> {
         let claims = self.api::<PersistentVolumeClaim>(federation);
-        let name = format!("{}-{}", names::VOLUME, names::pod(slot));
+        let name = names::claim(slot);
         let found = claims.get_opt(&name).await.map_err(|error| Fault::from_error(&error))?;
         let now = found.as_ref().and_then(|claim| requested(claim.spec.as_ref()));
         if !now.is_some_and(|now| grows(now, size)) {

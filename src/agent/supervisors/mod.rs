@@ -2,6 +2,7 @@
 //! last report of each, and the calls of the member API. The runtime starts and ends them.
 
 pub mod files;
+mod preflight;
 mod roots;
 
 use std::collections::BTreeMap;
@@ -13,8 +14,8 @@ use parking_lot::Mutex;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
-    DefragmentRequest, GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart,
-    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
+    GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart, SegmentRequest,
+    StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_core::controller::Stale;
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, MemberReport};
@@ -286,15 +287,14 @@ impl Supervisors {
         self.client(slot)?.vouch(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// Restarts a running etcd with a defragmentation; returns once it is started.
-    pub async fn defragment(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
-        let request = DefragmentRequest { incarnation: incarnation.to_string() };
-        self.client(slot)?.defragment(request).await.map(drop).map_err(|status| refused(&status))
-    }
-
-    /// Restarts a running etcd as it is; returns once it is started.
-    pub async fn restart(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
-        let request = RestartRequest { incarnation: incarnation.to_string() };
+    /// Restarts a running etcd with the options that it has; returns once it is started.
+    pub async fn restart(
+        &self,
+        slot: &Slot,
+        incarnation: IncarnationId,
+        defragment: bool,
+    ) -> Result<(), Fault> {
+        let request = RestartRequest { incarnation: incarnation.to_string(), defragment };
         self.client(slot)?.restart(request).await.map(drop).map_err(|status| refused(&status))
     }
 

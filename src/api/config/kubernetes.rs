@@ -37,6 +37,9 @@ pub struct Kubernetes {
     /// The resources of a member's container.
     #[serde(skip_serializing_if = "Resources::is_empty")]
     pub resources: Resources,
+    /// The resources of the Job that restores the data of a member; empty = those of the member.
+    #[serde(skip_serializing_if = "Resources::is_empty")]
+    pub restore_resources: Resources,
     /// The pods of the members.
     #[serde(skip_serializing_if = "Pods::is_empty")]
     pub pods: Pods,
@@ -186,6 +189,8 @@ pub(super) struct KubernetesFile {
     storage: StorageFile,
     /// Requests and limits of a member's container.
     resources: Option<Resources>,
+    /// Requests and limits of the Job that restores the data of a member. Default: those of the member.
+    restore_resources: Option<Resources>,
     /// The pods of the members. A FederatedEtcd can override each field.
     pods: Pods,
     /// The Services for clients. A FederatedEtcd can override each field.
@@ -302,6 +307,7 @@ impl KubernetesFile {
             etcd_images,
             storage: StorageFile { class, size, labels, annotations, volume_attributes_class_name },
             resources,
+            restore_resources,
             pods,
             client_service,
             exposure,
@@ -361,6 +367,7 @@ impl KubernetesFile {
                 volume_attributes_class_name: given(volume_attributes_class_name),
             },
             resources: resources.unwrap_or_default(),
+            restore_resources: restore_resources.unwrap_or_default(),
             pods,
             client_service,
             exposure,

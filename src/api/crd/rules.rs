@@ -71,7 +71,9 @@ pub(super) fn of_backup(section: &mut Schema) {
     let secret =
         rule("self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')", "'\"' + self + '\" is no name of a Secret'");
     attach(section, "store", json!([store]));
+    attach(section, "previousStore", json!([store]));
     attach(section, "credentials", json!([secret]));
+    attach(section, "previousCredentials", json!([secret]));
 }
 
 /// Intervals between backups, and their maximum age.
@@ -82,8 +84,11 @@ pub(super) fn intervals() -> Value {
         "rule": format!("{age} >= 2 * {changes}"),
         "message": "maxAgeSeconds must be at least 2 x changesIntervalSeconds",
     }, {
-        "rule": "!has(self.credentials) || has(self.store)",
+        "rule": "(!has(self.credentials) || has(self.store)) && (!has(self.previousCredentials) || has(self.previousStore))",
         "message": "credentials are for a store; name it too",
+    }, {
+        "rule": "!has(self.previousStore) || (has(self.store) && self.store != self.previousStore)",
+        "message": "previousStore is copied to store, which must be another one",
     }])
 }
 

@@ -28,7 +28,7 @@ fn full() -> Value {
         "allowSingleVoter": false,
         "bootstrap": {"skipClusters": ["west"]},
         "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem"},
-        "backup": {"store": "s3://backups/main", "credentials": "bucket", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60},
+        "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60},
         "restore": {
             "mode": "Snapshot", "confirm": "01234567-89ab-cdef-0123-456789abcdef/2", "lostSites": ["west"],
         },
@@ -168,6 +168,7 @@ fn cel_and_core_use_the_same_words() {
         " must begin with s3://, gs://, az:// or file:///",
         " is no name of a Secret",
         "credentials are for a store; name it too",
+        "previousStore is copied to store, which must be another one",
         "maxAgeSeconds must be at least 2 x changesIntervalSeconds",
     ] {
         assert!(rules.contains(words), "CEL does not say {words:?}");

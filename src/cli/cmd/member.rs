@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use quorate_core::federation::member::Grant;
 use quorate_link::drain::Drain;
 use quorate_link::options::Options;
 use quorate_link::telemetry::{self, Format};
@@ -27,22 +28,35 @@ pub(super) struct Args {
     /// Keep etcd running for this time after SIGTERM, but report it as not ready, so that clients move to other members
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     hand_over: u8,
+    /// Only restore the data for this grant beside the running supervisor, and exit; a Job of the agent does this
+    #[arg(long, value_name = "JSON", value_parser = grant)]
+    restore: Option<Box<Grant>>,
     /// Log format
     #[arg(long, value_name = "json|text", default_value = "json")]
     log_format: Format,
+}
+
+fn grant(json: &str) -> Result<Box<Grant>, serde_json::Error> {
+    serde_json::from_str(json)
 }
 
 /// Time limit for open connections after etcd has stopped.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) fn run(args: &Args) -> Outcome {
-    let Args { config, remote_clients, hand_over, log_format } = args;
+    let Args { config, remote_clients, hand_over, restore, log_format } = args;
     let clients =
         HandOver { remote_clients: *remote_clients, after: Duration::from_secs((*hand_over).into()) };
     let options = Options::load(config).map_err(|error| Failure::new(Exit::Usage, error))?;
     telemetry::init(*log_format, &options.log_level).map_err(|error| Failure::new(Exit::Usage, error))?;
     // On the main thread: the kernel kills etcd when the thread that started it ends (PR_SET_PDEATHSIG).
     super::runtime(false)?.block_on(async {
+        if let Some(grant) = restore {
+            let restored = Box::pin(quorate_member::restore_in_advance(&options, Grant::clone(grant))).await;
+            restored
+                .map_err(|reason| Failure::message(Exit::Bug, reason.site(&grant.slot.site).to_string()))?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let drain = Drain::new();
         drain.on_signals()?;
         let result = Box::pin(Service::run(options, clients, drain.clone())).await;

@@ -313,6 +313,7 @@ fn backup(status: &Status) -> String {
     let age = status.backup.saved_at.map(|at| Clock::unix_seconds().saturating_sub(at));
     let age = age.map(|seconds| format!(" ({seconds} s ago)")).unwrap_or_default();
     field("backup", &format!("up to revision {revision}{age}, at {}", status.backup.sites.join(", ")))
+        + &status.backup.moving.as_ref().map(|moving| field("store", &moving.to_string())).unwrap_or_default()
 }
 
 /// The fault tolerance in full, or without quorum which sites may still have it.

@@ -139,10 +139,15 @@ pub enum Action {
     Resume,
     /// Sends a grant.
     Grant(Box<Grant>),
-    /// Restarts a running etcd with a defragmentation.
-    Defragment(Slot, IncarnationId),
-    /// Restarts a running etcd as it is.
-    Restart(Slot, IncarnationId),
+    /// Restart a running etcd with the options that it has.
+    Restart {
+        /// Its slot.
+        slot: Slot,
+        /// Its incarnation.
+        id: IncarnationId,
+        /// It defragments its database before it serves.
+        defragment: bool,
+    },
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),
     /// Stops the etcd of an incarnation, and reads its directory.

@@ -313,7 +313,7 @@ impl Controller {
                         let Incarnation { slot, id, .. } = due.incarnation;
                         self.drains.refused = None;
                         self.event("Restarting", format!("{slot}: it reads the current CA roots"));
-                        self.act(Done::Other("restart"), Action::Restart(slot, id));
+                        self.act(Done::Other("restart"), Action::Restart { slot, id, defragment: false });
                     }
                     Purpose::Leave => {
                         let slot = due.incarnation.slot;

@@ -317,7 +317,9 @@ impl Controller {
                 Due::Polls | Due::Reconcile => self.progress = Some(Progress::default()),
             }
         }
-        self.facts = env.facts(&self.needs());
+        let facts = env.facts(&self.needs());
+        self.announce_move(facts.backups.as_ref());
+        self.facts = facts;
         self.opening = self.next_opening(env);
         while self.writing.is_none()
             && let Some(progress) = &mut self.progress

@@ -93,7 +93,7 @@ impl Look {
 /// Replaces reason codes that older agents do not know: they could not read the observation at all.
 fn portable(hindrance: Hindrance) -> Hindrance {
     match hindrance.reason.code {
-        Code::NamespaceTerminating => {
+        Code::NamespaceTerminating | Code::RestoreRunning | Code::BackupNewer => {
             Hindrance { reason: Reason { code: Code::HostFault, ..hindrance.reason }, ..hindrance }
         }
         _ => hindrance,

@@ -85,7 +85,7 @@ impl Controller {
         let (Incarnation { slot, id, .. }, Space { size, in_use, .. }) = (incarnation, before);
         self.event("Defragmenting", format!("{slot}: {in_use} of {size} bytes are in use"));
         self.space.running = Some(Box::new((slot.clone(), member, before)));
-        self.act(Done::Other("defragmentation"), Action::Defragment(slot, id));
+        self.act(Done::Other("defragmentation"), Action::Restart { slot, id, defragment: true });
     }
 
     /// Takes the next step that is this site's.

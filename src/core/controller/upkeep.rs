@@ -1,7 +1,8 @@
 //! What the leader's agent does for etcd itself: it disarms alarms that have outlived their members, and compacts the
-//! history if no client does, before the database is full.
+//! history if no client does, before the database is full. It also announces the copy of backups to another store.
 
 use super::{Command, Controller};
+use crate::backup::Copies;
 use crate::federation::observed::{Alarm, AlarmKind};
 use crate::id::Revision;
 use crate::membership::alarm;
@@ -58,6 +59,15 @@ impl Controller {
         if !self.space.compacted(revision, self.now) && done {
             let text = format!("up to revision {revision}: no other client does, and the database fills up");
             self.event("Compacted", text);
+        }
+    }
+
+    /// Emits the events for the start and the end of a copy from a previous store. `next` replaces the known backups.
+    pub(super) fn announce_move(&mut self, next: Option<&Copies>) {
+        let Some(now) = next.and_then(|copies| copies.moving.as_ref()) else { return };
+        let before = self.facts.backups.as_ref().and_then(|copies| copies.moving.as_ref());
+        if before.is_none_or(|before| before.done != now.done) {
+            self.event(if now.done { "BackupsMoved" } else { "BackupsMoving" }, now.to_string());
         }
     }
 }

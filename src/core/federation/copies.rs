@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::status::Moving;
 use crate::id::{Epoch, Revision};
 use crate::reason::Reason;
 
@@ -34,6 +35,9 @@ pub struct Copies {
     /// What blocks backups, as the site that makes them reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Reason>,
+    /// The copy from a previous store, as that site reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<Box<Moving>>,
 }
 
 /// The revision up to which an immediate backup is requested.

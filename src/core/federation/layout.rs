@@ -161,19 +161,37 @@ fn overrides(spec: &Spec, errors: &mut Vec<SpecError>) {
 
 fn backup(spec: &Spec, errors: &mut Vec<SpecError>) {
     let Some(backup) = &spec.backup else { return };
-    let BackupSpec { store, credentials, max_age_seconds, full_interval_seconds, changes_interval_seconds } =
-        backup;
-    if let Some(store) = store.as_ref().filter(|store| !STORES.iter().any(|form| store.starts_with(form))) {
-        let message = format!("{store:?} must begin with s3://, gs://, az:// or file:///");
-        errors.push(error("spec.backup.store", message));
+    let BackupSpec {
+        store,
+        credentials,
+        previous_store,
+        previous_credentials,
+        max_age_seconds,
+        full_interval_seconds,
+        changes_interval_seconds,
+    } = backup;
+    for (field, store) in [("store", store), ("previousStore", previous_store)] {
+        if let Some(store) = store.as_ref().filter(|store| !STORES.iter().any(|form| store.starts_with(form)))
+        {
+            let message = format!("{store:?} must begin with s3://, gs://, az:// or file:///");
+            errors.push(error(format!("spec.backup.{field}"), message));
+        }
     }
     // A Secret on Kubernetes, and a file elsewhere.
     let named = |name: &String| name.split('.').all(|part| ObjectName::new(part).is_ok());
-    if let Some(name) = credentials.as_ref().filter(|name| !named(name)) {
-        errors.push(error("spec.backup.credentials", format!("{name:?} is no name of a Secret")));
+    for (field, credentials) in [("credentials", credentials), ("previousCredentials", previous_credentials)]
+    {
+        if let Some(name) = credentials.as_ref().filter(|name| !named(name)) {
+            errors.push(error(format!("spec.backup.{field}"), format!("{name:?} is no name of a Secret")));
+        }
     }
-    if credentials.is_some() && store.is_none() {
+    if (credentials.is_some() && store.is_none())
+        || (previous_credentials.is_some() && previous_store.is_none())
+    {
         errors.push(error("spec.backup", "credentials are for a store; name it too"));
+    }
+    if previous_store.is_some() && (store.is_none() || store == previous_store) {
+        errors.push(error("spec.backup", "previousStore is copied to store, which must be another one"));
     }
     for (field, told, least) in [
         ("fullIntervalSeconds", full_interval_seconds, 600),

@@ -274,6 +274,15 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub credentials: Option<String>,
+    /// The store that was used before this one. Its backups are copied to `store`; it is only read. Remove this when
+    /// `status.backup.moving.done` is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub previous_store: Option<String>,
+    /// The credentials for `previousStore`, like `credentials`. Absent: the credentials of the agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub previous_credentials: Option<String>,
     /// Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.
     /// Absent: 900.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -184,4 +184,39 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<String>,
+    /// The copy of `spec.backup.previousStore`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moving: Option<Box<Moving>>,
+}
+
+/// The copy of the backups from one store to another.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Moving {
+    /// The previous store.
+    pub from: String,
+    /// The present one.
+    pub to: String,
+    /// The files of the previous store that are in the present one.
+    #[schemars(extend("format" = "int32"))]
+    pub copied: u32,
+    /// All its files.
+    #[schemars(extend("format" = "int32"))]
+    pub of: u32,
+    /// The present store can restore all that the previous one can.
+    pub done: bool,
+    /// What blocks the copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+}
+
+impl std::fmt::Display for Moving {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { from, to, copied, of, done, waits_for } = self;
+        match waits_for {
+            _ if *done => write!(f, "{to} has all backups of {from}; remove spec.backup.previousStore"),
+            Some(why) => write!(f, "the copy from {from} to {to} waits: {why}"),
+            None => write!(f, "{copied} of {of} files are copied from {from} to {to}"),
+        }
+    }
 }

@@ -137,6 +137,7 @@ mod tests {
             keepers: 0,
             wanted,
             trouble: None,
+            moving: None,
         };
         let holds = |facts: &str, second: Option<Copies>| {
             let story = Story::read(facts);

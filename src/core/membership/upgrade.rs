@@ -34,6 +34,8 @@ pub const fn lasts(code: Code) -> bool {
             | Code::UpgradeOfSingleVoter
             | Code::SupervisorOutdated
             | Code::VersionUnsafe
+            | Code::V2Data
+            | Code::MemberRowsDiffer
             | Code::DowngradeNotAllowed
             | Code::EtcdMissing
             | Code::EtcdOtherVersion

@@ -136,7 +136,8 @@ impl Code {
             | Self::RestoreOther => {
                 "nothing is stopped and nothing is restored; the conditions are checked continuously"
             }
-            Self::RestoreUnfinished => "no etcd is started for this federation",
+            Self::RestoreRunning => "etcd starts when that is done, and the other members join it",
+            Self::RestoreUnfinished | Self::BackupNewer => "no etcd is started for this federation",
             Self::Stale | Self::IntentConflict => {
                 "the message is rejected; the executor reads all records and numbers again"
             }
@@ -185,6 +186,8 @@ impl Code {
             }
             Self::UpdatePaused
             | Self::VersionUnsafe
+            | Self::V2Data
+            | Self::MemberRowsDiffer
             | Self::UpgradeSkipsMinor
             | Self::UpgradeOfSingleVoter
             | Self::SupervisorOutdated
@@ -288,6 +291,8 @@ impl Code {
             | Self::NothingSurvives
             | Self::SurvivorLeftOut
             | Self::RestoreOther
+            | Self::RestoreRunning
+            | Self::BackupNewer
             | Self::RestoreUnfinished => Some("quorum-lost"),
             Self::QuorumAtRisk | Self::VotersOnOneNode => Some("no-margin"),
             Self::DivergentData | Self::LearnerDataUnproven => Some("divergent-data"),
@@ -334,6 +339,8 @@ impl Code {
             | Self::VersionUnchecked
             | Self::SupervisorOutdated
             | Self::VersionUnsafe
+            | Self::V2Data
+            | Self::MemberRowsDiffer
             | Self::StorageVersionPending
             | Self::DefragmentationPending
             | Self::NoRoomToDefragment
@@ -428,6 +435,8 @@ impl Code {
             | Self::NothingSurvives
             | Self::SurvivorLeftOut
             | Self::RestoreOther
+            | Self::RestoreRunning
+            | Self::BackupNewer
             | Self::RestoreUnfinished
             | Self::QuorumAtRisk
             | Self::VotersOnOneNode => Topic::Quorum,

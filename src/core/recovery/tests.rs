@@ -87,8 +87,18 @@ impl World {
         });
         let (full, last, wanted) = (Revision(10), Revision(20), Wanted::default());
         let (epoch, chain, trouble) = (Epoch(1), Some("c".into()), None);
-        w.observations[2].backup =
-            Some(Copies { epoch, chain, full, last, at_s: 0, verified: true, keepers: 0, wanted, trouble });
+        w.observations[2].backup = Some(Copies {
+            epoch,
+            chain,
+            full,
+            last,
+            at_s: 0,
+            verified: true,
+            keepers: 0,
+            wanted,
+            trouble,
+            moving: None,
+        });
         w
     }
 

@@ -43,6 +43,7 @@ impl World {
             keepers: 0,
             wanted,
             trouble: None,
+            moving: None,
         })
     }
 

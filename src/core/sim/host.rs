@@ -152,8 +152,8 @@ impl World {
                 }
                 world.granted(s, v, *grant);
             }
-            Action::Defragment(slot, _) => world.defragment(s, &slot),
-            Action::Restart(slot, _) => world.reread(s, &slot),
+            Action::Restart { slot, defragment: true, .. } => world.defragment(s, &slot),
+            Action::Restart { slot, defragment: false, .. } => world.reread(s, &slot),
             Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {

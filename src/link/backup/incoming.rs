@@ -31,12 +31,18 @@ impl Incoming {
         Ok(self.upload.write(bytes).await?)
     }
 
+    /// The SHA-256 of the bytes so far.
+    pub fn sha256(&self) -> [u8; 32] {
+        let mut sha256 = [0; 32];
+        sha256.copy_from_slice(self.hash.clone().finish().as_ref());
+        sha256
+    }
+
     /// Finishes the file, and returns its metadata and its SHA-256. An invalid file is removed.
     pub async fn finish(self) -> Result<(Found, [u8; 32]), Error> {
-        let Self { store, place, upload, hash, size } = self;
+        let sha256 = self.sha256();
+        let Self { store, place, upload, size, .. } = self;
         upload.finish().await?;
-        let mut sha256 = [0; 32];
-        sha256.copy_from_slice(hash.finish().as_ref());
         match found(&store, place.clone(), size).await {
             Ok(found) => Ok((found, sha256)),
             Err(error) => {

@@ -59,14 +59,19 @@ impl Journal {
             if journal.last.is_none() {
                 journal.first = entry.seq;
             }
-            journal.last = Some(Prev { seq: entry.seq, sha256: sha256_hex(&bytes) });
-            if entry.kind == Kind::Checkpoint {
-                journal.checkpoint = Some(entry.seq);
-                journal.entries.clear();
-            }
-            journal.entries.extend(entry.unfold());
+            journal.note(entry, &bytes);
         }
         Ok(journal)
+    }
+
+    /// Takes the next entry of the store. A checkpoint may list files that no earlier entry has.
+    fn note(&mut self, entry: Entry, bytes: &[u8]) {
+        self.last = Some(Prev { seq: entry.seq, sha256: sha256_hex(bytes) });
+        if entry.kind == Kind::Checkpoint {
+            self.checkpoint = Some(entry.seq);
+            self.entries.clear();
+        }
+        self.entries.extend(entry.unfold());
     }
 
     /// The federation of the backup.
@@ -90,25 +95,34 @@ impl Journal {
     /// Writes `entry` as a checkpoint, after `each` entries since the last one, and removes what was before that one:
     /// concurrent readers still find a complete manifest. If another writer interferes, the next call tries again.
     pub async fn shorten(&mut self, entry: Entry, each: u64) -> Result<(), Error> {
-        let Some(last) = self.last.clone() else { return Ok(()) };
-        if last.seq + 1 - self.checkpoint.unwrap_or(self.first) < each {
+        let Some(last) = &self.last else { return Ok(()) };
+        let before = self.checkpoint.unwrap_or(self.first);
+        if last.seq + 1 - before < each || !self.restate(entry, Checkpoint::of(&self.entries)).await? {
             return Ok(());
         }
-        let seq = last.seq + 1;
-        let checkpoint = Some(Checkpoint::of(&self.entries));
-        let entry = Entry { kind: Kind::Checkpoint, seq, prev: Some(last), checkpoint, ..entry };
-        let bytes = serde_json::to_vec(&entry).unwrap_or_default();
-        let sha256 = sha256_hex(&bytes);
-        if !self.store.create(&self.key(seq), bytes.into()).await? {
-            return Ok(());
-        }
-        self.last = Some(Prev { seq, sha256 });
-        let before = self.checkpoint.replace(seq).unwrap_or(self.first);
         // In order, and not beyond one that the store still locks: a gap would look like a lost entry.
         while self.first < before && self.store.remove(&self.key(self.first)).await.is_ok() {
             self.first += 1;
         }
         Ok(())
+    }
+
+    /// Writes `entry` as a checkpoint, which replaces what all earlier entries state. Returns false if another writer has
+    /// added one since the manifest was read.
+    pub async fn restate(&mut self, entry: Entry, checkpoint: Checkpoint) -> Result<bool, Error> {
+        let (seq, prev) = (self.last.as_ref().map_or(1, |last| last.seq + 1), self.last.clone());
+        let entry = Entry { kind: Kind::Checkpoint, seq, prev, checkpoint: Some(checkpoint), ..entry };
+        let bytes = serde_json::to_vec(&entry).unwrap_or_default();
+        let created = self.store.create(&self.key(seq), bytes.clone().into()).await?;
+        if created {
+            self.note(entry, &bytes);
+        }
+        Ok(created)
+    }
+
+    /// The number and the hash of the last entry.
+    pub const fn last(&self) -> Option<&Prev> {
+        self.last.as_ref()
     }
 
     /// Appends an entry, and returns it with its number and the hash of the previous one. Fails if another writer has
@@ -132,8 +146,7 @@ impl Journal {
             let Some(found) = found else {
                 return Err(Error::Taken { place: self.store.url().to_owned(), key });
             };
-            self.last = Some(Prev { seq, sha256: sha256_hex(&there) });
-            self.entries.push(found.clone());
+            self.note(found.clone(), &there);
             if ours {
                 return Ok(found);
             }
@@ -167,6 +180,22 @@ mod tests {
             hashkv: None,
         };
         Entry { segment: Some(segment), ..identity.entry(Kind::Full, None) }
+    }
+
+    #[tokio::test]
+    async fn files_that_another_writer_has_listed_meanwhile_stay_listed() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(&folder.path().to_string_lossy()).unwrap();
+        let identity = Identity::of(7, "east".into());
+        let federation = identity.federation.to_string();
+        let read = || async { Journal::read(&store, &federation).await.unwrap() };
+        let blank = || identity.entry(Kind::Checkpoint, None);
+        let mut pruning = read().await;
+        assert!(read().await.restate(blank(), Checkpoint::of(&[full(&identity, "moved")])).await.unwrap());
+        pruning.append(full(&identity, "new")).await.unwrap();
+        pruning.shorten(blank(), 1).await.unwrap();
+        let after = read().await;
+        assert_eq!((after.checkpoint, live(&after.entries).len()), (Some(3), 2));
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::store::Store;
-use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live};
+use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live, retired};
 use quorate_snapshot::retention::{Keep, retire};
 
 use super::Error;
@@ -76,11 +76,7 @@ impl Prune<'_> {
         let folder = folder(&self.identity.federation.to_string());
         let entries = &self.journal.entries;
         let mut ids: BTreeSet<_> = retire(entries, keep, created).iter().map(|old| old.id.clone()).collect();
-        let before: BTreeSet<_> = entries
-            .iter()
-            .filter_map(|entry| entry.retire.as_ref())
-            .flat_map(|retire| &retire.segments)
-            .collect();
+        let before = retired(entries);
         let mut old = Vec::new();
         for object in self.store.list(&format!("{folder}/data")).await? {
             let id = object.key.rsplit('/').next().unwrap_or_default().trim_end_matches(".qseg").to_owned();

@@ -14,9 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::federation::flags;
-use quorate_core::federation::member::{
-    DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Origin, Process,
-};
+use quorate_core::federation::member::{DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Process};
 use quorate_core::federation::watermark::Watermark;
 use quorate_core::id::{ClusterId, IncarnationId, MemberId};
 use quorate_core::joiner::{self, Joiner};
@@ -45,7 +43,7 @@ use crate::process::child::Child;
 use crate::process::command;
 use crate::process::logs::Logs;
 use crate::volume::Volume;
-use crate::{api, http, remote, rescue, restore};
+use crate::{api, http, remote, restore};
 
 pub(crate) use requests::{Answer, Refusal, Request};
 use watch::Seen;
@@ -391,15 +389,13 @@ impl Supervisor {
                 return;
             }
         };
-        if permit.how == How::New
-            && let Some(origin) = permit.grant.restore.clone()
-        {
+        if permit.how == How::New && permit.grant.restore.is_some() {
             // With restored data etcd never starts on an empty directory (docs/design/agreement.md). The start is
             // recorded first: without that record the guard would refuse the restored directory.
             if let Err(error) = permit.begin(&self.volume) {
                 return self.retry(trouble(&error));
             }
-            if let Err(trouble) = self.begun(&permit, &origin).await {
+            if let Err(trouble) = self.restore(&permit).await {
                 return self.retry(trouble);
             }
             permit.how = How::Resume;
@@ -415,19 +411,11 @@ impl Supervisor {
     }
 
     /// Creates the initial data of a seed.
-    async fn begun(&mut self, permit: &guard::Permit, origin: &Origin) -> Result<(), Reason> {
-        let folder = match origin {
-            Origin::Backup(place) => return restore::restored(&self.volume, &permit.grant, place).await,
-            Origin::Left(folder) => folder,
-        };
+    async fn restore(&mut self, permit: &guard::Permit) -> Result<(), Reason> {
         let log = self.logs.open().map_err(|error| {
             host::refused(format_args!("cannot open {}", self.volume.etcd_log().display()), &error)
         })?;
-        let rescued = rescue::replayed(&self.options, &self.volume, permit, folder, log).await?;
-        let done = restore::restored(&self.volume, &permit.grant, &rescued.database()).await;
-        // The copy is removed in any case: the archive still contains the original.
-        rescued.clear();
-        done
+        restore::restored(&self.options, &self.volume, permit, log).await
     }
 
     async fn spawn(&mut self, permit: &guard::Permit, looked_at: Option<(u64, u64)>) -> Result<(), Reason> {
@@ -653,6 +641,7 @@ impl Supervisor {
         let private = matches!(&self.phase, Phase::Running(running) if running.private);
         if private && !self.ids_unknown() {
             tracing::info!("the seed is recorded; restarting it on its regular client port");
+            restore::clear(&self.volume);
             self.halt().await;
             self.start().await;
         }

@@ -4,9 +4,9 @@
 
 mod etcd;
 
-use quorate_snapshot::wal;
+use quorate_snapshot::{v2, wal};
 
-use etcd::{Etcd, number};
+use etcd::{Etcd, Who, number};
 
 fn facts_are_those_of_etcd(minor: &str) {
     let folder = tempfile::tempdir().unwrap();
@@ -63,4 +63,27 @@ fn etcd_3_6_log() {
 #[test]
 fn etcd_3_7_log() {
     facts_are_those_of_etcd("3.7");
+}
+
+#[test]
+fn etcd_3_5_keys_of_the_v2_api_are_found_in_the_log_and_then_in_the_snapshot() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let who = Who { name: "one", peer: &etcd::peer_url(), cluster: "" };
+    let etcd = Etcd::with("3.5", &data, &who, &["--enable-v2"]);
+    let found = || v2::find(&data.join("member")).unwrap();
+    let past_a_snapshot = || {
+        let newest = || wal::read(&data.join("member/wal")).unwrap().unwrap().snapshot;
+        let before = newest();
+        while newest() == before {
+            etcd.put("dmFsdWU=");
+        }
+    };
+    assert_eq!(found(), None, "etcd itself keeps its members there");
+    past_a_snapshot();
+    assert_eq!(found(), None);
+    etcd.call(&format!("/v2/keys/queue?value={}", "x".repeat(1_000)), "").unwrap();
+    assert!(found().unwrap().ends_with("of its log"), "{:?}", found());
+    past_a_snapshot();
+    assert_eq!(found().unwrap(), "/1/queue in its raft snapshot");
 }

@@ -134,6 +134,8 @@ pub struct WalFacts {
     pub segments: usize,
     /// Number of entries, overwritten ones included.
     pub entries: u64,
+    /// The index of the last entry with a request of the v2 API.
+    pub v2: Option<u64>,
     /// The last segment ends in a torn record, which is ignored.
     pub torn: bool,
 }

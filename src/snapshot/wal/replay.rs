@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::record::{Kind, Record};
 use super::{Damage, Point, WalFacts};
-use crate::proto;
+use crate::{proto, v2};
 
 /// Number of snapshot records to remember. etcd writes one per 10,000 entries, and only the most recent committed one
 /// matters. A file with more of them must not take more memory.
@@ -20,6 +20,7 @@ pub(super) struct Replay {
     /// The highest index of any of them.
     covered: u64,
     entries: u64,
+    v2: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,9 @@ impl Replay {
                 let (Some(term), Some(index)) = (term, index) else {
                     return Err(Damage::Malformed("an entry without term and index"));
                 };
+                if v2::is_request(head) {
+                    self.v2 = Some(index);
+                }
                 self.entry(Point { term, index })
             }
             Kind::State => {
@@ -106,7 +110,7 @@ impl Replay {
 
     /// The result; `None` without a metadata record.
     pub(super) fn facts(self, segments: usize, torn: bool) -> Option<WalFacts> {
-        let Self { metadata, entry, state, snapshots, covered: _, entries } = self;
+        let Self { metadata, entry, state, snapshots, covered: _, entries, v2 } = self;
         let Metadata { member, cluster } = metadata?;
         // etcd writes the snapshot record before the state that commits it, and ignores a snapshot without that state.
         let snapshot =
@@ -123,6 +127,7 @@ impl Replay {
             snapshot,
             segments,
             entries,
+            v2,
             torn,
         })
     }

@@ -12,7 +12,7 @@ mod set;
 pub(super) use alias::{fallback as fallback_slices, service as alias_service, slices as alias_slices};
 pub(super) use budget::member as member_budget;
 pub(super) use expose::{Port, exposing, services as exposing_services};
-pub(super) use job::check as check_job;
+pub(super) use job::{check as check_job, restore as restore_job};
 pub(super) use policy::members as members_policy;
 pub(super) use secret::{client as client_secret, member as member_secret};
 pub(super) use service::{clients, member as member_service};

@@ -275,7 +275,7 @@ pub(super) fn in_image(section: &Kubernetes, image: &str, args: &[&str]) -> Cont
     }
 }
 
-fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
+pub(super) fn pod(section: &Kubernetes, federation: &ObjectName, slot: &Slot, image: &str) -> PodSpec {
     let slot_name = &slot.name(federation);
     let mut pod = pod_with(section, etcd(section, slot, image));
     pod.volumes.get_or_insert_default().extend([

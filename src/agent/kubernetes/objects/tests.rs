@@ -217,3 +217,20 @@ fn a_remote_member_has_a_name_and_a_slice_for_each_port_and_family() {
     insta::assert_snapshot!("slices", text(&alias_slices(&owner, &told)));
     insta::assert_snapshot!("fallback", text(&fallback_slices(&owner, &told)));
 }
+
+#[test]
+fn a_restore_has_the_volume_of_its_member_and_limits_of_its_own() {
+    let (federation, reference, mut section) = (federation(), owner(), section());
+    let owner = Owner { federation: &federation, reference: Some(&reference) };
+    section.restore_resources.limits.insert("memory".to_owned(), "3Gi".to_owned());
+    let job = restore_job(&owner, &section, (&slot("east", 1, None), "node-a"), "example.com/etcd:3.6", "{}");
+    let template = serde_json::to_value(job.spec.unwrap().template).unwrap();
+    let (pod, container) = (&template["spec"], &template["spec"]["containers"][0]);
+    assert_eq!(container["resources"], serde_json::json!({"limits": {"memory": "3Gi"}}));
+    assert_eq!(pod["nodeName"], "node-a");
+    assert!(pod["volumes"].to_string().contains(r#""claimName":"data-main-east-1-0""#), "{pod}");
+    assert!(
+        template["metadata"]["labels"].is_null() && container["livenessProbe"].is_null(),
+        "it is no member"
+    );
+}

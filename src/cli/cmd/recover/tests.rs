@@ -37,6 +37,7 @@ fn west(saved: Option<i64>) -> SiteObservation {
         keepers: 0,
         wanted: quorate_core::backup::Wanted::default(),
         trouble: None,
+        moving: None,
     });
     site
 }

@@ -64,6 +64,11 @@ impl Etcd {
 
     /// Starts a member of a new cluster or of the given one.
     pub(crate) fn member(minor: &str, data: &Path, who: &Who<'_>) -> Self {
+        Self::with(minor, data, who, &[])
+    }
+
+    /// The same with further flags.
+    pub(crate) fn with(minor: &str, data: &Path, who: &Who<'_>, flags: &[&str]) -> Self {
         let programs = programs(minor);
         let (port, Who { name, peer, cluster }) = (port::free_port(), who);
         let client = format!("http://127.0.0.1:{port}");
@@ -80,6 +85,7 @@ impl Etcd {
             // A few changes trigger a raft snapshot, and a single one may be very large.
             .args(["--snapshot-count=50", "--max-txn-ops=20000", "--max-request-bytes=120000000"])
             .arg("--quota-backend-bytes=8589934592")
+            .args(flags)
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
@@ -137,7 +143,7 @@ impl Etcd {
         .ok()?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).ok()?;
-        answer.starts_with("HTTP/1.1 200").then_some(answer)
+        answer.starts_with("HTTP/1.1 20").then_some(answer)
     }
 
     pub(crate) fn put(&self, value: &str) {
