@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use etcd_client::DeleteOptions;
+use etcd_client::{DeleteOptions, Txn, TxnOp};
 use quorate_core::condition::Status;
 use quorate_core::id::Revision;
 use quorate_demo::process::Kind;
@@ -24,6 +24,12 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 const MIB: usize = 1 << 20;
+/// The size of a value, as of an object of Kubernetes, and what it takes in the database. etcd syncs its copy after every
+/// 10,000 keys; with values of a MiB that is one burst, which stalls all members here because they share a disk.
+const OBJECT: usize = 3_900;
+const PAGE: u64 = 4_096;
+/// etcd's limit for the puts of one transaction.
+const BATCH: u64 = 128;
 const SMALL: &str = "etcd: {quotaBytes: 67108864}";
 const OFF: &str = "maintenance: {defragmentation: \"Off\"}";
 const SHOW: (&str, usize) = ("space.md", 0);
@@ -54,10 +60,12 @@ fn sized(now: &Statuses, good: impl Fn(u64, u64) -> bool) -> bool {
 async fn fragmented(field: Arc<Field>, mib: u64) -> Result<(Course, EtcdClient)> {
     let course = begin(field, &[OFF]).await?;
     let client = client(&course).await?;
-    for number in 0..mib {
-        let folder = if number % 2 == 0 { "kept" } else { "gone" };
+    for batch in 0..mib * (1 << 20) / PAGE / BATCH {
+        let folder = if batch % 2 == 0 { "kept" } else { "gone" };
+        let one = |number| TxnOp::put(format!("/{folder}/{batch}/{number}"), vec![b'x'; OBJECT], None);
+        let puts = || Txn::new().and_then((0..BATCH).map(one).collect::<Vec<_>>());
         // A busy disk lets a request time out.
-        let put = async || client.put(&format!("/{folder}/{number}"), vec![b'x'; MIB]).await;
+        let put = async || anyhow::Ok(client.streams().await?.txn(puts()).await?);
         if put().await.is_err() {
             put().await?;
         }
