@@ -187,26 +187,31 @@ pub async fn since_of<W: Write + Send + 'static>(
     let cluster = asked(client, client.status().await)?.header.cluster_id;
     let failed = |source| Error::File { name: format!("changes after revision {after}"), source };
     let mut rows = Rows::new(out, &identity.header(Content::Delta, cluster, 0), after).map_err(failed)?;
-    if now - after > few
-        && let Some(moment) = asked(client, client.moment().await)?
-    {
-        let read = look(client, moment, |pages| rows.read(pages)).await?;
-        let (rows, leases) = read.map_err(|at| gap(format!("etcd was compacted at revision {at}")))?;
-        *known = leases;
-        let sidecar = known.at(client, rows.revision).await?;
-        return rows.finish(&sidecar, -1).map(Some).map_err(failed);
-    }
-    let mut changes = asked(client, client.changes(after.saturating_add(1).cast_signed()).await)?;
-    while rows.revision < now || !rows.whole {
-        match asked(client, changes.next().await)? {
-            Heard::Events { events, last } => rows.add(&events, last).map_err(failed)?,
-            Heard::Compacted(at) => return Err(gap(format!("etcd was compacted at revision {at}"))),
-            Heard::Ended(message) => {
-                return asked(client, Err(crate::etcd::Error::Unreachable { message, refused: false }));
-            }
+    let mut moment = if now - after > few { asked(client, client.moment().await)? } else { None };
+    if moment.is_none() {
+        let mut changes = asked(client, client.whole_changes(after.saturating_add(1).cast_signed()).await)?;
+        while rows.revision < now && moment.is_none() {
+            let error = match changes.next().await {
+                Ok(Heard::Events { events, last }) => {
+                    rows.add(&events, last).map_err(failed)?;
+                    continue;
+                }
+                Ok(Heard::Compacted(at)) => return Err(gap(format!("etcd was compacted at revision {at}"))),
+                Ok(Heard::Ended(message)) => crate::etcd::Error::Unreachable { message, refused: false },
+                Err(error) => error,
+            };
+            // The next revisions may be too large for a message: the rest is read from the database.
+            moment = Some(asked(client, client.moment().await.ok().flatten().ok_or(error))?);
         }
     }
-    let sidecar = known.sidecar(client).await?;
+    let Some(moment) = moment else {
+        let sidecar = known.sidecar(client).await?;
+        return rows.finish(&sidecar, -1).map(Some).map_err(failed);
+    };
+    let read = look(client, moment, |pages| rows.read(pages)).await?;
+    let (rows, leases) = read.map_err(|at| gap(format!("etcd was compacted at revision {at}")))?;
+    *known = leases;
+    let sidecar = known.at(client, rows.revision).await?;
     rows.finish(&sidecar, -1).map(Some).map_err(failed)
 }
 

@@ -10,6 +10,9 @@ use super::error::{Error, from_client};
 /// The largest message of a watch: etcd accepts requests of 1.5 MiB by default, but an answer contains many of them.
 const MESSAGE_MAX: usize = 256 << 20;
 
+/// The same without fragments. Small events take several times as much once they are decoded.
+const WHOLE_MAX: usize = 32 << 20;
+
 /// Leases that are requested at the same time: a follower forwards each request to its leader.
 const AT_ONCE: usize = 32;
 
@@ -90,8 +93,18 @@ impl Changes {
 impl EtcdClient {
     /// Every change from a revision on.
     pub async fn changes(&self, from: i64) -> Result<Changes, Error> {
-        let mut client = self.streams().await?.watch_client().max_decoding_message_size(MESSAGE_MAX);
-        let options = WatchOptions::new().with_all_keys().with_start_revision(from).with_fragment();
+        self.watch(WatchOptions::new().with_start_revision(from).with_fragment(), MESSAGE_MAX).await
+    }
+
+    /// The same in whole revisions; it fails at a large message. To cut fragments etcd takes time by the square of their
+    /// events: minutes of a core for the deletion of 100,000 keys.
+    pub async fn whole_changes(&self, from: i64) -> Result<Changes, Error> {
+        self.watch(WatchOptions::new().with_start_revision(from), WHOLE_MAX).await
+    }
+
+    async fn watch(&self, options: WatchOptions, most: usize) -> Result<Changes, Error> {
+        let mut client = self.streams().await?.watch_client().max_decoding_message_size(most);
+        let options = options.with_all_keys();
         let stream = self.call(client.watch("", Some(options))).await?;
         Ok(Changes { stream })
     }

@@ -191,6 +191,12 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
             };
             assert_eq!(read, watched, "{minor}, seed {seed}, after {after} of {now}");
         }
+        // More than a message of a watch may have.
+        for number in 0..40 {
+            client.put(&format!("large/{number}"), vec![number; 1 << 20]).await.unwrap();
+        }
+        let (_, rows, last, ..) = since(&client, now, u64::MAX).await;
+        assert!(rows >= 40 && last >= now + 40, "{minor}: {rows} rows up to {last}, after {now}");
     }
 }
 
