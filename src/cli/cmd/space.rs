@@ -114,6 +114,7 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
     }
     let before = client.reclaim(namespace, name).await?;
     let (clock, mut spinner) = (Clock::start(), Spinner::start(&format!("{full}: compacting")));
+    let mut done = 0;
     while clock.elapsed() < timeout {
         tokio::time::sleep(LOOK).await;
         let events = client.events(namespace, name).await?.unwrap_or_default();
@@ -131,7 +132,9 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
         }
         let now = client.one(namespace, name).await?.unwrap_or_default();
         if let Some(work) = now.due().iter().find(|work| work.kind == "Defragmentation") {
-            spinner.say(&format!("{full}: {} of {} voters are defragmented", work.done, work.of));
+            // No voter counts as done while the leader changes.
+            done = work.done.max(done);
+            spinner.say(&format!("{full}: {done} of {} voters are defragmented", work.of));
         }
     }
     let message =

@@ -13,6 +13,8 @@ use crate::reason::{Code, Reason};
 const COMPACTING_MS: u64 = 1_000;
 /// Before a database counts as still full: its last sample may be from before the restart.
 const STALE_MS: u64 = 3_000;
+/// How long a request waits for a voter: it often follows the restart for a larger quota.
+const RETURN_MS: u64 = 10_000;
 /// Between two attempts to end the alarm.
 const DISARM_MS: u64 = 2_000;
 /// A request is given up after this time without progress, so that it restarts no member long afterwards.
@@ -133,7 +135,12 @@ impl Controller {
         let mark = |m: &MemberView| (m.id, m.space.defragmented_s());
         Ok(Some(match stage {
             Stage::Asked if self.look.true_at >= since => {
-                possible(view)?;
+                match possible(view) {
+                    Err(reason) if reason.code == Code::HealthUnproven && self.now - since < RETURN_MS => {
+                        return Ok(Some(stage));
+                    }
+                    verdict => verdict?,
+                }
                 let none = || Reason::new(Code::SlotNotReady).site(&view.me);
                 let revision = self.newest_revision();
                 self.commands.push(Command::Compact(local.ok_or_else(none)?, revision));

@@ -62,8 +62,19 @@ fn a_request_is_refused_while_a_voter_is_down() {
     play.end("north", Process::Exited);
     play.wait(10);
     play.tell("west", Input::Reclaim);
-    play.until(5, |p| !p.log(None, "SpaceNotReclaimed: HealthUnproven").is_empty());
+    play.until(15, |p| !p.log(None, "SpaceNotReclaimed: HealthUnproven").is_empty());
     assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);
+}
+
+#[test]
+fn a_request_waits_for_a_voter_that_is_just_coming_back() {
+    let mut play = full(1 << 20);
+    play.end("north", Process::Exited);
+    play.wait(10);
+    play.tell("west", Input::Reclaim);
+    play.wait(1);
+    play.returns("north");
+    play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());
 }
 
 #[test]
