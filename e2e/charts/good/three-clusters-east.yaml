@@ -43,6 +43,9 @@ members:
       cpu: 1
     limits:
       memory: 4Gi
+  restoreResources:
+    limits:
+      memory: 2Gi
 protection:
   exempt: ["system:serviceaccount:metallb-system:controller"]
 networkPolicy:
