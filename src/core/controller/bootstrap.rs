@@ -252,6 +252,8 @@ impl Controller {
     }
 
     fn mint(&mut self, ballot: &Arc<Ballot>) {
+        // No other site asks the coordinator for its vote.
+        self.give_up_seed();
         match self.vote(ballot) {
             Ok(next) => {
                 let Ballot { uid, epoch, seed, timing, .. } = ballot.as_ref();
