@@ -96,6 +96,12 @@ data:
         requests:
           "cpu": "1"
           "memory": "2Gi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
       exposure:
         mode: PodNetwork
         clients: Federation
@@ -936,7 +942,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -1186,7 +1192,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: d8ac377fbd2ceee9eb249b357f49931c9af832c5ac6e10b70397402bfd977fb5
+        checksum/config: 6e06f61f42ab7d3e7968e65fada04abf05486a43e748891fcb4bc550f6b018f8
         example.com/team: storage
       labels:
         helm.sh/chart: quorate-0.1.0

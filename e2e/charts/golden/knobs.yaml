@@ -173,6 +173,12 @@ data:
         requests:
           "cpu": "100m"
           "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
       pods: {"affinity":{"nodeAffinity":{"preferredDuringSchedulingIgnoredDuringExecution":[{"preference":{"matchExpressions":[{"key":"disk","operator":"In","values":["nvme"]}]},"weight":1}]}},"annotations":{"sidecar.istio.io/inject":"false"},"extraEnv":[{"name":"GOMEMLIMIT","value":"1GiB"}],"labels":{"team":"platform"},"nodeSelector":{"pool":"etcd"},"priorityClassName":"etcd","runtimeClassName":"kata","securityContext":{"fsGroup":1000,"runAsGroup":1000,"runAsUser":1000680000},"serviceAccountName":"etcd","tolerations":[{"key":"etcd","operator":"Exists"}],"topologySpreadConstraints":[{"maxSkew":1,"topologyKey":"rack","whenUnsatisfiable":"DoNotSchedule"}]}
       clientService: {"annotations":{"example.com/internal":"true"},"labels":{"team":"platform"},"loadBalancerClass":"internal","type":"LoadBalancer"}
       exposure:
@@ -1033,7 +1039,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -1319,7 +1325,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: fcfc7ce195d22893ddc21d9350a9bb1c42a7989200523528cbd31c01dea4a35f
+        checksum/config: 5e1ee7fdf03676d691d0d5e7dc01872037e4dcc9f2f9be34a9a0f9d54fe78132
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.1.0

@@ -72,6 +72,12 @@ data:
         requests:
           "cpu": "100m"
           "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
       exposure:
         mode: PodNetwork
         clients: Federation
@@ -127,7 +133,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -377,7 +383,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: b140172a6d44ab415c00d152d90fe6f4cb00842d86f9fa5e82dd23e10315de00
+        checksum/config: cff065294783568487e0eb729c8d43dc5957df6d7b40fbb721006b114c633410
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

@@ -35,6 +35,12 @@ data:
         requests:
           "cpu": "100m"
           "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
       exposure:
         mode: NodePort
         clients: Federation
@@ -183,7 +189,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -343,7 +349,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 220fec3eedf739e74cccf199437937f51fee4d5402b1bb0df98c3c6fe86d4d90
+        checksum/config: 6a5884b881e07f8b99af90118186e1f9e44ac83adc5b467bc898b8f9ae0e8783
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

@@ -74,6 +74,12 @@ data:
         requests:
           "cpu": "100m"
           "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
       exposure:
         mode: External
         address: "etcd.east.example.com"
@@ -233,7 +239,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -309,7 +315,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -496,7 +502,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 40d5ed2660f9713618e11012011b76f42fbc84b6c3f432ac5eebe3ddbf3eb7b8
+        checksum/config: b9be99a798826b36a02e0fcb49e8e53418f7971e072e622fd6fee2e04a46f52a
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

@@ -174,6 +174,12 @@ data:
         requests:
           "cpu": "1"
           "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "2Gi"
+        requests:
+          "cpu": "500m"
+          "memory": "512Mi"
       exposure:
         mode: SharedLoadBalancer
         clients: Federation
@@ -233,7 +239,7 @@ rules:
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    # One runs the image of another version of etcd before any member gets it.
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
     verbs: [create]
   - apiGroups: [""]
     resources: [services]
@@ -486,7 +492,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 228c4d03f51845fcd196376f0443c0bb3ecb59f76be4ef4bcf544d5afef9b24a
+        checksum/config: 4c619267eb8f5c1c0c0ae71f0a60a23be669d12df40b791ee37b740d0742cae7
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate

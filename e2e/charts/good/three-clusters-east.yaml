@@ -44,6 +44,9 @@ members:
     limits:
       memory: 4Gi
   restoreResources:
+    requests:
+      cpu: 500m
+      memory: 512Mi
     limits:
       memory: 2Gi
 protection:
