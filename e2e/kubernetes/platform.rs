@@ -203,23 +203,28 @@ async fn revoked_by_its_last_agent(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
-    let writes = Writes::start(clusters, MAIN).await?;
-    let turn = async || until("a turn", TURN, async || Ok(open(clusters).await?.first().copied())).await;
-    let cluster = if let Ok(cluster) = turn().await {
-        cluster
-    } else {
-        // The leader is next: it may be evicted once another member leads.
+/// Waits for the turn of a member. The leader has none, and turns change by the clock: it may be the leader's at first,
+/// and then that of its successor.
+async fn turn(clusters: &[Cluster]) -> Result<&Cluster> {
+    let begun = async || until("a turn", TURN, async || Ok(open(clusters).await?.first().copied())).await;
+    for _ in 0..2 {
+        if let Ok(cluster) = begun().await {
+            return Ok(cluster);
+        }
         let status = mesh::status(&clusters[0], MAIN).await?;
         let members = status["members"].as_array().context("no members")?;
         let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
         let leads = |cluster: &&Cluster| leader["site"] == cluster.name.as_str();
         let cluster = clusters.iter().find(leads).context("a leader in no cluster")?;
         cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
-        turn().await?
-    };
-    revoked_by_its_last_agent(cluster).await?;
-    evict(turn().await?).await?;
+    }
+    begun().await
+}
+
+async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
+    let writes = Writes::start(clusters, MAIN).await?;
+    revoked_by_its_last_agent(turn(clusters).await?).await?;
+    evict(turn(clusters).await?).await?;
     let mut most = 0;
     until("a voter that is down", SOON, async || {
         most = most.max(open(clusters).await?.len());
