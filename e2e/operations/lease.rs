@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_demo::writer::{DEADLINE, ms};
+use quorate_demo::writer::ms;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;
@@ -12,6 +12,9 @@ use quorate_link::etcd::EtcdClient;
 /// That of the leader election of Kubernetes' controllers, s.
 const TTL: i64 = 15;
 const PACE: Duration = Duration::from_millis(30);
+/// etcd's own client repeats a keep-alive after this time. A follower that gets one in the milliseconds of a leader
+/// change sleeps for an election timeout, although the others answer.
+const DEADLINE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 struct Seen {

@@ -133,6 +133,7 @@ fn theft(minor: Minor) -> Result<Outcome> {
             let named = async {
                 while run_at(&course, "east", STATUS, 0, &["Add", "RootsUnknown", "site west"]).await.is_err()
                 {
+                    tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             };
             tokio::time::timeout(crate::course::PATIENCE, named).await?;
