@@ -14,6 +14,7 @@ use quorate_e2e::suite::{ALL, Case, Minor, Outcome, on_sites};
 use quorate_link::etcd::{EtcdClient, Refused};
 
 use crate::course::{Course, PATIENCE};
+use crate::lease::Holder;
 use crate::planned::{SITES, SLOTS, apply, begin, common_hash, count, on, run, waits_for};
 
 pub(crate) const CASES: &[Case] = &[
@@ -24,8 +25,7 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 const MIB: usize = 1 << 20;
-/// The size of a value, as of an object of Kubernetes, and what it takes in the database. etcd syncs its copy after every
-/// 10,000 keys; with values of a MiB that is one burst, which stalls all members here because they share a disk.
+/// The size of a value, as of an object of Kubernetes, and what it takes in the database.
 const OBJECT: usize = 3_900;
 const PAGE: u64 = 4_096;
 /// etcd's limit for the puts of one transaction.
@@ -58,7 +58,7 @@ fn sized(now: &Statuses, good: impl Fn(u64, u64) -> bool) -> bool {
 
 /// Databases of so many MiB, half of them free pages, while defragmentation is off.
 async fn fragmented(field: Arc<Field>, mib: u64) -> Result<(Course, EtcdClient)> {
-    let course = begin(field, &[OFF]).await?;
+    let mut course = begin(field, &[OFF]).await?;
     let client = client(&course).await?;
     for batch in 0..mib * (1 << 20) / PAGE / BATCH {
         let folder = if batch % 2 == 0 { "kept" } else { "gone" };
@@ -76,6 +76,8 @@ async fn fragmented(field: Arc<Field>, mib: u64) -> Result<(Course, EtcdClient)>
     client.compact_fully(revision).await?;
     course.until("free pages", |now| sized(now, |size, used| size >= mib && used < mib * 54 / 100)).await?;
     ensure!(count(&course, "Defragmenting") == 0, "although it is off: {:#?}", course.told());
+    // The load above is no planned work, and may have cost the first lease.
+    course.holder = Some(Holder::start(course.field.clients().await?).await?);
     Ok((course, client))
 }
 
@@ -85,7 +87,6 @@ fn killed(minor: Minor) -> Result<Outcome> {
         let (mut course, client) = fragmented(field, 160).await?;
         let members = course.field.members();
         course.forget_margin();
-        course.holder.as_ref().context("no lease")?.forget();
         apply(&course, &[])?;
         let copies = |course: &Course, site: &str| {
             let volume = course.field.site(site).ok()?.member(FEDERATION, &format!("{FEDERATION}-{site}-0"));
@@ -117,7 +118,6 @@ fn gibibyte(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &SITES, &[], |field| async move {
         let (mut course, client) = fragmented(field, 1_024).await?;
         course.forget_margin();
-        course.holder.as_ref().context("no lease")?.forget();
         let (members, begun) = (course.field.members(), course.now());
         apply(&course, &[])?;
         course.until("smaller databases", |now| sized(now, |size, _| (512..600).contains(&size))).await?;
