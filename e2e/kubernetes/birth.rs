@@ -34,7 +34,10 @@ fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::ready(&clusters).await?;
         let east = &clusters[..1];
-        let single = mesh::federation("single", east, &json!({"members": 1, "allowSingleVoter": true}));
+        // The image has no files of time zones.
+        let always = json!({"windows": [{"start": "* * * * *", "hours": 1, "timeZone": "Europe/Berlin"}]});
+        let spec = json!({"members": 1, "allowSingleVoter": true, "maintenance": always});
+        let single = mesh::federation("single", east, &spec);
         east[0].apply(&single.to_string()).await?;
         mesh::until_settled(east, "single", 1, BORN).await?;
         let measured = Writes::start(east, "single").await?.kept().await?;

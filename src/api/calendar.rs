@@ -1,7 +1,7 @@
 //! When maintenance windows open. The time zones are part of the program, so that all sites agree whatever their hosts
 //! have installed.
 
-use cronexpr::Crontab;
+use cronexpr::{Crontab, FallbackTimezoneOption, ParseOptions};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 use quorate_core::federation::spec::{SpecError, WindowSpec};
@@ -35,7 +35,10 @@ impl Window {
             }
             _ => return Err(wrong("must have five fields: minute, hour, day, month, weekday".to_owned())),
         }
-        let parsed = cronexpr::parse_crontab(&format!("{} UTC", fields.join(" ").to_uppercase()));
+        // A zone in the text, even UTC, would be looked up in the files of the host, and the image has none.
+        let mut options = ParseOptions::default();
+        options.fallback_timezone_option = FallbackTimezoneOption::UTC;
+        let parsed = cronexpr::parse_crontab_with(&fields.join(" ").to_uppercase(), options);
         let cause = |error: cronexpr::Error| {
             error.to_string().rsplit('^').next().unwrap_or_default().trim().to_owned()
         };
