@@ -226,6 +226,22 @@ spec:
                               description: Additional annotations.
                               nullable: true
                               type: object
+                            backupPort:
+                              description: Port 8080, if the site offers it (`backups.endpoints` of the chart).
+                              nullable: true
+                              properties:
+                                anonymous:
+                                  description: >-
+                                    Whether clients without a certificate may request `/snapshot/full`. They
+                                    receive no data, but cause load.
+                                  nullable: true
+                                  type: boolean
+                                name:
+                                  description: "Its name in the Service. Absent: `backups`."
+                                  maxLength: 15
+                                  nullable: true
+                                  type: string
+                              type: object
                             labels:
                               additionalProperties:
                                 type: string
@@ -247,6 +263,60 @@ spec:
                               maxItems: 32
                               nullable: true
                               type: array
+                            tls:
+                              description: |-
+                                Certificates for the ports of this Service that another tool provides, such as cert-manager. Changed Secrets
+                                are read within a minute. Absent: certificates of quorate.
+                              nullable: true
+                              properties:
+                                clientCA:
+                                  description: |-
+                                    Every client with a certificate below these roots is admitted. If they change, members are restarted one at a
+                                    time. Absent: only clients with certificates of quorate.
+                                  nullable: true
+                                  properties:
+                                    key:
+                                      description: "The file. Absent: `ca.crt`."
+                                      maxLength: 253
+                                      nullable: true
+                                      type: string
+                                    secretName:
+                                      description: The Secret.
+                                      maxLength: 253
+                                      type: string
+                                  required:
+                                  - secretName
+                                  type: object
+                                secretName:
+                                  description: >-
+                                    The Secret with `tls.crt` and `tls.key`. The certificate must be valid for
+                                    `<name>-client.<namespace>.svc`.
+                                  maxLength: 253
+                                  type: string
+                                serverCA:
+                                  description: "The roots that verify this certificate. Absent: `ca.crt` in the same Secret."
+                                  nullable: true
+                                  properties:
+                                    key:
+                                      description: "The file. Absent: `ca.crt`."
+                                      maxLength: 253
+                                      nullable: true
+                                      type: string
+                                    secretName:
+                                      description: The Secret.
+                                      maxLength: 253
+                                      type: string
+                                  required:
+                                  - secretName
+                                  type: object
+                              required:
+                              - secretName
+                              type: object
+                            trafficDistribution:
+                              description: The field `trafficDistribution` of the Service, such as `PreferSameZone`.
+                              maxLength: 63
+                              nullable: true
+                              type: string
                             type:
                               description: |-
                                 The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
@@ -567,6 +637,22 @@ spec:
                         description: Additional annotations.
                         nullable: true
                         type: object
+                      backupPort:
+                        description: Port 8080, if the site offers it (`backups.endpoints` of the chart).
+                        nullable: true
+                        properties:
+                          anonymous:
+                            description: >-
+                              Whether clients without a certificate may request `/snapshot/full`. They
+                              receive no data, but cause load.
+                            nullable: true
+                            type: boolean
+                          name:
+                            description: "Its name in the Service. Absent: `backups`."
+                            maxLength: 15
+                            nullable: true
+                            type: string
+                        type: object
                       labels:
                         additionalProperties:
                           type: string
@@ -588,6 +674,60 @@ spec:
                         maxItems: 32
                         nullable: true
                         type: array
+                      tls:
+                        description: |-
+                          Certificates for the ports of this Service that another tool provides, such as cert-manager. Changed Secrets
+                          are read within a minute. Absent: certificates of quorate.
+                        nullable: true
+                        properties:
+                          clientCA:
+                            description: |-
+                              Every client with a certificate below these roots is admitted. If they change, members are restarted one at a
+                              time. Absent: only clients with certificates of quorate.
+                            nullable: true
+                            properties:
+                              key:
+                                description: "The file. Absent: `ca.crt`."
+                                maxLength: 253
+                                nullable: true
+                                type: string
+                              secretName:
+                                description: The Secret.
+                                maxLength: 253
+                                type: string
+                            required:
+                            - secretName
+                            type: object
+                          secretName:
+                            description: >-
+                              The Secret with `tls.crt` and `tls.key`. The certificate must be valid for
+                              `<name>-client.<namespace>.svc`.
+                            maxLength: 253
+                            type: string
+                          serverCA:
+                            description: "The roots that verify this certificate. Absent: `ca.crt` in the same Secret."
+                            nullable: true
+                            properties:
+                              key:
+                                description: "The file. Absent: `ca.crt`."
+                                maxLength: 253
+                                nullable: true
+                                type: string
+                              secretName:
+                                description: The Secret.
+                                maxLength: 253
+                                type: string
+                            required:
+                            - secretName
+                            type: object
+                        required:
+                        - secretName
+                        type: object
+                      trafficDistribution:
+                        description: The field `trafficDistribution` of the Service, such as `PreferSameZone`.
+                        maxLength: 63
+                        nullable: true
+                        type: string
                       type:
                         description: |-
                           The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
@@ -1028,6 +1168,66 @@ spec:
                       type: string
                     type: array
                     x-kubernetes-list-type: atomic
+                type: object
+              clientTls:
+                description: The state of `clientService.tls` in this cluster.
+                nullable: true
+                properties:
+                  message:
+                    description: The explanation.
+                    type: string
+                  observed:
+                    description: The setting that this status belongs to.
+                    nullable: true
+                    properties:
+                      clientCA:
+                        description: |-
+                          Every client with a certificate below these roots is admitted. If they change, members are restarted one at a
+                          time. Absent: only clients with certificates of quorate.
+                        nullable: true
+                        properties:
+                          key:
+                            description: "The file. Absent: `ca.crt`."
+                            maxLength: 253
+                            nullable: true
+                            type: string
+                          secretName:
+                            description: The Secret.
+                            maxLength: 253
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      secretName:
+                        description: >-
+                          The Secret with `tls.crt` and `tls.key`. The certificate must be valid for
+                          `<name>-client.<namespace>.svc`.
+                        maxLength: 253
+                        type: string
+                      serverCA:
+                        description: "The roots that verify this certificate. Absent: `ca.crt` in the same Secret."
+                        nullable: true
+                        properties:
+                          key:
+                            description: "The file. Absent: `ca.crt`."
+                            maxLength: 253
+                            nullable: true
+                            type: string
+                          secretName:
+                            description: The Secret.
+                            maxLength: 253
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                    required:
+                    - secretName
+                    type: object
+                  reason:
+                    description: |-
+                      `Ready`: the running members admit exactly the given clients. `Pending`: one has not read the roots yet.
+                      `Invalid`: a Secret cannot be used, and members keep their certificates.
+                    type: string
                 type: object
               clusterId:
                 description: etcd's cluster id, hexadecimal.

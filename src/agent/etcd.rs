@@ -36,7 +36,7 @@ pub const RESTING: usize = 100;
 pub type Listens = Arc<dyn Fn(&Slot) -> Option<Listen> + Send + Sync>;
 
 /// The addresses of one local member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
     /// The address that all its ports bind to.
     pub address: IpAddr,
@@ -44,6 +44,8 @@ pub struct Listen {
     pub client: u16,
     /// etcd's health port.
     pub metrics: u16,
+    /// If the client port has a provided certificate: a host in it, and the roots that verify it.
+    pub provided: Option<(String, PathBuf)>,
 }
 
 /// Access to the members of an external etcd.
@@ -99,6 +101,7 @@ impl ClientUrls {
 /// The client of a local member.
 struct Own {
     sampler: Arc<Sampler>,
+    listen: Listen,
     /// Started with the last request.
     asked: Clock,
     /// The permit to stay open while idle, if it has one.
@@ -139,29 +142,36 @@ impl EtcdPorts {
     }
 
     async fn sampler(&self, slot: &Slot) -> Option<Arc<Sampler>> {
-        let Listen { address, client, metrics } = (self.listens)(slot)?;
-        let endpoint = format!("https://{}", SocketAddr::new(address, client));
+        let listen = (self.listens)(slot)?;
         // A recreated Service has another address.
         if let Some(known) = self.own.lock().get_mut(slot)
-            && known.sampler.client().endpoint() == endpoint
+            && known.listen == listen
         {
             known.asked = Clock::start();
             return Some(Arc::clone(&known.sampler));
         }
+        let Listen { address, client, metrics, provided } = listen.clone();
+        let at = SocketAddr::new(address, client).to_string();
+        let (endpoint, roots) = match provided {
+            Some((host, roots)) => (format!("https://{host}:{client}"), roots),
+            None => (format!("https://{at}"), self.pki.root_path(Root::Client)),
+        };
         let pair = self.pki.etcd_client_pair();
         let made = self.pki.ensure(&Leaf::AgentEtcdClient, &pair);
-        let tls = made.map_err(|error| error.to_string()).and_then(|_| {
-            EtcdTls::load(self.pki.root_path(Root::Client), pair).map_err(|error| error.to_string())
-        });
+        let tls = made
+            .map_err(|error| error.to_string())
+            .and_then(|_| EtcdTls::load(roots, pair).map_err(|error| error.to_string()));
         let connected = match tls {
-            Ok(tls) => EtcdClient::connect(&endpoint, &tls).await.map_err(|error| error.to_string()),
+            Ok(tls) => {
+                EtcdClient::connect_at(&endpoint, Some(&at), &tls).await.map_err(|error| error.to_string())
+            }
             Err(error) => Err(error),
         };
         match connected {
             Ok(client) => {
                 let sampler = Arc::new(Sampler::new(client, SocketAddr::new(address, metrics)));
                 let rest = Arc::clone(&self.resting).try_acquire_owned().ok();
-                let own = Own { sampler: Arc::clone(&sampler), asked: Clock::start(), rest };
+                let own = Own { sampler: Arc::clone(&sampler), listen, asked: Clock::start(), rest };
                 self.own.lock().insert(slot.clone(), own);
                 Some(sampler)
             }

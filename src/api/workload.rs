@@ -186,6 +186,59 @@ pub struct ClientService {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub names: Option<Vec<String>>,
+    /// The field `trafficDistribution` of the Service, such as `PreferSameZone`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub traffic_distribution: Option<String>,
+    /// Certificates for the ports of this Service that another tool provides, such as cert-manager. Changed Secrets
+    /// are read within a minute. Absent: certificates of quorate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Box<ProvidedTls>>,
+    /// Port 8080, if the site offers it (`backups.endpoints` of the chart).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_port: Option<BackupPort>,
+}
+
+/// See [`ClientService`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProvidedTls {
+    /// The Secret with `tls.crt` and `tls.key`. The certificate must be valid for `<name>-client.<namespace>.svc`.
+    #[schemars(length(max = 253))]
+    pub secret_name: String,
+    /// The roots that verify this certificate. Absent: `ca.crt` in the same Secret.
+    #[serde(default, rename = "serverCA", skip_serializing_if = "Option::is_none")]
+    pub server_ca: Option<SecretKey>,
+    /// Every client with a certificate below these roots is admitted. If they change, members are restarted one at a
+    /// time. Absent: only clients with certificates of quorate.
+    #[serde(default, rename = "clientCA", skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<SecretKey>,
+}
+
+/// A file with root certificates in a Secret of the same namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretKey {
+    /// The Secret.
+    #[schemars(length(max = 253))]
+    pub secret_name: String,
+    /// The file. Absent: `ca.crt`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub key: Option<String>,
+}
+
+/// See [`ClientService`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupPort {
+    /// Its name in the Service. Absent: `backups`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 15))]
+    pub name: Option<String>,
+    /// Whether clients without a certificate may request `/snapshot/full`. They receive no data, but cause load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub anonymous: Option<bool>,
 }
 
 /// The type of the Service: reached from within the cluster, at a port of each node, or at a load balancer. Default:
@@ -247,11 +300,23 @@ impl ClientService {
     }
 
     pub(crate) fn over(&mut self, special: &Self) {
-        let Self { kind, labels, annotations, load_balancer_class, names } = special;
+        let Self {
+            kind,
+            labels,
+            annotations,
+            load_balancer_class,
+            names,
+            traffic_distribution,
+            tls,
+            backup_port,
+        } = special;
         over(&mut self.kind, kind.as_ref());
         over(&mut self.labels, labels.as_ref());
         over(&mut self.annotations, annotations.as_ref());
         over(&mut self.load_balancer_class, load_balancer_class.as_ref());
         over(&mut self.names, names.as_ref());
+        over(&mut self.traffic_distribution, traffic_distribution.as_ref());
+        over(&mut self.tls, tls.as_ref());
+        over(&mut self.backup_port, backup_port.as_ref());
     }
 }

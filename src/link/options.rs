@@ -10,6 +10,7 @@ use quorate_core::id::{FederationKey, PeerUrl, Slot, Uid};
 use serde::{Deserialize, Serialize};
 
 use crate::pki::Pair;
+use crate::tls::provided;
 
 /// The format that this version reads and writes.
 pub const FORMAT: &str = "quorate.member/1";
@@ -170,6 +171,18 @@ impl Options {
     /// The slot's name, as in the peer URL and the certificates.
     pub fn slot_name(&self) -> String {
         self.slot.name(&self.federation.name).into()
+    }
+
+    /// The URL whose host is in the certificate of etcd's client port, and the roots that verify that certificate.
+    pub fn server(&self) -> Option<(String, PathBuf)> {
+        let FederationKey { namespace, name } = &self.federation;
+        match provided::server_roots(&self.certificates) {
+            // Only on Kubernetes, where agents accept no certificate without the name of the client Service.
+            Some(roots) => {
+                Some((format!("https://{name}-client.{namespace}.svc:{}", self.ports.client), roots))
+            }
+            None => Some((self.client_urls.first()?.clone(), self.certificates.client_roots.clone())),
+        }
     }
 
     /// A port of this member, with the address on which it listens.

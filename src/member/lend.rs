@@ -9,12 +9,13 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
 use futures::stream::{BoxStream, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_api::member::{Question, Reply};
 use quorate_link::drain::Drain;
 use quorate_link::options::Options;
-use quorate_link::transport::clients;
+use quorate_link::transport::clients::{self, Routes};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,18 +59,23 @@ pub(crate) async fn lend(
     mut replies: Streaming<Reply>,
     drain: &Drain,
 ) -> Result<BoxStream<'static, Result<Question, Status>>, Status> {
-    let first = replies.message().await?.map(|first| first.port).unwrap_or_default();
-    let port = u16::try_from(first).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let first = replies.message().await?.unwrap_or_default();
+    let port = u16::try_from(first.port).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let address = options.address(port);
     let listener = TcpListener::bind(address).await;
     let listener =
         listener.map_err(|error| Status::unavailable(format!("cannot listen on {address}: {error}")))?;
     let (questions, asked) = mpsc::channel(QUEUE);
     let counter = Arc::new(Counter { questions, open: Mutex::default() });
-    let router = Router::new().fallback(ask).with_state(Arc::clone(&counter));
+    let refuse = async || (StatusCode::UNAUTHORIZED, "only /snapshot/full needs no client certificate\n");
+    let anonymous = || Router::new().route("/snapshot/full", get(ask)).fallback(refuse);
+    let routes = Routes {
+        certified: Router::new().fallback(ask).with_state(Arc::clone(&counter)),
+        anonymous: first.anonymous.then(|| anonymous().with_state(Arc::clone(&counter))),
+    };
     let (leaf, roots) = (options.certificates.client(), options.certificates.client_roots.clone());
     let open = drain.child();
-    drain.spawn(clients::serve(listener, leaf, roots, router, open.clone()));
+    drain.spawn(clients::serve(listener, leaf, roots, routes, open.clone()));
     drain.spawn(async move {
         let answers = async {
             while let Ok(Some(reply)) = replies.message().await {
@@ -93,5 +99,6 @@ async fn ask(State(counter): State<Arc<Counter>>, uri: Uri) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, "the agent is not connected\n").into_response();
     };
     let status = u16::try_from(status).ok().and_then(|status| StatusCode::from_u16(status).ok());
-    (status.unwrap_or(StatusCode::BAD_GATEWAY), [(CONTENT_TYPE, "application/json")], body).into_response()
+    let kind = if uri.path() == "/metrics" { "text/plain; version=0.0.4" } else { "application/json" };
+    (status.unwrap_or(StatusCode::BAD_GATEWAY), [(CONTENT_TYPE, kind)], body).into_response()
 }

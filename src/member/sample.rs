@@ -75,6 +75,8 @@ pub(crate) fn samples(
             if let Some(sample) = sampler.sample().await {
                 return Some(((sample, begin.now_ms()), listener));
             }
+            // The certificate of etcd may have been replaced by a provided one, with other names and roots.
+            listener.sampler = None;
         }
     })
 }
@@ -90,10 +92,10 @@ pub(crate) async fn client(options: &Options) -> Option<EtcdClient> {
 
 /// The same for an etcd that listens on another address.
 pub(crate) async fn client_at(options: &Options, address: SocketAddr) -> Option<EtcdClient> {
-    let url = options.client_urls.first()?;
+    let (url, roots) = options.server()?;
     let address = address.to_string();
-    let tls = EtcdTls::load(options.certificates.client_roots.clone(), root::pair(options));
+    let tls = EtcdTls::load(roots, root::pair(options));
     let tls = tls.inspect_err(|error| tracing::warn!(error = chain(error), "cannot load certificates"));
-    let client = EtcdClient::connect_at(url, Some(&address), &tls.ok()?).await;
+    let client = EtcdClient::connect_at(&url, Some(&address), &tls.ok()?).await;
     client.inspect_err(|error| tracing::warn!(error = chain(error), "cannot connect to etcd")).ok()
 }

@@ -32,6 +32,7 @@ use crate::federation::{Handle, Names, Snapshot};
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Runtime, Sender};
 use copy::Holder;
+pub(crate) use store::open;
 use vault::Vault;
 
 /// How often a site that makes no backups checks its copies.

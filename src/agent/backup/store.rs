@@ -31,7 +31,7 @@ pub(super) struct Stock {
 }
 
 /// Opens a store with these credentials, or with those of the agent.
-pub(super) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, Fault> {
+pub(crate) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, Fault> {
     let opened = match credentials {
         Some(variables) => Store::open_with(url, variables.iter().cloned()),
         None => Store::open(url),

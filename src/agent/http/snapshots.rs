@@ -1,19 +1,29 @@
 //! `/snapshot/full`, `/snapshot/delta` and `/snapshot/latest` as in etcd-backup-restore, so that its clients, such as
-//! gardenlet, work unchanged. A call returns once enough sites hold the backup.
+//! gardenlet, work unchanged. A call returns once enough sites hold the backup, and with `final=true` also the
+//! store. `/metrics` has figures under the names of that program.
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
 use quorate_core::backup::{self, Copies, Work};
-use quorate_core::condition::ConditionType;
+use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_core::id::Revision;
+use quorate_link::backup::journal::Journal;
+use quorate_snapshot::manifest::live;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::federation::{Handle, Snapshot};
+use crate::ports::{Fault, Variables};
 
 /// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
 const PATIENCE: Duration = Duration::from_mins(15);
+/// Interval of checks whether the store has a snapshot.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// The URL of a store, and its own credentials if it has any.
+pub(crate) type Place = (String, Option<Variables>);
 
 /// One snapshot. Some fields have no meaning here, but clients require them.
 #[derive(Debug, Serialize)]
@@ -65,13 +75,58 @@ fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
     snapshot.status.backed_up(revision) && (how == Work::Changes || full())
 }
 
-/// Answers a path with its query: an HTTP status and JSON.
-pub(crate) async fn answer(federation: Handle, asked: String) -> (u16, Vec<u8>) {
+/// Waits until the store, if there is one, has the newest full snapshot.
+async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> {
+    let Some((url, credentials)) = store else { return Ok(()) };
+    loop {
+        let snapshot = federation.snapshot();
+        let chain = snapshot.view.as_deref().and_then(backup::newest).and_then(|copies| copies.chain.clone());
+        let uid = snapshot.status.uid.map(|uid| uid.to_string()).unwrap_or_default();
+        // A store without conditional writes has a folder for each site.
+        let folders: Vec<_> =
+            snapshot.status.sites.iter().map(|site| format!("{url}/{}", site.name)).collect();
+        for url in [&url].into_iter().chain(&folders) {
+            let store = crate::backup::open(url, credentials.as_ref())?;
+            let journal = Journal::read(&store, &uid).await.map_err(|error| Fault::from_error(&error))?;
+            if live(&journal.entries).iter().any(|(_, file)| Some(file.id.as_str()) == chain.as_deref()) {
+                return Ok(());
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// The figures that the alerts for etcd-backup-restore use. The time of the last full snapshot is not known here.
+fn metrics(status: &Status) -> String {
+    let ready = status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
+    let required = ready.map(|ready| u64::from(ready.status != ConditionStatus::True));
+    let figures = [
+        ("latest_revision", status.backup.revision),
+        ("latest_timestamp", status.backup.saved_at),
+        ("required", required),
+    ];
+    let line = |(name, value): (&str, Option<u64>)| {
+        Some(format!(
+            "# TYPE etcdbr_snapshot_{name} gauge\netcdbr_snapshot_{name}{{kind=\"Incr\"}} {}\n",
+            value?
+        ))
+    };
+    figures.into_iter().filter_map(line).collect()
+}
+
+/// Answers a path with its query: an HTTP status and a body. `store` finds the store of the federation.
+pub(crate) async fn answer(
+    federation: Handle,
+    asked: String,
+    store: BoxFuture<'_, Result<Option<Place>, Fault>>,
+) -> (u16, Vec<u8>) {
     let (path, query) = asked.split_once('?').unwrap_or((&asked, ""));
+    let is_final = query.split('&').any(|part| part == "final=true");
     let how = match path {
         "/snapshot/full" => Some(Work::Full),
         "/snapshot/delta" => Some(Work::Changes),
         "/snapshot/latest" => None,
+        "/metrics" => return (200, metrics(&federation.snapshot().status).into_bytes()),
         _ => return problem(404, "ask for /snapshot/full, /snapshot/delta or /snapshot/latest"),
     };
     let mut snapshots = federation.watch();
@@ -84,11 +139,19 @@ pub(crate) async fn answer(federation: Handle, asked: String) -> (u16, Vec<u8>) 
             return problem(504, &trouble(&federation.snapshot()));
         }
     }
+    // The caller is about to delete the etcd.
+    if is_final && how == Some(Work::Full) {
+        let stored = Box::pin(async { stored(&federation, store.await?).await });
+        match tokio::time::timeout(PATIENCE, stored).await {
+            Ok(Ok(())) => {}
+            Ok(Err(fault)) => return problem(502, &format!("the store cannot be read: {fault}")),
+            Err(_) => return problem(504, &format!("not in the store: {}", trouble(&federation.snapshot()))),
+        }
+    }
     let snapshot = federation.snapshot();
     let Some(copies) = snapshot.view.as_deref().and_then(backup::newest) else {
         return problem(404, &trouble(&snapshot));
     };
-    let is_final = query.split('&').any(|part| part == "final=true");
     let Latest { full_snapshot, mut delta_snapshots } = latest(copies, is_final);
     json(
         200,

@@ -10,6 +10,7 @@ use quorate_core::id::FederationKey;
 use quorate_link::durable;
 use quorate_link::pki::{Leaf, Pair, SitePki};
 use quorate_link::tls::EtcdTls;
+use quorate_link::tls::provided::{Provided, joined};
 
 use super::cluster::Cluster;
 use super::{folder, names, objects};
@@ -39,6 +40,7 @@ pub(super) async fn keep(
     pki: &SitePki,
     state: &Path,
     endpoints: &BTreeSet<String>,
+    provided: Option<&Provided>,
 ) -> Result<(), Fault> {
     let name = names::client_secret(&federation.name);
     let here = state.join(FOLDER);
@@ -49,10 +51,11 @@ pub(super) async fn keep(
     }
     let (pki, user, place) = (pki.clone(), name.clone(), here.clone());
     let list = endpoints.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+    let further = provided.map(|provided| provided.server_roots.clone()).unwrap_or_default();
     let made = tokio::task::spawn_blocking(move || -> Result<(), Fault> {
         pki.ensure(&Leaf::User { name: user }, &pair(&place)).map_err(|error| Fault::from_error(&error))?;
         let roots = pki.server_bundle().map_err(|error| Fault::from_error(&error))?;
-        for (file, text) in [(ROOTS, roots), (ENDPOINTS, list)] {
+        for (file, text) in [(ROOTS, joined(&roots, &further)), (ENDPOINTS, list)] {
             durable::write_file(&place.join(file), text.as_bytes(), durable::PUBLIC)
                 .map_err(|error| Fault::from_error(&error))?;
         }

@@ -19,7 +19,7 @@ use kube::api::{
 use kube::core::Resource;
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::{Cidr, Kubernetes};
-use quorate_api::crd;
+use quorate_api::crd::{self, ClientTlsStatus};
 use quorate_api::workload::Workloads;
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::federation::spec;
@@ -82,6 +82,8 @@ pub(super) struct Described {
     version: Option<String>,
     /// None if the object is missing or invalid: then existing workloads stay unchanged.
     workloads: Option<Workloads>,
+    pub(super) backup: Option<Box<spec::BackupSpec>>,
+    pub(super) client_tls: Option<Box<ClientTlsStatus>>,
 }
 
 /// Whether the operator wants to delete a `FederatedEtcd` without its members.
@@ -106,7 +108,15 @@ impl Described {
         let version = object.data.pointer("/spec/version").and_then(|version| version.as_str());
         let spec = object.data.get("spec").cloned().unwrap_or_default();
         let workloads = serde_json::from_value(spec).ok().map(|spec| crd::workloads(&spec));
-        Self { owner, version: version.map(str::to_owned), workloads }
+        let at = |path| object.data.pointer(path).cloned().unwrap_or_default();
+        let backup = serde_json::from_value(at("/spec/backup")).ok();
+        let client_tls = serde_json::from_value(at("/status/clientTls")).ok();
+        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls }
+    }
+
+    /// Whether the object exists and can be read.
+    pub(super) fn valid(&self) -> bool {
+        self.workloads.is_some()
     }
 
     /// The configuration for its members at a site: that of the site, overridden by the spec.
@@ -165,6 +175,22 @@ impl Cluster {
             Api::namespaced_with(self.client.clone(), federation.namespace.as_str(), &resource());
         let found = api.get_opt(federation.name.as_str()).await.map_err(|error| refusal(&error))?;
         Ok(found.as_ref().map(Described::of).unwrap_or_default())
+    }
+
+    /// Writes or removes `status.clientTls`.
+    pub(super) async fn report_tls(
+        &self,
+        federation: &FederationKey,
+        status: Option<&ClientTlsStatus>,
+    ) -> Result<(), Fault> {
+        let api: Api<DynamicObject> =
+            Api::namespaced_with(self.client.clone(), federation.namespace.as_str(), &resource());
+        let status = status.map_or_else(|| json!({}), |status| json!({"clientTls": status}));
+        let patch =
+            Patch::Apply(json!({"apiVersion": crd::API_VERSION, "kind": crd::KIND, "status": status}));
+        let parameters = PatchParams::apply(names::TLS_MANAGER).force();
+        let written = api.patch_status(federation.name.as_str(), &parameters, &patch).await;
+        written.map(drop).map_err(|error| refusal(&error))
     }
 
     /// The owner reference to the `FederatedEtcd`, if it exists.

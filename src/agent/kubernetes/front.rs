@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::cluster::Cluster;
 use super::objects::port;
 use super::reach::{self, Sight};
+use super::runtime::Certificate;
 use super::{clients, exposure, names};
 use crate::host::Site;
 use crate::ports::Fault;
@@ -65,6 +66,8 @@ pub(super) struct Known {
     pub(super) alive: watch::Receiver<Option<Vec<Slot>>>,
     /// The local slots whose members are about to be removed.
     pub(super) leaves: watch::Receiver<Vec<Slot>>,
+    /// The certificate of the client ports.
+    pub(super) certificate: watch::Receiver<Certificate>,
 }
 
 impl Known {
@@ -76,6 +79,7 @@ impl Known {
             changed = self.told.changed() => changed,
             changed = self.alive.changed() => changed,
             changed = self.leaves.changed() => changed,
+            changed = self.certificate.changed() => changed,
         }
     }
 
@@ -86,18 +90,20 @@ impl Known {
             told: self.told.borrow_and_update().clone(),
             alive: self.alive.borrow_and_update().clone(),
             leaves: self.leaves.borrow_and_update().clone(),
+            certificate: self.certificate.borrow_and_update().clone(),
         }
     }
 }
 
 /// The values of [`Known`] at one moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 struct Now {
     slots: Vec<Slot>,
     all: Option<Vec<Slot>>,
     told: Vec<MemberEndpoint>,
     alive: Option<Vec<Slot>>,
     leaves: Vec<Slot>,
+    certificate: Certificate,
 }
 
 impl Now {
@@ -107,13 +113,19 @@ impl Now {
         self.told.iter().filter(move |told| !told.clients.is_empty() && alive(&told.slot))
     }
 
+    /// The URL of a member for clients. A provided certificate need not have the names of single members.
+    fn url(&self, federation: &FederationKey, slot: &Slot) -> String {
+        let host = match self.certificate.provided() {
+            Some(_) => names::clients_host(federation),
+            None => names::host(federation, &slot.name(&federation.name)),
+        };
+        format!("https://{host}:{}", port::MEMBER.client)
+    }
+
     /// The URLs of all members that applications here may use. A member that is down for a while stays in the list:
     /// clients skip it by themselves, and rarely read the list again.
     fn names(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
-        let url = |slot: &Slot| {
-            let host = names::host(federation, &slot.name(&federation.name));
-            format!("https://{host}:{}", port::MEMBER.client)
-        };
+        let url = |slot: &Slot| self.url(federation, slot);
         let remote = self.told.iter().filter(|told| !told.clients.is_empty()).map(|told| &told.slot);
         let now = self.slots.iter().chain(remote).map(url);
         let all: BTreeSet<String> = before.iter().cloned().chain(now).collect();
@@ -209,6 +221,9 @@ impl Front {
             self.cluster.clients(&self.federation, &self.site.config.site, &self.section).await?;
             done.service = true;
         }
+        if now.certificate == Certificate::Unknown {
+            return Ok(());
+        }
         let listed = done.secret.as_ref().map(|(_, names)| names.clone());
         let before = match listed {
             Some(names) => names,
@@ -216,7 +231,9 @@ impl Front {
         };
         let all = now.names(&self.federation, &before);
         if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW || *names != all) {
-            clients::keep(&self.cluster, &self.federation, &self.site.pki, &self.folder, &all).await?;
+            let provided = now.certificate.provided().map(Arc::as_ref);
+            clients::keep(&self.cluster, &self.federation, &self.site.pki, &self.folder, &all, provided)
+                .await?;
             done.secret = Some((Clock::start(), all));
         }
         self.offer(now, done).await
@@ -240,7 +257,7 @@ impl Front {
             }
             let mut admitted = told.clone();
             reach::admit(&self.site.config, &mut admitted.clients);
-            match self.tried(&admitted).await {
+            match self.tried(&admitted, &now.url(&self.federation, slot)).await {
                 Ok(()) => {
                     self.cluster.offer(&self.federation, &admitted).await?;
                     done.offered.insert(slot.clone(), told.seq);
@@ -254,16 +271,14 @@ impl Front {
 
     /// Tests a remote member with the request of an application. It may not know the root of this site yet, since etcd
     /// reads roots only at its start, or a firewall may block the connection: then it is no usable fallback.
-    async fn tried(&self, told: &MemberEndpoint) -> Result<(), Fault> {
+    async fn tried(&self, told: &MemberEndpoint, url: &str) -> Result<(), Fault> {
         let address = told.clients.first().ok_or_else(|| {
             let slot = &told.slot;
             Fault::new(format!("{slot} has no address for clients within peerCIDRs and outside this host"))
         })?;
-        let host = names::host(&self.federation, &told.slot.name(&self.federation.name));
-        let url = format!("https://{host}:{}", port::MEMBER.client);
         let tls = clients::identity(&self.folder)?;
         let asked = async {
-            let client = EtcdClient::connect_at(&url, Some(&address.to_string()), &tls).await?;
+            let client = EtcdClient::connect_at(url, Some(&address.to_string()), &tls).await?;
             client.status().await
         };
         match tokio::time::timeout(ANSWER, asked).await {

@@ -40,6 +40,8 @@ pub(super) const QUORATE: &str = "quorate";
 pub(super) const VOLUME: &str = "data";
 /// The field manager that owns only the finalizer.
 pub(super) const HOLDER: &str = "quorate-agent-finalizer";
+/// The field manager that owns only `status.clientTls`.
+pub(super) const TLS_MANAGER: &str = "quorate-agent-tls";
 /// [`KIND`] of the Service and the `EndpointSlice`s of a remote member.
 pub(super) const ALIAS: &str = "alias";
 /// [`KIND`] of an `EndpointSlice` that routes local clients to a member of another site while no local one is ready.
@@ -127,6 +129,11 @@ pub(super) fn of_kind(federation: &ObjectName, kind: &str) -> String {
 /// The client Service.
 pub(super) fn clients(federation: &ObjectName) -> String {
     format!("{federation}-client")
+}
+
+/// Its DNS name, which every certificate of a client port contains.
+pub(super) fn clients_host(federation: &FederationKey) -> String {
+    host(federation, &clients(&federation.name))
 }
 
 /// The Secret with the certificates and endpoints for clients.

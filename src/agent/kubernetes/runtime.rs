@@ -1,5 +1,7 @@
 //! The runtime whose members are pods: one StatefulSet, one Service and one Secret for each local slot.
 
+mod backup_port;
+mod provided;
 mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::Grant;
@@ -21,6 +22,7 @@ use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::pki::ForeignPeers;
 use quorate_link::repeats::Failing;
+use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
 use super::check::Found;
@@ -31,14 +33,13 @@ use super::reach::{Reach, Sight};
 use super::records::MARK_KEY;
 use super::{folder, names, paths};
 use crate::etcd::Listen;
-use crate::federation::Handle;
 use crate::host::Site;
-use crate::http::snapshots;
 use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
 use crate::process::foreign_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{Lasting, Subject};
+pub(super) use provided::Certificate;
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW: Duration = Duration::from_mins(30);
@@ -87,6 +88,10 @@ pub(super) struct Shared {
     checked: Mutex<Option<Box<(String, Found)>>>,
     /// The restore for a seed that has not got its grant yet.
     restoring: Mutex<Option<restore::Restoring>>,
+    /// The certificate of the client ports.
+    certificate: watch::Sender<Certificate>,
+    /// Whether clients without a certificate may request a snapshot.
+    anonymous: watch::Sender<bool>,
 }
 
 /// See the module.
@@ -130,6 +135,8 @@ impl KubernetesRuntime {
             said: watch::Sender::default(),
             checked: Mutex::default(),
             restoring: Mutex::default(),
+            certificate: watch::Sender::default(),
+            anonymous: watch::Sender::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -140,7 +147,9 @@ impl KubernetesRuntime {
         move |slot| {
             let address = shared.address(slot).ok()?;
             let (client, metrics) = (port::MEMBER.client, port::MEMBER.metrics);
-            Some(Listen { address, client, metrics })
+            let roots = server_roots(&Certificates::in_folder(&shared.volume(slot)));
+            let provided = roots.map(|roots| (names::clients_host(&shared.federation), roots));
+            Some(Listen { address, client, metrics, provided })
         }
     }
 
@@ -192,6 +201,7 @@ impl KubernetesRuntime {
                 told: shared.told.subscribe(),
                 alive: shared.alive.subscribe(),
                 leaves: shared.leaves.subscribe(),
+                certificate: shared.certificate.subscribe(),
             },
             releases,
             written: shared.written.clone(),
@@ -224,24 +234,7 @@ impl KubernetesRuntime {
                 }
             };
             let kept = futures::future::join(reach.keep(), Box::pin(front.keep()));
-            futures::future::join4(kept, noticed, drained, sent_home).await;
-        }
-    }
-
-    /// Serves backup requests of clients at a port of each member, until dropped.
-    pub(super) fn answering(&self, federation: Handle) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let shared = Arc::clone(&self.shared);
-        async move {
-            let mut slots = shared.slots.subscribe();
-            loop {
-                let own = slots.borrow_and_update().clone();
-                let all = own.iter().map(|slot| shared.answered(slot, &federation));
-                tokio::select! {
-                    () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
-                    // Never fails: `shared` holds the sender.
-                    _ = slots.changed() => {}
-                }
-            }
+            futures::future::join5(kept, noticed, drained, sent_home, shared.providing()).await;
         }
     }
 
@@ -293,17 +286,6 @@ impl Shared {
             if let Some(trouble) = self.sight.trouble(&self.federation, &slot) {
                 self.supervisors.hindered(&slot, Fault::new(trouble));
             }
-        }
-    }
-
-    /// Serves backup requests at the port of one member; never ends.
-    async fn answered(&self, slot: &Slot, federation: &Handle) {
-        loop {
-            let answer = |asked| snapshots::answer(federation.clone(), asked);
-            if let Err(error) = self.supervisors.borrow(slot, port::BACKUPS, answer).await {
-                tracing::debug!(federation = %self.federation, %slot, %error, "cannot serve backup requests");
-            }
-            tokio::time::sleep(AGAIN).await;
         }
     }
 
@@ -374,7 +356,7 @@ impl Shared {
         let federation = &self.federation;
         let slot = self.slot_name(&wanted.slot);
         let host = names::host(federation, &slot);
-        let clients = names::host(federation, &names::clients(&federation.name));
+        let clients = names::clients_host(federation);
         let full = [&host, &clients].map(|host| format!("{host}.{}", *names::DOMAIN));
         // The short names that pods of the same namespace and of other namespaces use.
         let short = names::clients(&federation.name);
@@ -387,6 +369,7 @@ impl Shared {
             hosts: vec![host],
             client_hosts: [clients].into_iter().chain(full).chain(short).chain(further).collect(),
             client_addresses: [address].into_iter().chain(addresses).collect(),
+            provided: self.certificate.borrow().provided().cloned(),
         }
     }
 
@@ -445,6 +428,7 @@ impl Shared {
         // Boxed, so that the futures that await this one stay small.
         let section = Box::new(described.section(&wanted.slot.site, &self.section));
         let further = section.client_service.names.clone().unwrap_or_default();
+        Box::pin(self.provide(&described, &section.client_service)).await?;
         let (shared, of) = (Arc::clone(self), wanted.clone());
         // Generates keys, so it runs on a blocking thread.
         let made = tokio::task::spawn_blocking(move || shared.write(&of, &further)).await;

@@ -53,6 +53,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         hosts: address.hosts(),
         client_hosts: Vec::new(),
         client_addresses: vec![address.bind],
+        provided: None,
     };
     shared.trusting(&subject.ensure(&files, &shared.pki, &shared.foreign, shared.shared().as_deref())?);
     let Address { ordinal: _, bind, ports, peer_url, also: _ } = address;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::options::{Certificates, FILE, Options};
 use quorate_link::pki::{self, ForeignPeers, Leaf, Root, SitePki};
+use quorate_link::tls::provided::{Provided, joined, supersede};
 
 use crate::ports::{Fault, Supervised};
 
@@ -21,7 +23,7 @@ const LOOK_MS: u64 = 60_000;
 const DAY: Duration = Duration::from_hours(24);
 
 /// The names in the certificates of one member.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Subject {
     pub(crate) uid: Uid,
     pub(crate) slot: String,
@@ -31,6 +33,8 @@ pub(crate) struct Subject {
     pub(crate) client_hosts: Vec<String>,
     /// The addresses of its client port.
     pub(crate) client_addresses: Vec<IpAddr>,
+    /// The certificates of its client port, if another tool provides them.
+    pub(crate) provided: Option<Arc<Provided>>,
 }
 
 impl Subject {
@@ -44,16 +48,25 @@ impl Subject {
         foreign: &ForeignPeers,
         shared: Option<&[SiteName]>,
     ) -> Result<Vec<String>, Fault> {
-        let Subject { uid, slot, hosts, client_hosts, client_addresses } = self.clone();
+        let Subject { uid, slot, hosts, client_hosts, client_addresses, provided } = self.clone();
         let uid = uid.to_string();
         let names = hosts.iter().cloned().chain(client_hosts).chain(["localhost".to_owned()]).collect();
         let leaves = [
             (Leaf::MemberApi { uid: uid.clone(), slot: slot.clone() }, files.api()),
             (Leaf::PeerServer { uid: uid.clone(), hosts }, files.peer()),
             (Leaf::PeerClient { uid, slot }, files.peer_client()),
-            (Leaf::EtcdServer { hosts: names, addresses: client_addresses }, files.client()),
         ];
         let fault = |error: pki::Error| Fault::from_error(&error);
+        let further = provided.as_ref().map_or("", |provided| &provided.client_roots);
+        supersede(files, further).map_err(|error| Fault::from_error(&error))?;
+        if let Some(provided) = &provided {
+            let own = pki.roots().map_err(fault)?.client.unwrap_or_default();
+            provided.write(files, &own).map_err(|error| Fault::from_error(&error))?;
+        } else {
+            let server = Leaf::EtcdServer { hosts: names, addresses: client_addresses };
+            pki.ensure(&server, &files.client()).map_err(fault)?;
+            Provided::remove(files).map_err(|error| Fault::from_error(&error))?;
+        }
         let adopted = foreign.active();
         for (leaf, pair) in leaves {
             if adopted && leaf.root() == Root::Peer {
@@ -68,18 +81,19 @@ impl Subject {
         }
         let trust = pki.trust();
         let sites = trust.sites().map_err(fault)?;
-        let clients = match shared {
-            None if files.client_roots.exists() => None,
-            shared => {
+        let clients = match (shared, fs::read_to_string(&files.client_roots)) {
+            (None, Ok(before)) => before,
+            (shared, _) => {
                 let shared: Vec<&str> = shared.iter().copied().flatten().map(SiteName::as_str).collect();
-                Some((&files.client_roots, pki.client_bundle(&sites, &shared).map_err(fault)?))
+                pki.client_bundle(&sites, &shared).map_err(fault)?
             }
         };
         let bundles = [
             (&files.agent_roots, trust.agent_bundle(&[pki.site()]).map_err(fault)?),
             (&files.peer_roots, foreign.peer_bundle(&sites).map_err(fault)?),
+            (&files.client_roots, joined(&clients, further)),
         ];
-        for (path, text) in bundles.into_iter().chain(clients) {
+        for (path, text) in bundles {
             durable::write_file(path, text.as_bytes(), durable::PUBLIC)
                 .map_err(|error| Fault::from_error(&error))?;
         }

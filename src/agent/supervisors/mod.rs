@@ -56,8 +56,8 @@ struct State {
     report: MemberReport,
     /// The last sample of its etcd, the age in ms when it arrived, and a clock since then.
     sample: Option<(Arc<Sample>, u64, Clock)>,
-    /// The sites whose rotation waits for a restart of its etcd.
-    stale: BTreeMap<SiteName, Stale>,
+    /// The sites whose rotation waits for a restart of its etcd; none stands for provided roots.
+    stale: BTreeMap<Option<SiteName>, Stale>,
     channel: Channel,
     /// Ends the tasks of this slot.
     drain: Drain,
@@ -358,9 +358,10 @@ impl Supervisors {
         &self,
         slot: &Slot,
         port: u16,
+        anonymous: bool,
         answer: impl Fn(String) -> A,
     ) -> Result<(), Fault> {
-        let first = Reply { port: port.into(), ..Reply::default() };
+        let first = Reply { port: port.into(), anonymous, ..Reply::default() };
         let (replies, more) = mpsc::channel(1);
         let answers = stream::once(async { first }).chain(ReceiverStream::new(more));
         let questions = self.client(slot)?.lend(answers).await.map_err(|status| refused(&status))?;
@@ -368,7 +369,7 @@ impl Supervisors {
             questions.into_inner().try_for_each_concurrent(None, async |Question { number, path }| {
                 let (status, body) = answer(path).await;
                 // Fails only if the connection has ended; then nothing has to be answered.
-                let _ = replies.send(Reply { number, status: status.into(), body, port: 0 }).await;
+                let _ = replies.send(Reply { number, status: status.into(), body, ..Reply::default() }).await;
                 Ok(())
             });
         answered.await.map_err(|status| refused(&status))

@@ -1,4 +1,5 @@
-//! Asks the supervisors whether their members are ready for the next phase of a rotation of CA roots.
+//! Asks the supervisors whether their members are ready for the next phase of a rotation of CA roots, and
+//! whether they have read provided roots.
 
 use std::time::Duration;
 
@@ -18,13 +19,30 @@ const PATIENCE: Duration = Duration::from_secs(3);
 impl Supervisors {
     /// Why the demand of a site does not hold here. Marks the members that need a restart for it.
     pub async fn survey(&self, from: &SiteName, demand: &Demand) -> Vec<Reason> {
+        self.judged(Some(from), demand.compromised, |_, held| demand.judge(held)).await
+    }
+
+    /// The same for provided roots. Their restarts wait for no window: the clients may have new certificates already.
+    pub(crate) async fn survey_provided(
+        &self,
+        judge: impl Fn(&Slot, &Held) -> Result<(), Code>,
+    ) -> Vec<Reason> {
+        self.judged(None, true, judge).await
+    }
+
+    async fn judged(
+        &self,
+        from: Option<&SiteName>,
+        urgent: bool,
+        judge: impl Fn(&Slot, &Held) -> Result<(), Code>,
+    ) -> Vec<Reason> {
         let mut waits = Vec::new();
         // The number of a start is read before the question: an answer is never taken for that of a later start.
         for report in self.reports() {
             let slot = report.slot;
             let name = format!("member {}/{}", self.federation.namespace, slot.name(&self.federation.name));
             let verdict = match self.held(&slot).await {
-                Ok(held) => demand.judge(&held),
+                Ok(held) => judge(&slot, &held),
                 Err(fault) => {
                     waits.push(
                         Reason::new(Code::RootsUnknown).site(&slot.site).place(format!("{name}: {fault}")),
@@ -33,7 +51,7 @@ impl Supervisors {
                 }
             };
             waits.extend(verdict.err().map(|code| Reason::new(code).site(&slot.site).place(name)));
-            let stale = Stale { slot: slot.clone(), starts: report.starts, urgent: demand.compromised };
+            let stale = Stale { slot: slot.clone(), starts: report.starts, urgent };
             self.mark(&slot, from, (verdict == Err(Code::RootsUnread)).then_some(&stale));
         }
         waits
@@ -46,10 +64,10 @@ impl Supervisors {
         document::decode(format::HELD, &told, &body).map_err(|error| Fault::from_error(&error))
     }
 
-    fn mark(&self, slot: &Slot, from: &SiteName, stale: Option<&Stale>) {
+    fn mark(&self, slot: &Slot, from: Option<&SiteName>, stale: Option<&Stale>) {
         let changed = self.slots.lock().get_mut(slot).is_some_and(|state| match stale {
-            Some(stale) => state.stale.insert(from.clone(), stale.clone()).as_ref() != Some(stale),
-            None => state.stale.remove(from).is_some(),
+            Some(stale) => state.stale.insert(from.cloned(), stale.clone()).as_ref() != Some(stale),
+            None => state.stale.remove(&from.cloned()).is_some(),
         });
         if changed {
             self.touched();

@@ -63,6 +63,17 @@ pub struct Kubernetes {
     pub network_policy: bool,
     /// Whether clients can request backups at the Service of their etcd.
     pub backup_endpoints: bool,
+    /// If present, the agent runs the `Etcd`s of Gardener.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gardener: Option<Box<Gardener>>,
+}
+
+/// Which `Etcd`s of Gardener the agent runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Gardener {
+    /// Only those in namespaces with this label and the value `true`; empty = all.
+    pub namespace_label: String,
 }
 
 /// When images are pulled, as in a pod. Default: `IfNotPresent`.
@@ -214,6 +225,8 @@ pub(super) struct KubernetesFile {
     /// Whether clients of an etcd can request backups at port 8080 of its Service, as with etcd-backup-restore.
     /// Default: no.
     backup_endpoints: Option<bool>,
+    /// If present, the agent runs the objects of kind `Etcd` that gardenlet creates, instead of etcd-druid.
+    gardener: Option<Gardener>,
 }
 
 /// See [`Storage`].
@@ -317,6 +330,7 @@ impl KubernetesFile {
             roots,
             network_policy,
             backup_endpoints,
+            gardener,
         } = self;
         let mut named = |path: &str, text: Option<String>| match text.as_deref().map(ObjectName::new) {
             Some(Ok(name)) => Some(name),
@@ -376,7 +390,8 @@ impl KubernetesFile {
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),
-            backup_endpoints: backup_endpoints.unwrap_or_default(),
+            backup_endpoints: backup_endpoints.unwrap_or_default() || gardener.is_some(),
+            gardener: gardener.map(Box::new),
         })
     }
 }

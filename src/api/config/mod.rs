@@ -17,7 +17,9 @@ use serde::Serialize;
 
 pub use cidr::Cidr;
 pub use file::Key;
-pub use kubernetes::{ClientScope, Exposure, ExposureMode, Kubernetes, PullPolicy, Storage, TrafficPolicy};
+pub use kubernetes::{
+    ClientScope, Exposure, ExposureMode, Gardener, Kubernetes, PullPolicy, Storage, TrafficPolicy,
+};
 pub use ports::Ports;
 pub use quorate_core::federation::member::MemberPorts;
 

@@ -25,7 +25,7 @@ use crate::workload::Workload;
 
 pub use convert::{from_cr, spec_from_cr, workloads};
 pub use snapshot::{EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus};
-pub use status::{FederatedEtcdStatus, Summary};
+pub use status::{ClientTlsStatus, FederatedEtcdStatus, Summary};
 
 /// The API group.
 pub const GROUP: &str = "quorate.dev";

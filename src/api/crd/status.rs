@@ -5,6 +5,8 @@ use quorate_core::condition::Status;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::workload::ProvidedTls;
+
 /// The status of a federation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -15,9 +17,35 @@ pub struct FederatedEtcdStatus {
     /// What the printer columns show.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Summary>,
+    /// The state of `clientService.tls` in this cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_tls: Option<Box<ClientTlsStatus>>,
     /// What the agent reports.
     #[serde(flatten)]
     pub federation: Status,
+}
+
+/// The state of provided certificates.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientTlsStatus {
+    /// The setting that this status belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed: Option<Box<ProvidedTls>>,
+    /// `Ready`: the running members admit exactly the given clients. `Pending`: one has not read the roots yet.
+    /// `Invalid`: a Secret cannot be used, and members keep their certificates.
+    pub reason: String,
+    /// The explanation.
+    pub message: String,
+}
+
+impl ClientTlsStatus {
+    /// A value of `reason`.
+    pub const READY: &str = "Ready";
+    /// A value of `reason`.
+    pub const PENDING: &str = "Pending";
+    /// A value of `reason`.
+    pub const INVALID: &str = "Invalid";
 }
 
 /// What the printer columns show.
@@ -49,6 +77,6 @@ impl FederatedEtcdStatus {
             voters: format!("{}/{}", arithmetic.alive, arithmetic.voters),
             leader: members.iter().find(|m| m.leader).map(|m| m.name.clone()).unwrap_or_default(),
         };
-        Self { observed_generation: generation, summary: Some(summary), federation }
+        Self { observed_generation: generation, summary: Some(summary), client_tls: None, federation }
     }
 }

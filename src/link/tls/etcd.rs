@@ -128,13 +128,14 @@ fn own(roots: &Path, leaf: &Pair, [ca, cert, key]: [&[u8]; 3]) -> Result<ClientC
     Ok(crypto::client(verifier)?.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))))
 }
 
-/// A server with the leaf of an etcd's client port that accepts the same clients as that port, over HTTP/1.1.
-pub(crate) fn server(roots: &Path, leaf: &Pair) -> Result<Arc<ServerConfig>, Error> {
+/// A server with the leaf of an etcd's client port that accepts the same clients as that port, over HTTP/1.1;
+/// if `anonymous`, also clients that show no certificate.
+pub(crate) fn server(roots: &Path, leaf: &Pair, anonymous: bool) -> Result<Arc<ServerConfig>, Error> {
     let [ca, cert, key] = [pem::read(roots)?, pem::read(&leaf.cert)?, pem::read(&leaf.key)?];
     let trusted = Arc::new(pem::roots(roots, &ca)?);
-    let verifier = WebPkiClientVerifier::builder_with_provider(trusted, crypto::provider())
-        .build()
-        .map_err(|source| Error::Roots { path: roots.to_owned(), source })?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(trusted, crypto::provider());
+    let verifier = if anonymous { verifier.allow_unauthenticated() } else { verifier };
+    let verifier = verifier.build().map_err(|source| Error::Roots { path: roots.to_owned(), source })?;
     let certified = pem::certified_key((&leaf.cert, &cert), (&leaf.key, &key))?;
     let mut config =
         crypto::server(verifier)?.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));

@@ -8,6 +8,7 @@ pub mod crypto;
 pub mod etcd;
 mod foreign;
 pub mod pem;
+pub mod provided;
 pub mod store;
 pub mod verify;
 

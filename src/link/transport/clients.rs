@@ -24,9 +24,17 @@ const MOST: usize = 64;
 /// The time limit for a handshake, and for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Serves `router` over HTTP/1.1 to clients with a certificate below `roots`, until shutdown.
-pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, router: Router, drain: Drain) {
-    let files = Arc::new((leaf, roots));
+/// The routes for clients.
+pub struct Routes {
+    /// For those with a certificate.
+    pub certified: Router,
+    /// For those without one; none: their handshake fails.
+    pub anonymous: Option<Router>,
+}
+
+/// Serves over HTTP/1.1 until shutdown. Certificates of clients must be below `roots`.
+pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, routes: Routes, drain: Drain) {
+    let (files, routes) = (Arc::new((leaf, roots)), Arc::new(routes));
     let places = Arc::new(Semaphore::new(MOST));
     loop {
         let accepted = tokio::select! {
@@ -36,9 +44,9 @@ pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, router: Ro
         match accepted {
             Ok((stream, source)) => {
                 let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
-                let (files, router) = (Arc::clone(&files), router.clone());
+                let (files, routes) = (Arc::clone(&files), Arc::clone(&routes));
                 drain.spawn_until(async move {
-                    if let Err(why) = connection(stream, &files, router).await {
+                    if let Err(why) = connection(stream, &files, &routes).await {
                         tracing::debug!(%source, why, "a client's connection ended");
                     }
                     drop(place);
@@ -52,15 +60,18 @@ pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, router: Ro
     }
 }
 
-async fn connection(stream: TcpStream, files: &(Pair, PathBuf), router: Router) -> Result<(), String> {
+async fn connection(stream: TcpStream, files: &(Pair, PathBuf), routes: &Routes) -> Result<(), String> {
     // Read for each connection, as etcd does: there are few.
     let (leaf, roots) = files;
-    let tls = etcd::server(roots, leaf).map_err(|error| chain(&error))?;
+    let tls = etcd::server(roots, leaf, routes.anonymous.is_some()).map_err(|error| chain(&error))?;
     let handshake = TlsAcceptor::from(tls).accept(stream);
     let stream = tokio::time::timeout(PATIENCE, handshake).await.map_err(|error| error.to_string())?;
     let stream = stream.map_err(|error| reason(&error))?;
+    let certified = stream.get_ref().1.peer_certificates().is_some();
+    let chosen = if certified { Some(&routes.certified) } else { routes.anonymous.as_ref() };
+    let chosen = chosen.ok_or("no client certificate")?.clone();
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
-        router.clone().oneshot(request.map(axum::body::Body::new))
+        chosen.clone().oneshot(request.map(axum::body::Body::new))
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE);

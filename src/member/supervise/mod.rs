@@ -488,11 +488,10 @@ impl Supervisor {
 
     /// A probe of etcd's client port. `None` if it cannot be created; then a joiner may only take longer to serve.
     fn client_port(&self) -> Option<ClientPort> {
-        let Options { certificates, client_urls, ports, .. } = &*self.options;
-        let tls = EtcdTls::load(certificates.client_roots.clone(), certificates.client())
+        let (url, roots) = self.options.server()?;
+        let tls = EtcdTls::load(roots, crate::root::pair(&self.options))
             .inspect_err(|error| tracing::warn!(error = chain(error), "cannot probe etcd's client port"));
-        let url = client_urls.first()?;
-        ClientPort::new(url, self.options.address(ports.client), tls.ok()?)
+        ClientPort::new(&url, self.options.address(self.options.ports.client), tls.ok()?)
             .inspect_err(|error| tracing::warn!(error = chain(error), "cannot probe etcd's client port"))
             .ok()
     }

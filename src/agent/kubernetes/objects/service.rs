@@ -62,13 +62,29 @@ fn serving(federation: &ObjectName) -> BTreeMap<String, String> {
 pub(in super::super) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Service {
     let name = &owner.federation.name;
     let backups = section.backup_endpoints;
-    // The names are used in certificates only.
-    let ClientService { kind, labels, annotations, load_balancer_class, names: _ } = &section.client_service;
+    // `names` and `tls` concern certificates only.
+    let ClientService {
+        kind,
+        labels,
+        annotations,
+        load_balancer_class,
+        traffic_distribution,
+        backup_port,
+        names: _,
+        tls: _,
+    } = &section.client_service;
+    // Monitoring may select the Service by these two; quorate never does.
+    let free = |key: &str| ["app.kubernetes.io/name", "app.kubernetes.io/part-of"].contains(&key);
     let mut all = labels.clone().unwrap_or_default();
-    all.extend(names::labels(name));
+    for (key, value) in names::labels(name) {
+        if !free(&key) || !all.contains_key(&key) {
+            all.insert(key, value);
+        }
+    }
+    let backup_name = backup_port.as_ref().and_then(|port| port.name.as_deref());
     let mut ports = ports([("client", port::MEMBER.client)]);
     ports.extend(backups.then(|| ServicePort {
-        name: Some("backups".to_owned()),
+        name: Some(backup_name.unwrap_or("backups").to_owned()),
         port: i32::from(port::SNAPSHOTS),
         target_port: Some(IntOrString::Int(i32::from(port::BACKUPS))),
         protocol: Some("TCP".to_owned()),
@@ -78,6 +94,7 @@ pub(in super::super) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Serv
     let mut metadata = owner.metadata(names::clients(name), all);
     metadata.annotations.clone_from(annotations);
     let mut spec = cluster_ip(serving(name), ports);
+    spec.traffic_distribution.clone_from(traffic_distribution);
     if let Some(kind) = kind {
         spec.type_ = Some(format!("{kind:?}"));
     }

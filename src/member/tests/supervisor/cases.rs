@@ -451,7 +451,8 @@ async fn borrowed() {
     let client = asked(&member, port, path, Some(&user));
     let agent = async {
         let question = questions.next().await.unwrap().unwrap();
-        let reply = Reply { number: question.number, status: 504, body: b"not yet".to_vec(), port: 0 };
+        let reply =
+            Reply { number: question.number, status: 504, body: b"not yet".to_vec(), ..Reply::default() };
         replies.send(reply).await.unwrap();
         question.path
     };

@@ -1,0 +1,51 @@
+//! Serves the backup requests of clients, which the supervisors receive at a port of each member.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use quorate_core::id::Slot;
+
+use super::{AGAIN, KubernetesRuntime};
+use crate::federation::Handle;
+use crate::http::snapshots::{self, Place};
+use crate::kubernetes::objects::port;
+use crate::ports::{Fault, Runtime as _};
+
+impl KubernetesRuntime {
+    /// Serves at all local members, until dropped.
+    pub(in super::super) async fn answering(self: Arc<Self>, federation: Handle) {
+        let (mut slots, mut anonymous) = (self.shared.slots.subscribe(), self.shared.anonymous.subscribe());
+        loop {
+            let (own, open) = (slots.borrow_and_update().clone(), *anonymous.borrow_and_update());
+            let all = own.iter().map(|slot| self.answered(slot, open, &federation));
+            tokio::select! {
+                () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
+                // Neither fails: `self` holds the senders.
+                _ = slots.changed() => {}
+                _ = anonymous.changed() => {}
+            }
+        }
+    }
+
+    /// Serves at one member; never ends.
+    async fn answered(&self, slot: &Slot, anonymous: bool, federation: &Handle) {
+        loop {
+            let answer = |asked| snapshots::answer(federation.clone(), asked, self.store().boxed());
+            if let Err(error) = self.shared.supervisors.borrow(slot, port::BACKUPS, anonymous, answer).await {
+                tracing::debug!(federation = %self.shared.federation, %slot, %error, "cannot serve backup requests");
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// The store of the federation, if it has one.
+    async fn store(&self) -> Result<Option<Place>, Fault> {
+        let backup = self.shared.cluster.described(&self.shared.federation).await?.backup.unwrap_or_default();
+        let Some(url) = backup.store else { return Ok(None) };
+        let credentials = match &backup.credentials {
+            Some(name) => Some(self.credentials(name).await?),
+            None => None,
+        };
+        Ok(Some((url, credentials)))
+    }
+}

@@ -1,0 +1,232 @@
+//! Follows the Secrets of `clientService.tls`, has members restarted for changed roots, and reports how far that is.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Secret;
+use quorate_api::crd::ClientTlsStatus;
+use quorate_api::workload::{ClientService, ProvidedTls, SecretKey};
+use quorate_core::id::{Digest, Slot};
+use quorate_core::reason::Code;
+use quorate_core::rotation::Held;
+use quorate_link::options::Certificates;
+use quorate_link::pki;
+use quorate_link::tls::provided::{Provided, former_roots};
+
+use super::{AGAIN, Shared, replace};
+use crate::kubernetes::cluster::Described;
+use crate::kubernetes::names;
+use crate::ports::Fault;
+
+/// Interval of checks for changed Secrets.
+const LOOK: Duration = Duration::from_mins(1);
+/// The usual file with roots.
+const ROOTS: &str = "ca.crt";
+
+/// The certificate of the client ports of a federation.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(in super::super) enum Certificate {
+    /// The `FederatedEtcd` was not read yet.
+    #[default]
+    Unknown,
+    Own,
+    Provided(Arc<Provided>),
+}
+
+impl Certificate {
+    pub(in super::super) fn provided(&self) -> Option<&Arc<Provided>> {
+        if let Self::Provided(provided) = self { Some(provided) } else { None }
+    }
+}
+
+/// Whether a member admits the clients that it should: those of the `given` roots, and none of those that are `gone`.
+/// Other roots cause no restart here: quorate's own rotation waits for windows.
+fn judge(given: &[Digest], gone: &[Digest], held: &Held) -> Result<(), Code> {
+    let right = |roots: &[Digest]| {
+        given.iter().all(|root| roots.contains(root)) && !gone.iter().any(|root| roots.contains(root))
+    };
+    match &held.loaded {
+        _ if !right(&held.files) => Err(Code::RootsUndelivered),
+        Some(loaded) if !right(loaded) => Err(Code::RootsUnread),
+        _ => Ok(()),
+    }
+}
+
+fn file(secret: &Secret, key: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0).into_owned())
+}
+
+impl Shared {
+    /// Reads the Secrets; the inner error is one of their content.
+    async fn given(&self, tls: &ProvidedTls) -> Result<Result<Provided, String>, Fault> {
+        let own = SecretKey { secret_name: tls.secret_name.clone(), key: None };
+        let roots = [Some(tls.server_ca.as_ref().unwrap_or(&own)), tls.client_ca.as_ref()];
+        let roots =
+            roots.into_iter().flatten().map(|at| (&at.secret_name, at.key.as_deref().unwrap_or(ROOTS)));
+        let mut wanted = vec![(&tls.secret_name, "tls.crt"), (&tls.secret_name, "tls.key")];
+        wanted.extend(roots);
+        let (mut texts, mut last) = (Vec::new(), (None, None));
+        for (name, key) in wanted {
+            // Certificate and key are of one version of their Secret.
+            if last.0 != Some(name) {
+                last = (Some(name), self.cluster.secret(&self.federation, name).await?);
+            }
+            let Some(secret) = &last.1 else { return Ok(Err(format!("there is no Secret {name}"))) };
+            let Some(text) = file(secret, key) else { return Ok(Err(format!("Secret {name} has no {key}"))) };
+            texts.push(text);
+        }
+        texts.resize(4, String::new());
+        let [cert, key, server_roots, client_roots] = texts.try_into().unwrap_or_default();
+        let provided = Provided { cert, key, server_roots, client_roots };
+        let checked = provided.check(&names::clients_host(&self.federation));
+        Ok(checked.map(|()| provided).map_err(|why| format!("Secret {}: {why}", tls.secret_name)))
+    }
+
+    /// The certificate that members have now.
+    async fn kept(&self) -> Result<Certificate, Fault> {
+        let known = self.certificate.borrow().clone();
+        if known != Certificate::Unknown {
+            return Ok(known);
+        }
+        let secrets =
+            self.cluster.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
+        let among = |secret| Provided::among(|name: &Path| file(secret, name.to_str()?));
+        Ok(secrets
+            .iter()
+            .find_map(among)
+            .map_or(Certificate::Own, |found| Certificate::Provided(found.into())))
+    }
+
+    /// Determines the certificate for the members; returns the problem of the Secrets, if they have one. Then members
+    /// keep what they have: a deleted Secret must neither lock out applications nor block a restart.
+    pub(super) async fn provide(
+        &self,
+        described: &Described,
+        service: &ClientService,
+    ) -> Result<Option<String>, Fault> {
+        let (next, problem) = match &service.tls {
+            _ if !described.valid() => (self.kept().await?, None),
+            None => (Certificate::Own, None),
+            Some(tls) => match self.given(tls).await? {
+                Ok(provided) => (Certificate::Provided(provided.into()), None),
+                Err(problem) => (self.kept().await?, Some(problem)),
+            },
+        };
+        let before = self.certificate.borrow().clone();
+        let changed = before != next && before != Certificate::Unknown;
+        replace(&self.certificate, next);
+        if changed {
+            self.renewals.send_modify(|count| *count += 1);
+        }
+        Ok(problem)
+    }
+
+    /// Follows the settings of the client Service; never ends.
+    pub(super) async fn providing(&self) {
+        let mut asked = self.renewals.subscribe();
+        loop {
+            asked.mark_unchanged();
+            let wait = Box::pin(self.followed()).await.unwrap_or_else(|error| {
+                tracing::debug!(federation = %self.federation, %error, "cannot check provided certificates");
+                AGAIN
+            });
+            let due = async {
+                tokio::time::sleep(wait).await;
+                // A hibernation may last months, and causes no requests.
+                while self.unsupervised().is_some() {
+                    tokio::time::sleep(AGAIN).await;
+                }
+            };
+            tokio::select! {
+                () = due => {}
+                // `self` holds the sender, so this never fails.
+                _ = asked.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the time until the next check.
+    async fn followed(&self) -> Result<Duration, Fault> {
+        let turn = self.sight.turn().await;
+        let described = self.cluster.described(&self.federation).await?;
+        let service = described.section(&self.site.config.site, &self.section).client_service;
+        let problem = self.provide(&described, &service).await?;
+        drop(turn);
+        if !described.valid() {
+            // An object that is created again requests a renewal.
+            return Ok(if described.owner.is_some() { LOOK } else { Duration::MAX });
+        }
+        replace(&self.anonymous, service.backup_port.is_some_and(|port| port.anonymous == Some(true)));
+        if service.tls.is_none() && described.client_tls.is_none() {
+            return Ok(Duration::MAX);
+        }
+        let (reason, message) = match (problem, self.pending().await) {
+            (Some(problem), _) => (ClientTlsStatus::INVALID, problem),
+            (None, Some(pending)) => (ClientTlsStatus::PENDING, pending),
+            (None, None) => (ClientTlsStatus::READY, "members admit the given clients".to_owned()),
+        };
+        let ready = reason == ClientTlsStatus::READY;
+        let status = ClientTlsStatus { observed: service.tls, reason: reason.to_owned(), message };
+        // After `tls` was removed the status stays until no member admits those clients any more.
+        let status = Some(status).filter(|status| status.observed.is_some() || !ready);
+        if status.as_ref() != described.client_tls.as_deref() {
+            if let Some(status) = status.as_ref().filter(|_| reason == ClientTlsStatus::INVALID) {
+                let problem = &status.message;
+                tracing::warn!(federation = %self.federation, problem, "provided certificates cannot be used");
+            }
+            self.cluster.report_tls(&self.federation, status.as_ref()).await?;
+        }
+        Ok(if ready { LOOK } else { AGAIN })
+    }
+
+    fn unsupervised(&self) -> Option<Slot> {
+        self.own_slots().into_iter().find(|slot| !self.supervisors.has(slot))
+    }
+
+    /// Why a member does not admit exactly the given clients yet. Marks those that need a restart.
+    async fn pending(&self) -> Option<String> {
+        if let Some(slot) = self.unsupervised() {
+            return Some(format!("member {} is stopped, or was not asked yet", self.slot_name(&slot)));
+        }
+        let certificate = self.certificate.borrow().clone();
+        let clients = certificate.provided().map(|provided| provided.client_roots.as_str());
+        let given = pki::digests(clients.unwrap_or_default());
+        let verdict = |slot: &Slot, held: &Held| {
+            let folder = self.volume(slot);
+            let written = Provided::among(|name| std::fs::read_to_string(folder.join(name)).ok());
+            if written.as_ref().map(|written| written.client_roots.as_str()) != clients {
+                return Err(Code::RootsUndelivered);
+            }
+            let files = Certificates::in_folder(&folder);
+            let (mut gone, stay) = (former_roots(&files), pki::held(&files).unwrap_or_default().files);
+            gone.retain(|root| !stay.contains(root));
+            judge(&given, &gone, held)
+        };
+        self.supervisors.survey_provided(verdict).await.first().map(ToString::to_string)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_restarted_only_once_it_has_the_files_and_only_if_that_helps() {
+        let roots = |names: &str| names.bytes().map(|name| Digest::of(&[name])).collect::<Vec<_>>();
+        // Capitals are provided roots.
+        for (given, gone, files, loaded, verdict) in [
+            ("A", "", "qA", Some("qA"), Ok(())),
+            ("AB", "", "qA", Some("qA"), Err(Code::RootsUndelivered)),
+            ("AB", "", "qAB", Some("qA"), Err(Code::RootsUnread)),
+            ("AB", "", "qAB", None, Ok(())),
+            ("B", "A", "qAB", Some("qAB"), Err(Code::RootsUndelivered)),
+            ("B", "A", "qB", Some("qAB"), Err(Code::RootsUnread)),
+            ("", "B", "q", Some("qB"), Err(Code::RootsUnread)),
+            ("A", "", "rA", Some("qA"), Ok(())),
+        ] {
+            let held = Held { files: roots(files), loaded: loaded.map(roots), issuers: Vec::new() };
+            assert_eq!(judge(&roots(given), &roots(gone), &held), verdict, "{given} {files} {loaded:?}");
+        }
+    }
+}
