@@ -1,7 +1,7 @@
 # The front door: `make` prints what there is. Each target says what it needs and installs it (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test operations day2 compat scenarios reports bad-input hostile test-snapshot test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-stall bench-backup fuzz lint fmt gen check-gen etcd images \
-  kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup test-rbac lint-charts dist test-dist clean
+  kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
 # Arguments of the program behind a target, the number of simulated histories, the minors of etcd to build.
 ARGS ?=
@@ -119,6 +119,9 @@ e2e-kubernetes: ## Agents as pods in three real clusters, which it starts and st
 
 e2e-kubernetes-backup: ## Backup and restore in three real clusters; the last line is JSON
 	@e2e/stack/kubernetes.sh backups
+
+e2e-gardener: ## gardenlet's own code, of two minors of Gardener, against quorate in a real cluster; the last line is JSON
+	@e2e/stack/gardener.sh $(ARGS)
 
 test-rbac: ## All cases of e2e-kubernetes, and then whether the agents used exactly what the chart permits; the last line is JSON
 	@QUORATE_RIGHTS=1 e2e/stack/kubernetes.sh

@@ -207,6 +207,13 @@ backups:
   # /snapshot/delta and /snapshot/latest, as with etcd-backup-restore. gardenlet uses them.
   endpoints: false
 
+# On a seed of Gardener (docs/how-to/gardener.md).
+gardener:
+  # -- Whether the agent runs the objects of kind Etcd that gardenlet creates, instead of etcd-druid. Implies `backups.endpoints`.
+  enabled: false
+  # -- Only those in namespaces with this label and the value "true"; empty = all.
+  namespaceLabel: extensions.gardener.cloud/quorate
+
 # -- The namespaces in which the agent serves FederatedEtcds and has permissions: Namespace (only the release's own), Namespaces
 # (those in `namespaces`) or Cluster (all, including their Secrets).
 scope: Cluster

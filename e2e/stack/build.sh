@@ -2,7 +2,7 @@
 # build.sh [--print-dir] NAME...: builds the named programs into the cache, once, from the pinned Go modules beside this
 # script, and prints the folder of each. With --print-dir it prints and builds nothing. Names are 3.5, 3.6 and 3.7
 # (etcd, etcdctl and etcdutl of that minor), 3.6.17 and 3.7.4 (etcd, for upgrades), kubernetes, coredns, helm, promtool,
-# gofakes3 (an S3 server), bbolt, etcdbrctl, bench-backup and linear.
+# gofakes3 (an S3 server), bbolt, etcdbrctl, bench-backup, linear and gardener (current and previous).
 # A folder's name contains a hash of the input: a new pin or Go gets its own.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -16,7 +16,7 @@ module_of() { # NAME -> the folder with its go.mod
 
 folder_of() { # MODULE -> the name of its folder in the cache
   have go || die "building $1 needs Go 1.26 or newer on PATH; or, if it is etcd, point QUORATE_ETCD_DIR at a folder with it"
-  printf '%s-%s' "$1" "$( (cd "$stack/$1" && cat go.mod go.sum ./*.go && go version) | key)"
+  printf '%s-%s' "$1" "$( (cd "$stack/$1" && cat ./*.mod ./*.sum ./*.go && go version) | key)"
 }
 
 version_of() { # MODULE PACKAGE -> v1.36.3
@@ -24,7 +24,7 @@ version_of() { # MODULE PACKAGE -> v1.36.3
 }
 
 build() { # MODULE FOLDER
-  local module=$1 out=$2 number=0 program package flags='-s -w' start=$SECONDS programs=()
+  local module=$1 out=$2 number=0 program package more flags='-s -w' start=$SECONDS programs=()
   case $module in
     etcd-*.*.*) programs=("etcd go.etcd.io/etcd/server/v3") ;;
     etcd-*)
@@ -45,6 +45,7 @@ build() { # MODULE FOLDER
     coredns) programs=("coredns github.com/coredns/coredns") ;;
     helm) programs=("helm helm.sh/helm/v3/cmd/helm") ;;
     gofakes3) programs=("gofakes3 github.com/johannesboyne/gofakes3/cmd/gofakes3") ;;
+    gardener) programs=("current ." "previous . -modfile=previous.mod -tags=previous") ;;
     linear) programs=("linear .") ;;
     bench-backup) programs=("bench-backup .") ;;
     etcdbrctl) programs=("etcdbrctl github.com/gardener/etcd-backup-restore") ;;
@@ -54,9 +55,10 @@ build() { # MODULE FOLDER
   esac
   for program in "${programs[@]}"; do
     number=$((number + 1))
-    read -r program package <<<"$program"
+    read -r program package more <<<"$program"
     say "$module: building $program ($number/${#programs[@]}), minutes the first time"
-    (cd "$stack/$module" && CGO_ENABLED=0 go build -mod=readonly -trimpath -buildvcs=false -ldflags "$flags" \
+    # shellcheck disable=SC2086 # several flags, or none
+    (cd "$stack/$module" && CGO_ENABLED=0 go build -mod=readonly -trimpath -buildvcs=false -ldflags "$flags" $more \
       -o "$out/$program" "$package") || die "$module: building $program failed"
   done
   say "$module: built in $(minutes $((SECONDS - start)))"

@@ -230,6 +230,10 @@ kubernetes:
   {{- if .Values.backups.endpoints }}
   backupEndpoints: true
   {{- end }}
+  {{- if .Values.gardener.enabled }}
+  gardener:
+    namespaceLabel: {{ .Values.gardener.namespaceLabel | quote }}
+  {{- end }}
 {{- end }}
 
 {{/* The settings of the members' pods that have a value, as JSON. */}}
@@ -288,6 +292,24 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [quorate.dev]
   resources: [federatedetcds/finalizers]
   verbs: [update]
+{{- end }}
+{{- if .Values.gardener.enabled }}
+- apiGroups: [quorate.dev]
+  resources: [federatedetcds]
+  verbs: [create]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds]
+  # patch: the annotation with which gardenlet requests a reconcile
+  verbs: [list, watch, patch]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdcopybackupstasks]
+  verbs: [list, watch]
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds/status, etcdcopybackupstasks/status]
+  verbs: [patch]
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [get]
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]

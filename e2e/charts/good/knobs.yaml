@@ -121,3 +121,6 @@ networkPolicy:
   apiServerPorts: [6444]
   extraEgress:
     - ports: [{port: 443, protocol: TCP}]
+gardener:
+  enabled: true
+  namespaceLabel: example.com/quorate

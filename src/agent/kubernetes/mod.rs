@@ -11,6 +11,7 @@ mod events;
 mod exposure;
 mod folder;
 mod front;
+mod gardener;
 mod healing;
 mod host;
 mod index;
@@ -159,7 +160,8 @@ impl Active {
             let sight = self.sight.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);
-            let made = futures::future::join3(healing, records, led);
+            let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config.site));
+            let made = futures::future::join4(healing, records, led, etcds);
             futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
         };
         tokio::select! {

@@ -1,0 +1,251 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	druid "github.com/gardener/etcd-druid/api/core/v1alpha1"
+	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
+	"github.com/gardener/gardener/pkg/component/etcd/copybackupstask"
+	"github.com/gardener/gardener/pkg/component/etcd/etcd"
+	"github.com/gardener/gardener/pkg/component/shared"
+	secretsmanager "github.com/gardener/gardener/pkg/utils/secrets/manager"
+	"github.com/go-logr/logr"
+	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+func (s *shoot) deployBoth(ctx context.Context) error {
+	s.events = s.etcd(constants.ETCDRoleEvents, 1)
+	if err := steps(ctx, s.events.Deploy, s.deployMain(1), s.events.Wait); err != nil {
+		return errors.Join(err, errNoEtcd)
+	}
+	return steps(ctx, healthy(s.main), healthy(s.events))
+}
+
+func (s *shoot) writeBoth(ctx context.Context) error {
+	events, err := s.connect(ctx, "etcd-events")
+	if err != nil {
+		return err
+	}
+	defer events.Close()
+	return errors.Join((&keys{}).put(events), s.underLoad(ctx))
+}
+
+// monitoring follows the ServiceMonitor and the autoscaler that gardenlet has created.
+func (s *shoot) monitoring(ctx context.Context) error {
+	monitor, services, scale := &monitoringv1.ServiceMonitor{}, &corev1.ServiceList{}, &autoscalingv1.Scale{}
+	object, first := s.main.Get(ctx)
+	identity, second := s.identity(ctx)
+	pods, third := s.pods(ctx, "main")
+	if err := errors.Join(first, second, third, expect(len(pods) == 1, "%d pods", len(pods))); err != nil {
+		return err
+	}
+	if err := errors.Join(
+		s.client.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: "shoot-etcd-main"}, monitor),
+		s.client.List(ctx, services, client.InNamespace(s.namespace), client.MatchingLabels(monitor.Spec.Selector.MatchLabels)),
+		expect(len(services.Items) == 1, "the monitor selects %d Services", len(services.Items)),
+		s.client.SubResource("scale").Get(ctx, object, scale),
+	); err != nil {
+		return err
+	}
+	selector, err := labels.Parse(scale.Status.Selector)
+	if err != nil || selector.Empty() || !selector.Matches(labels.Set(pods[0].Labels)) || scale.Status.Replicas != 1 {
+		return fmt.Errorf("the autoscaler finds no pod with %+v", scale.Status)
+	}
+	urls := map[string]string{}
+	for _, port := range services.Items[0].Spec.Ports {
+		urls[port.Name] = fmt.Sprintf("https://etcd-main-client.%s:%d/metrics", s.namespace, port.Port)
+	}
+	wanted := map[string]string{"client": "etcd_server_is_leader 1", "backuprestore": `etcdbr_snapshot_required{kind="Incr"} 0`}
+	for _, endpoint := range monitor.Spec.Endpoints {
+		if err := until(ctx, "the metrics of port "+endpoint.Port, func() error {
+			text, err := request(ctx, http.MethodGet, urls[endpoint.Port], "", identity)
+			return errors.Join(err, expect(strings.Contains(text, wanted[endpoint.Port]), "no %s", wanted[endpoint.Port]))
+		}); err != nil {
+			return err
+		}
+	}
+	_, err = request(ctx, http.MethodGet, urls["backuprestore"], "", &tls.Config{RootCAs: identity.RootCAs})
+	return expect(err != nil && strings.Contains(err.Error(), "401"), "metrics without a certificate: %v", err)
+}
+
+// snapshot expects another full snapshot in the bucket as soon as gardenlet's call has returned.
+func (s *shoot) snapshot(ctx context.Context) error {
+	list := func() ([]string, error) {
+		url := fmt.Sprintf("%s/backups?prefix=%s/quorate-main/", os.Getenv("BUCKET"), s.namespace)
+		text, err := request(ctx, http.MethodGet, url, "", nil)
+		return regexp.MustCompile(`/data/[^<]+`).FindAllString(text, -1), err
+	}
+	if err := until(ctx, "the first backup", func() error {
+		object, err := s.main.Get(ctx)
+		files, unlisted := list()
+		if err != nil || unlisted != nil {
+			return errors.Join(err, unlisted)
+		}
+		return expect(len(files) > 0 && strings.Contains(fmt.Sprint(object.Status.Conditions), "BackupReady True"), "%+v", object.Status)
+	}); err != nil {
+		return err
+	}
+	before, first := list()
+	err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main))
+	after, second := list()
+	another := slices.ContainsFunc(after, func(file string) bool { return !slices.Contains(before, file) })
+	return errors.Join(err, first, second, expect(another, "still only %v", after), healthy(s.main)(ctx))
+}
+
+func (s *shoot) hibernate(ctx context.Context) error {
+	for role, e := range map[string]etcd.Interface{"main": s.main, "events": s.events} {
+		scale := func(replicas int32) func(context.Context) error {
+			return func(ctx context.Context) error { return e.Scale(ctx, replicas) }
+		}
+		stopped := func(ctx context.Context) error {
+			return until(ctx, "the end of the pods of "+role, func() error {
+				pods, err := s.pods(ctx, role)
+				return errors.Join(err, expect(len(pods) == 0, "%d are left", len(pods)))
+			})
+		}
+		if err := steps(ctx, scale(0), e.Wait, stopped, scale(1), e.Wait, healthy(e)); err != nil {
+			return err
+		}
+	}
+	return s.kept(ctx)
+}
+
+func (s *shoot) oneToThree(ctx context.Context) error {
+	return s.underLoad(ctx, s.deployMain(3), func(ctx context.Context) error {
+		c, err := s.connect(ctx, "etcd-main")
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		list, first := c.MemberList(ctx)
+		pods, second := s.pods(ctx, "main")
+		if err := errors.Join(first, second); err != nil {
+			return err
+		}
+		voters, nodes := 0, map[string]bool{}
+		for _, member := range list.Members {
+			if !member.IsLearner {
+				voters++
+			}
+		}
+		for _, pod := range pods {
+			nodes[pod.Spec.NodeName] = true
+		}
+		// Each node has a zone of its own.
+		return errors.Join(expect(voters == 3 && len(nodes) == 3, "%d voters on %v", voters, nodes), healthy(s.main)(ctx))
+	})
+}
+
+// admitted checks at each member whether it admits a client. It must hold as soon as gardenlet's wait has ended.
+func (s *shoot) admitted(ctx context.Context, identity *tls.Config, wanted bool) error {
+	pods, err := s.pods(ctx, "main")
+	identity = identity.Clone()
+	identity.ServerName = "etcd-main-client"
+	for _, pod := range pods {
+		url := "https://" + pod.Status.PodIP + ":2379/version"
+		// The member that was restarted last may not listen yet.
+		var answer error
+		err = errors.Join(err, until(ctx, pod.Name, func() error {
+			_, answer = request(ctx, http.MethodGet, url, "", identity)
+			return expect(answer == nil || strings.Contains(answer.Error(), "tls: "), "%w", answer)
+		}), expect((answer == nil) == wanted, "%s answers: %v", pod.Name, answer))
+	}
+	return errors.Join(err, expect(len(pods) == 3, "%d pods", len(pods)))
+}
+
+// rotate goes through both phases of a rotation of the shoot's authorities. The writer changes its certificates between
+// them, as an API server does.
+func (s *shoot) rotate(ctx context.Context) error {
+	rotated := map[string]time.Time{constants.SecretNameCAETCD: time.Now(), constants.SecretNameCAETCDPeer: time.Now()}
+	old, err := s.identity(ctx)
+	if err != nil {
+		return err
+	}
+	check := func(oldToo bool) func(context.Context) error {
+		return func(ctx context.Context) error {
+			next, err := s.identity(ctx)
+			if err != nil {
+				return err
+			}
+			old.RootCAs = next.RootCAs
+			return errors.Join(s.admitted(ctx, next, true), s.admitted(ctx, old.Clone(), oldToo))
+		}
+	}
+	prepare := func(ctx context.Context) error {
+		return errors.Join(s.authorities(ctx, rotated), s.etcd(constants.ETCDRoleMain, 3).RolloutPeerCA(ctx))
+	}
+	complete := func(ctx context.Context) error { return s.authorities(ctx, rotated, secretsmanager.IgnoreOldSecrets()) }
+	if err := s.underLoad(ctx, prepare, s.deployMain(3), check(true)); err != nil {
+		return err
+	}
+	return s.underLoad(ctx, complete, s.deployMain(3), check(false))
+}
+
+// refusals: a copy of backups, an etcd whose bucket has backups of etcd-druid, and a namespace that has not opted in.
+func (s *shoot) refusals(ctx context.Context) error {
+	moved, foreign := &shoot{client: s.client, seed: s.seed}, &shoot{client: s.client, seed: s.seed}
+	if err := errors.Join(moved.begin(ctx, true), foreign.begin(ctx, false)); err != nil {
+		return err
+	}
+	untouched, refused := foreign.etcd(constants.ETCDRoleMain, 1), moved.etcd(constants.ETCDRoleMain, 1)
+	backup := fmt.Sprintf("%s/backups/%s/etcd-main/v2/Full-00000000-00000009-1700000000.gz", os.Getenv("BUCKET"), moved.namespace)
+	_, err := request(ctx, http.MethodPut, backup, "data", nil)
+	store := druid.StoreSpec{Prefix: "etcd-main"}
+	values := &copybackupstask.Values{Name: "copy", Namespace: moved.namespace, SourceStore: store, TargetStore: store}
+	task := copybackupstask.New(logr.Discard(), s.client, values, time.Second, deadline, 3*deadline)
+	if err := errors.Join(err, steps(ctx, untouched.Deploy, refused.Deploy, task.Deploy)); err != nil {
+		return err
+	}
+	if err := task.Wait(ctx); err == nil || !strings.Contains(err.Error(), "copies no backups") {
+		return fmt.Errorf("the copy ended with: %v", err)
+	}
+	if err := until(ctx, "the refusal", func() error {
+		object, err := refused.Get(ctx)
+		if err != nil {
+			return err
+		}
+		said := fmt.Sprint(etcd.CheckEtcdObject(object))
+		return expect(strings.Contains(said, "ERR_DATA_EXIST") && strings.Contains(said, "etcd-main has backups"), "%s", said)
+	}); err != nil {
+		return err
+	}
+	object, first := untouched.Get(ctx)
+	pods, second := moved.pods(ctx, "main")
+	if err := errors.Join(first, second); err != nil {
+		return err
+	}
+	same := object.Annotations[constants.GardenerOperation] != "" && len(object.ManagedFields) == 1
+	return errors.Join(expect(same && len(pods) == 0, "%d pods; %+v", len(pods), object.ManagedFields),
+		steps(ctx, untouched.Destroy, refused.Destroy, task.Destroy, moved.end, foreign.end))
+}
+
+// end deletes the namespace, and waits until it is gone.
+func (s *shoot) end(ctx context.Context) error {
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	if err := s.client.Delete(ctx, namespace); err != nil {
+		return err
+	}
+	return until(ctx, "the end of the namespace", func() error {
+		err := s.client.Get(ctx, client.ObjectKeyFromObject(namespace), namespace)
+		return expect(apierrors.IsNotFound(err), "%v %v", err, namespace.Status.Conditions)
+	})
+}
+
+func (s *shoot) destroy(ctx context.Context) error {
+	return steps(ctx, s.kept, s.main.Destroy, s.events.Destroy, s.end)
+}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/Masterminds/semver/v3"
+	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
+	"github.com/gardener/gardener/pkg/client/kubernetes"
+	"github.com/gardener/gardener/pkg/component"
+	"github.com/gardener/gardener/pkg/component/autoscaling/vpa"
+	"github.com/gardener/gardener/pkg/component/etcd/etcd"
+	"github.com/gardener/gardener/pkg/component/observability/monitoring/prometheusoperator"
+	"github.com/gardener/gardener/pkg/utils/kubernetes/health"
+	secretsutils "github.com/gardener/gardener/pkg/utils/secrets"
+	secretsmanager "github.com/gardener/gardener/pkg/utils/secrets/manager"
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/discovery"
+	"k8s.io/utils/clock"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/config"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+)
+
+var errNoEtcd = errors.New("there is no etcd for the other cases")
+
+// shoot is the part of gardenlet that is no package: the values of a control plane, and its authorities.
+type shoot struct {
+	client    client.Client
+	seed      *semver.Version
+	namespace string
+	secrets   secretsmanager.Interface
+	main      etcd.Interface
+	events    etcd.Interface
+	keys      *keys
+}
+
+func newShoot(ctx context.Context) (*shoot, error) {
+	log.SetLogger(logr.Discard())
+	rest, err := config.GetConfig()
+	if err != nil {
+		return nil, err
+	}
+	c, err := client.New(rest, client.Options{Scheme: kubernetes.SeedScheme})
+	if err != nil {
+		return nil, err
+	}
+	server, err := discovery.NewDiscoveryClientForConfigOrDie(rest).ServerVersion()
+	if err != nil {
+		return nil, err
+	}
+	s := &shoot{client: c, seed: semver.MustParse(server.GitVersion), keys: &keys{}}
+	druid, first := etcd.NewCRD(c, s.seed)
+	autoscaler, second := vpa.NewCRD(c, nil)
+	monitoring, third := prometheusoperator.NewCRDs(c)
+	if err := errors.Join(first, second, third); err != nil {
+		return nil, err
+	}
+	for _, definitions := range []component.DeployWaiter{druid, autoscaler, monitoring} {
+		if err := steps(ctx, definitions.Deploy, definitions.Wait); err != nil {
+			return nil, err
+		}
+	}
+	return s, s.begin(ctx, true)
+}
+
+// begin creates the namespace of a control plane with its Secrets.
+func (s *shoot) begin(ctx context.Context, optIn bool) error {
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+		GenerateName: "shoot--test--",
+		Annotations:  map[string]string{"high-availability-config.resources.gardener.cloud/failure-tolerance-type": "zone"},
+	}}
+	if optIn {
+		namespace.Labels = map[string]string{constants.LabelExtensionPrefix + "quorate": "true"}
+	}
+	if err := s.client.Create(ctx, namespace); err != nil {
+		return err
+	}
+	s.namespace = namespace.Name
+	bucket := &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: "etcd-backup", Namespace: s.namespace},
+		StringData: map[string]string{
+			"accessKeyID": "test", "secretAccessKey": "test", "region": "us-east-1", "endpoint": os.Getenv("BUCKET"),
+		},
+	}
+	return errors.Join(s.client.Create(ctx, bucket), s.authorities(ctx, nil))
+}
+
+// authorities starts a reconcile of the shoot; `rotated` has the times at which rotations began.
+func (s *shoot) authorities(ctx context.Context, rotated map[string]time.Time, more ...secretsmanager.GenerateOption) (err error) {
+	s.secrets, err = secretsmanager.New(ctx, logr.Discard(), clock.RealClock{}, s.client, "gardenlet",
+		secretsmanager.WithNamespaces(s.namespace), secretsmanager.WithSecretNamesToTimes(rotated))
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{constants.SecretNameCAETCD, constants.SecretNameCAETCDPeer} {
+		authority := &secretsutils.CertificateSecretConfig{Name: name, CommonName: name, CertType: secretsutils.CACert}
+		if _, err := s.secrets.Generate(ctx, authority, append(more, secretsmanager.Rotate(secretsmanager.KeepOld))...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// etcd has the values that gardenlet's botanist sets.
+func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
+	values := etcd.Values{
+		Role: role, Class: etcd.ClassNormal, Replicas: &replicas, StorageCapacity: "10Gi",
+		DefragmentationSchedule: new("7 3 * * *"), RuntimeKubernetesVersion: s.seed,
+		HighAvailabilityEnabled: replicas > 1, TopologyAwareRoutingEnabled: replicas > 1,
+	}
+	if role == constants.ETCDRoleMain {
+		values.Class, values.StorageCapacity = etcd.ClassImportant, "25Gi"
+		values.BackupConfig = &etcd.BackupConfig{
+			Provider: "aws", Container: "backups", SecretRefName: "etcd-backup", Prefix: s.namespace,
+			FullSnapshotSchedule: "9 3 * * *",
+		}
+	}
+	return s.component(values)
+}
+
+// healthy is the health check of a shoot.
+func healthy(e etcd.Interface) func(context.Context) error {
+	return func(ctx context.Context) error {
+		object, err := e.Get(ctx)
+		if err != nil {
+			return err
+		}
+		return health.CheckEtcd(object)
+	}
+}
+
+// deployMain reconciles etcd-main with the present authorities.
+func (s *shoot) deployMain(replicas int32) func(context.Context) error {
+	return func(ctx context.Context) error {
+		s.main = s.etcd(constants.ETCDRoleMain, replicas)
+		return steps(ctx, s.main.Deploy, s.main.Wait)
+	}
+}
+
+// pods are those of a role, by the labels that gardenlet has asked for.
+func (s *shoot) pods(ctx context.Context, role string) ([]corev1.Pod, error) {
+	list := &corev1.PodList{}
+	err := s.client.List(ctx, list, client.InNamespace(s.namespace), client.MatchingLabels{"app": "etcd-statefulset", "role": role})
+	return list.Items, err
+}

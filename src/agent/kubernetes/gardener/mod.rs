@@ -1,0 +1,149 @@
+//! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
+//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`] and [`report`] are pure.
+
+mod bucket;
+mod etcd;
+mod report;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, future};
+use k8s_openapi::api::core::v1::Namespace;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::runtime::controller::{Action, Config, Controller, Error};
+use kube::runtime::watcher;
+use kube::{Client, ResourceExt as _};
+use quorate_api::config::Kubernetes;
+use quorate_core::id::SiteName;
+use quorate_link::repeats::Failing;
+use serde_json::{Value, json};
+
+use super::index::PAGE;
+use super::status::now;
+use super::{cluster, names};
+
+const GROUP: &str = "druid.gardener.cloud";
+const VERSION: &str = "v1alpha1";
+/// The field manager of everything that is written here.
+const MANAGER: &str = "quorate-gardener";
+/// Interval of passes without an event: namespaces and Secrets are not watched.
+const RESYNC: Duration = Duration::from_mins(5);
+/// Delay after a failed request or a refusal.
+const AGAIN: Duration = Duration::from_secs(10);
+/// Objects that are reconciled at the same time.
+const AT_ONCE: u16 = 8;
+
+/// Why an object is not applied; gardenlet shows it to the owner of the shoot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Refusal {
+    code: &'static str,
+    description: String,
+}
+
+impl Refusal {
+    fn new(code: &'static str, description: impl Into<String>) -> Self {
+        Self { code, description: description.into() }
+    }
+}
+
+/// The Kubernetes cluster.
+struct Seed {
+    client: Client,
+    site: SiteName,
+    /// The label of the namespaces that have opted in; empty = all.
+    label: String,
+}
+
+type Reconcile = fn(Arc<DynamicObject>, Arc<Seed>) -> BoxFuture<'static, kube::Result<Action>>;
+
+fn resource(kind: &str) -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind))
+}
+
+/// Reconciles until dropped, if the configuration asks for it.
+pub(super) async fn run(client: &Client, section: &Kubernetes, site: &SiteName) {
+    let Some(gardener) = &section.gardener else { return };
+    let seed = Seed { client: client.clone(), site: site.clone(), label: gardener.namespace_label.clone() };
+    let seed = Arc::new(seed);
+    let mut namespaces: Vec<_> = section.watch.iter().map(|namespace| Some(namespace.as_str())).collect();
+    if namespaces.is_empty() {
+        namespaces.push(None);
+    }
+    let mut all = Vec::new();
+    for namespace in namespaces {
+        let (etcds, tasks) = (resource("Etcd"), resource("EtcdCopyBackupsTask"));
+        let (listed, federations) = (watcher::Config::default().page_size(PAGE), cluster::resource());
+        let ours = listed.clone().labels(&format!("{}={}", names::KIND, translate::KIND));
+        let etcds = Controller::new_with(seed.api(namespace, &etcds), listed.clone(), etcds);
+        let etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
+        let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
+        all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
+        all.push(follow(tasks, |task, seed| refuse_copy(task, seed).boxed(), Arc::clone(&seed)));
+    }
+    future::join_all(all).await;
+}
+
+async fn follow(controller: Controller<DynamicObject>, reconcile: Reconcile, seed: Arc<Seed>) {
+    let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
+    let (mut results, failing) =
+        (controller.run(reconcile, |_, _, _| Action::requeue(AGAIN), seed).boxed(), Failing::default());
+    while let Some(result) = results.next().await {
+        match result {
+            // The object was deleted.
+            Ok(_) | Err(Error::ObjectNotFound(_)) => {}
+            Err(error) => {
+                let error = crate::chain(&error);
+                if failing.is_new(&error) {
+                    tracing::warn!(
+                        error,
+                        "cannot reconcile the objects of gardenlet; is their CRD installed?"
+                    );
+                }
+            }
+        }
+    }
+}
+
+impl Seed {
+    fn api(&self, namespace: Option<&str>, resource: &ApiResource) -> Api<DynamicObject> {
+        match namespace {
+            Some(namespace) => Api::namespaced_with(self.client.clone(), namespace, resource),
+            None => Api::all_with(self.client.clone(), resource),
+        }
+    }
+
+    /// The namespace of an object, unless that object must not be touched.
+    async fn opted_in(&self, object: &DynamicObject) -> kube::Result<Option<Namespace>> {
+        if object.metadata.deletion_timestamp.is_some() {
+            return Ok(None);
+        }
+        let namespaces: Api<Namespace> = Api::all(self.client.clone());
+        let found = namespaces.get_opt(&object.namespace().unwrap_or_default()).await?;
+        let labelled =
+            |found: &Namespace| found.labels().get(&self.label).is_some_and(|value| value == "true");
+        Ok(found.filter(|found| self.label.is_empty() || labelled(found)))
+    }
+
+    /// Replaces the status of an object of etcd-druid.
+    async fn report(&self, kind: &str, object: &DynamicObject, status: Value) -> kube::Result<DynamicObject> {
+        let patch = json!({
+            "apiVersion": format!("{GROUP}/{VERSION}"), "kind": kind,
+            "metadata": {"name": object.name_any(), "uid": object.uid()}, "status": status,
+        });
+        let api = self.api(object.namespace().as_deref(), &resource(kind));
+        api.patch_status(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await
+    }
+}
+
+/// A copy that nothing answers would end in a timeout without a cause.
+async fn refuse_copy(task: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
+    if task.data["status"]["conditions"].is_null() && seed.opted_in(&task).await?.is_some() {
+        seed.report("EtcdCopyBackupsTask", &task, report::of_copy(&task, &seed.site, &now())).await?;
+    }
+    Ok(Action::await_change())
+}

@@ -1,0 +1,150 @@
+//! The status of the objects of etcd-druid, as gardenlet reads it. Pure.
+
+use kube::ResourceExt as _;
+use kube::api::DynamicObject;
+use quorate_api::crd::{self, ClientTlsStatus, FederatedEtcd};
+use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
+use quorate_core::id::SiteName;
+use quorate_core::reason::Code;
+use serde_json::{Value, json};
+
+use super::{MANAGER, Refusal};
+use crate::kubernetes::names;
+
+type Verdict = Condition<&'static str>;
+
+fn verdict(kind: &'static str, good: bool, reason: &str, message: impl Into<String>) -> Verdict {
+    let status = if good { ConditionStatus::True } else { ConditionStatus::False };
+    Condition::new(kind, status, reason, message.into())
+}
+
+fn holds(verdict: &Verdict) -> bool {
+    verdict.status == ConditionStatus::True
+}
+
+/// The field manager of another controller that has written the status.
+pub(super) fn other_writer(etcd: &DynamicObject) -> Option<&str> {
+    let entries = etcd.managed_fields().iter().filter(|entry| entry.subresource.as_deref() == Some("status"));
+    entries.filter_map(|entry| entry.manager.as_deref()).find(|manager| *manager != MANAGER)
+}
+
+/// A condition of the federation under a type of etcd-druid.
+fn mapped(federation: &FederatedEtcd, from: ConditionType, kind: &'static str) -> Verdict {
+    let mut all = federation.status.iter().flat_map(|status| &status.federation.conditions);
+    match all.find(|condition| condition.kind == from) {
+        Some(found) => verdict(kind, found.status == ConditionStatus::True, &found.reason, &found.message),
+        None => verdict(kind, false, "Pending", "the FederatedEtcd does not report this yet"),
+    }
+}
+
+/// Whether the members run with the present spec and certificates. The status of a `FederatedEtcd` lags behind its
+/// spec, so both are compared with what it names.
+fn updated(federation: &FederatedEtcd) -> Verdict {
+    const KIND: &str = "AllMembersUpdated";
+    let status = federation.status.clone().unwrap_or_default();
+    let digest = crd::from_cr(federation).ok().map(|(key, spec)| spec.digest(&key));
+    if digest.is_none() || digest != status.federation.digest {
+        let text = format!("the spec is not effective yet: {}", status.federation.decision);
+        return verdict(KIND, false, "Pending", text);
+    }
+    let wanted =
+        federation.spec.kubernetes.as_ref().and_then(|all| all.client_service.as_ref()?.tls.as_ref());
+    match status.client_tls.filter(|tls| tls.observed.as_ref() == wanted) {
+        None => return verdict(KIND, false, ClientTlsStatus::PENDING, "the certificates are not read yet"),
+        Some(tls) if tls.reason != ClientTlsStatus::READY => {
+            return verdict(KIND, false, &tls.reason, tls.message);
+        }
+        Some(_) => {}
+    }
+    let mapped = mapped(federation, ConditionType::AllMembersUpdated, KIND);
+    // gardenlet waits five minutes, not for a window.
+    let closed = status.federation.maintenance.is_some_and(|maintenance| maintenance.next.is_some());
+    if closed && mapped.reason == Code::RestartPending.name() {
+        return verdict(KIND, true, Code::OutsideWindow.name(), mapped.message);
+    }
+    mapped
+}
+
+/// None for an etcd without a store, or before its first backup: gardenlet takes anything but True as a failure.
+fn backup(federation: &FederatedEtcd, was_there: bool) -> Option<Verdict> {
+    federation.spec.backup.as_ref()?.store.as_ref()?;
+    let mapped = mapped(federation, ConditionType::BackupReady, "BackupReady");
+    let first =
+        ["Pending", Code::NoBackup.name(), Code::BackupNotCopied.name()].contains(&mapped.reason.as_str());
+    (was_there || !first).then_some(mapped)
+}
+
+fn entries<'a>(etcd: &'a DynamicObject, list: &str) -> &'a [Value] {
+    etcd.data["status"][list].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A condition keeps its times while it does not change: each write of the status causes another pass.
+fn dated(verdict: &Verdict, before: &[Value], now: &str) -> Value {
+    let mut new = json!({
+        "type": verdict.kind, "status": verdict.status, "reason": verdict.reason, "message": verdict.message,
+    });
+    for (time, fields) in [("lastTransitionTime", 2), ("lastUpdateTime", 4)] {
+        let same = |old: &&Value| {
+            ["type", "status", "reason", "message"][..fields].iter().all(|at| old[at] == new[at])
+        };
+        new[time] = before.iter().find(same).map_or_else(|| now.into(), |old| old[time].clone());
+    }
+    new
+}
+
+/// The status of an `Etcd`, after its `FederatedEtcd` was applied or refused.
+pub(super) fn of_etcd(
+    etcd: &DynamicObject,
+    federation: Option<&DynamicObject>,
+    refusals: &[Refusal],
+    site: &SiteName,
+    now: &str,
+) -> Value {
+    let replicas = etcd.data["spec"]["replicas"].as_u64().unwrap_or_default();
+    let federation = federation.and_then(|object| object.clone().try_parse::<FederatedEtcd>().ok());
+    let status = federation.as_ref().and_then(|federation| federation.status.as_ref());
+    let sleeps = status.is_none_or(|status| status.federation.hibernated.is_some());
+    let counts = status.filter(|_| !sleeps).map(|status| &status.federation.arithmetic);
+    let (voters, alive) = counts.map_or((0, 0), |counts| (counts.voters, counts.alive));
+    let (before, mut verdicts, mut errors) = (entries(etcd, "conditions"), Vec::new(), refusals.to_vec());
+    let mut ready = false;
+    if let Some(federation) = federation.as_ref().filter(|_| replicas > 0) {
+        let quorate = mapped(federation, ConditionType::Quorate, "Ready");
+        let members = mapped(federation, ConditionType::AllMembersReady, "AllMembersReady");
+        ready = holds(&quorate) && holds(&members) && u64::try_from(alive) == Ok(replicas);
+        let updated = updated(federation);
+        if updated.reason == ClientTlsStatus::INVALID {
+            errors.push(Refusal::new("ERR_CERTIFICATES", &updated.message));
+        }
+        verdicts.extend([quorate, members, updated]);
+        verdicts.extend(backup(federation, before.iter().any(|old| old["type"] == "BackupReady")));
+    }
+    if let Some(other) = other_writer(etcd) {
+        let text = format!("{other} writes this status too; only one controller may run an Etcd");
+        verdicts.push(verdict("SingleController", false, "OtherWriter", text));
+    }
+    let error = |refusal: &Refusal| {
+        let description = format!("site {site}: {}", refusal.description);
+        let old = entries(etcd, "lastErrors").iter().find(|old| old["code"] == refusal.code);
+        let at = old.map_or_else(|| now.into(), |old| old["observedAt"].clone());
+        json!({"code": refusal.code, "description": description, "observedAt": at})
+    };
+    let observed = etcd.data["status"]["observedGeneration"].as_i64();
+    let mut status = json!({
+        "ready": ready, "replicas": voters, "currentReplicas": voters, "readyReplicas": alive,
+        "selector": format!("{}={},{}", names::FEDERATION, etcd.name_any(), names::MEMBER),
+        "conditions": verdicts.iter().map(|verdict| dated(verdict, before, now)).collect::<Vec<_>>(),
+        "lastErrors": errors.iter().map(error).collect::<Vec<_>>(),
+    });
+    if let Some(generation) = if refusals.is_empty() { etcd.metadata.generation } else { observed } {
+        status["observedGeneration"] = generation.into();
+    }
+    status
+}
+
+/// The status of an `EtcdCopyBackupsTask`.
+pub(super) fn of_copy(task: &DynamicObject, site: &SiteName, now: &str) -> Value {
+    let text = format!("quorate at site {site} copies no backups: a shoot cannot be migrated to this seed");
+    let failed = dated(&verdict("Failed", true, "Unsupported", text), &[], now);
+    json!({"observedGeneration": task.metadata.generation, "conditions": [failed]})
+}

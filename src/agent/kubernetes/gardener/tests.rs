@@ -1,0 +1,166 @@
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use quorate_api::crd::{self, FederatedEtcd};
+
+use super::bucket::Bucket;
+use super::translate::translate;
+use super::*;
+
+const NOW: &str = "2026-01-01T00:00:00Z";
+
+fn site() -> SiteName {
+    SiteName::new("east").unwrap()
+}
+
+fn object(value: Value) -> DynamicObject {
+    serde_json::from_value(value).unwrap()
+}
+
+fn store(provider: &str) -> Value {
+    json!({"provider": provider, "container": "seed", "prefix": "shoot--1/etcd-main", "secretRef": {"name": "etcd-backup"}})
+}
+
+fn etcd(replicas: u64) -> DynamicObject {
+    let tls = json!({
+        "tlsCASecretRef": {"name": "ca-1", "dataKey": "bundle.crt"}, "serverTLSSecretRef": {"name": "server-1"},
+    });
+    object(json!({
+        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
+        "metadata": {"name": "etcd-main", "namespace": "shoot", "uid": "1", "generation": 4},
+        "spec": {
+            "replicas": replicas, "storageCapacity": "25Gi", "priorityClassName": "",
+            "etcd": {"quota": "8Gi", "clientUrlTls": tls, "defragmentationSchedule": "7 3 * * *"},
+            "backup": {"tls": tls, "port": 8080, "deltaSnapshotPeriod": "5m0s", "store": store("aws")},
+        },
+    }))
+}
+
+fn translated(etcd: &DynamicObject, before: Option<&DynamicObject>) -> Option<DynamicObject> {
+    translate(etcd, &Namespace::default(), before, &site()).unwrap().map(|(federation, _)| object(federation))
+}
+
+/// The `FederatedEtcd` of an `Etcd`, with all work done.
+fn running(etcd: &DynamicObject) -> DynamicObject {
+    let mut federation = translated(etcd, None).unwrap();
+    let (key, spec) = crd::from_cr(&federation.clone().try_parse::<FederatedEtcd>().unwrap()).unwrap();
+    let good = |kind| json!({"type": kind, "status": "True", "reason": "Good", "message": ""});
+    let replicas = &etcd.data["spec"]["replicas"];
+    let mut status = json!(crd::FederatedEtcdStatus::default());
+    status["digest"] = json!(spec.digest(&key));
+    status["conditions"] =
+        json!(["Quorate", "AllMembersReady", "AllMembersUpdated", "BackupReady"].map(good));
+    status["arithmetic"]["voters"] = replicas.clone();
+    status["arithmetic"]["alive"] = replicas.clone();
+    let tls = &federation.data["spec"]["kubernetes"]["clientService"]["tls"];
+    status["clientTls"] = json!({"observed": tls, "reason": "Ready"});
+    federation.data["status"] = status;
+    federation
+}
+
+fn status(etcd: &DynamicObject, federation: &DynamicObject) -> Value {
+    report::of_etcd(etcd, Some(federation), &[], &site(), NOW)
+}
+
+fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a str> {
+    status["conditions"].as_array()?.iter().find(|found| found["type"] == kind)?["status"].as_str()
+}
+
+#[test]
+fn no_replicas_are_a_hibernation_with_the_same_members() {
+    assert!(translated(&etcd(0), None).is_none());
+    let three = translated(&etcd(3), None).unwrap();
+    let mut asleep = translated(&etcd(0), Some(&three)).unwrap();
+    assert_eq!(asleep.data["spec"].as_object_mut().unwrap().remove("hibernate"), Some(json!(true)));
+    assert_eq!(asleep.data, three.data);
+}
+
+#[test]
+fn only_a_single_voter_waits_for_the_schedule_of_defragmentation() {
+    let spec = |replicas| translated(&etcd(replicas), None).unwrap().data["spec"].take();
+    assert_eq!(spec(1)["maintenance"]["windows"][0]["start"], "7 3 * * *");
+    assert_eq!(spec(3)["maintenance"], Value::Null);
+    assert_eq!(spec(3)["etcd"]["quotaBytes"], 8_u64 << 30);
+    assert_eq!(spec(3)["backup"]["changesIntervalSeconds"], 300);
+}
+
+#[test]
+fn every_field_that_would_be_ignored_is_named() {
+    let mut wrong = etcd(1);
+    wrong.data["spec"]["etcd"]["bootstrapWithExistingCluster"] = json!({});
+    wrong.data["spec"]["ofALaterVersion"] = json!(1);
+    wrong.data["spec"]["backup"]["port"] = json!(8081);
+    wrong.data["spec"]["backup"]["store"] = store("openstack");
+    let refusals = translate(&wrong, &Namespace::default(), None, &site()).unwrap_err();
+    let status = report::of_etcd(&wrong, None, &refusals, &site(), NOW);
+    for named in
+        ["spec.etcd.bootstrapWithExistingCluster", "spec.ofALaterVersion", "spec.backup.port", "openstack"]
+    {
+        assert!(status["lastErrors"].to_string().contains(named), "{status}");
+    }
+    assert_eq!(status["observedGeneration"], Value::Null);
+    assert_eq!(translate(&etcd(2), &Namespace::default(), None, &site()).unwrap_err()[0].code, "ERR_INVALID");
+}
+
+#[test]
+fn the_secrets_of_providers_become_variables() {
+    let variables = |provider, files: &[(&str, &str)]| {
+        let files = files.iter().map(|(key, text)| ((*key).to_owned(), ByteString(text.as_bytes().to_vec())));
+        let (bucket, data) = (Bucket::of(&store(provider)).unwrap(), Some(files.collect()));
+        assert!(bucket.url.ends_with("://seed/shoot--1/quorate-main"), "{}", bucket.url);
+        bucket.variables(&Secret { data, ..Secret::default() }).map_err(|refusal| refusal.description)
+    };
+    let s3 = [("accessKeyID", "a\n"), ("secretAccessKey", "b"), ("region", "c"), ("sseCustomerKey", "d")];
+    assert_eq!(variables("aws", &s3[..3]).unwrap()["AWS_ACCESS_KEY_ID"], "a");
+    assert_eq!(variables("aws", &s3[..2]).unwrap_err(), "Secret etcd-backup has no region");
+    assert!(variables("aws", &s3).unwrap_err().starts_with("sseCustomerKey"));
+    assert_eq!(
+        variables("gcp", &[("serviceaccount.json", "{}")]).unwrap()["GOOGLE_SERVICE_ACCOUNT_KEY"],
+        "{}"
+    );
+    assert_eq!(variables("azure", &[("storageAccount", "a"), ("storageKey", "b")]).unwrap().len(), 2);
+}
+
+#[test]
+fn the_status_of_an_earlier_spec_never_ends_the_wait_of_gardenlet() {
+    let (one, old) = (etcd(1), running(&etcd(1)));
+    let good = status(&one, &old);
+    assert_eq!((condition(&good, "AllMembersUpdated"), &good["ready"]), (Some("True"), &json!(true)));
+    let mut rotated = one.clone();
+    for (section, field) in [("etcd", "clientUrlTls"), ("backup", "tls")] {
+        rotated.data["spec"][section][field]["tlsCASecretRef"]["name"] = json!("ca-2");
+    }
+    for next in [etcd(3), rotated] {
+        let mut lagging = translated(&next, Some(&old)).unwrap();
+        lagging.data["status"] = old.data["status"].clone();
+        assert_eq!(condition(&status(&next, &lagging), "AllMembersUpdated"), Some("False"));
+        assert_eq!(condition(&status(&next, &running(&next)), "AllMembersUpdated"), Some("True"));
+    }
+}
+
+#[test]
+fn only_the_wait_for_the_first_backup_is_no_failure() {
+    let (mut etcd, mut federation) = (etcd(1), running(&etcd(1)));
+    let good = status(&etcd, &federation);
+    let mut reported = |etcd: &DynamicObject, reason| {
+        federation.data["status"]["conditions"][3] =
+            json!({"type": "BackupReady", "status": "False", "reason": reason, "message": ""});
+        condition(&status(etcd, &federation), "BackupReady").map(str::to_owned)
+    };
+    assert_eq!(reported(&etcd, "NoBackup"), None);
+    assert_eq!(reported(&etcd, "BackupTooOld").as_deref(), Some("False"));
+    etcd.data["status"] = good;
+    assert_eq!(reported(&etcd, "NoBackup").as_deref(), Some("False"));
+}
+
+#[test]
+fn a_pass_without_news_changes_nothing_and_another_writer_is_named() {
+    let (mut etcd, federation) = (etcd(3), running(&etcd(3)));
+    let refusals = [Refusal::new("ERR_STORE", "no answer")];
+    let pass = |etcd: &DynamicObject, now| report::of_etcd(etcd, Some(&federation), &refusals, &site(), now);
+    etcd.data["status"] = pass(&etcd, NOW);
+    assert_eq!(pass(&etcd, "2027-01-01T00:00:00Z"), etcd.data["status"]);
+    let entries =
+        json!([{"manager": MANAGER, "subresource": "status"}, {"manager": "druid", "subresource": "status"}]);
+    etcd.metadata.managed_fields = serde_json::from_value(entries).unwrap();
+    assert!(pass(&etcd, NOW)["conditions"].to_string().contains("druid writes this status too"));
+}
