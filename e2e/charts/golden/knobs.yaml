@@ -191,6 +191,8 @@ data:
       nodes: true
       autoscaling: true
       trust: /etc/quorate-trust
+      gardener:
+        namespaceLabel: "example.com/quorate"
 ---
 # Source: quorate/templates/dashboard.yaml
 apiVersion: v1
@@ -1034,6 +1036,22 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [federatedetcds/finalizers]
     verbs: [update]
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds]
+    verbs: [create]
+  - apiGroups: [druid.gardener.cloud]
+    resources: [etcds]
+    # patch: the annotation with which gardenlet requests a reconcile
+    verbs: [list, watch, patch]
+  - apiGroups: [druid.gardener.cloud]
+    resources: [etcdcopybackupstasks]
+    verbs: [list, watch]
+  - apiGroups: [druid.gardener.cloud]
+    resources: [etcds/status, etcdcopybackupstasks/status]
+    verbs: [patch]
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1325,7 +1343,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 5e1ee7fdf03676d691d0d5e7dc01872037e4dcc9f2f9be34a9a0f9d54fe78132
+        checksum/config: 0681f3277b5dcec3fc7ac2296e80b0fab2d6e2eaf0de5aded129eb5ed6ef28a9
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.1.0
