@@ -28,8 +28,7 @@ const FOLDER: &str = "client";
 /// The URLs of members in the Secret.
 pub(super) async fn listed(cluster: &Cluster, federation: &FederationKey) -> Result<BTreeSet<String>, Fault> {
     let secret = cluster.secret(federation, &names::client_secret(&federation.name)).await?;
-    let listed = secret.and_then(|secret| secret.data?.remove(ENDPOINTS));
-    let text = listed.map(|text| String::from_utf8_lossy(&text.0).into_owned()).unwrap_or_default();
+    let text = secret.and_then(|secret| folder::text(&secret, ENDPOINTS)).unwrap_or_default();
     Ok(text.trim().split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect())
 }
 

@@ -169,10 +169,13 @@ impl Cluster {
         Ok(applied)
     }
 
+    fn federations(&self, federation: &FederationKey) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), federation.namespace.as_str(), &resource())
+    }
+
     /// Reads the `FederatedEtcd`.
     pub(super) async fn described(&self, federation: &FederationKey) -> Result<Described, Fault> {
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(self.client.clone(), federation.namespace.as_str(), &resource());
+        let api = self.federations(federation);
         let found = api.get_opt(federation.name.as_str()).await.map_err(|error| refusal(&error))?;
         Ok(found.as_ref().map(Described::of).unwrap_or_default())
     }
@@ -183,8 +186,7 @@ impl Cluster {
         federation: &FederationKey,
         status: Option<&ClientTlsStatus>,
     ) -> Result<(), Fault> {
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(self.client.clone(), federation.namespace.as_str(), &resource());
+        let api = self.federations(federation);
         let status = status.map_or_else(|| json!({}), |status| json!({"clientTls": status}));
         let patch =
             Patch::Apply(json!({"apiVersion": crd::API_VERSION, "kind": crd::KIND, "status": status}));
@@ -285,7 +287,7 @@ impl Cluster {
         section: &Kubernetes,
     ) -> Result<(), Fault> {
         let described = self.described(federation).await?;
-        if described.workloads.is_none() {
+        if !described.valid() {
             let ours = format!("{}={},{}=client", names::FEDERATION, federation.name, names::COMPONENT);
             let there = self.api::<Service>(federation).list(&ListParams::default().labels(&ours)).await;
             if !there.map_err(|error| refusal(&error))?.items.is_empty() {
@@ -429,12 +431,12 @@ impl Cluster {
         self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
         let storage = set.as_deref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
         let mut made = Kubernetes { storage, ..(*section).clone() };
-        if let Some(set) = set.as_ref().filter(|_| described.workloads.is_some()) {
+        if let Some(set) = set.as_ref().filter(|_| described.valid()) {
             let next = || objects::member_set(&owner, &made, slot, &image);
             made.resources = Box::pin(self.resize(federation, set, next, &section.resources)).await?;
         }
         let same = running.as_ref() == Some(&image);
-        if described.workloads.is_some() || !same {
+        if described.valid() || !same {
             let applied = self.apply(federation, &objects::member_set(&owner, &made, slot, &image)).await;
             match applied {
                 // Invalid pod settings or a failing webhook must not keep a member from restarting as before.

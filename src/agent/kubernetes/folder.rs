@@ -31,6 +31,11 @@ pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, ByteString>, Fault>
     Ok(files)
 }
 
+/// One file of a Secret, as text.
+pub(super) fn text(secret: &Secret, name: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(name)?.0).into_owned())
+}
+
 /// Writes the files of a Secret to a folder.
 pub(super) fn write(folder: &Path, secret: &Secret) -> Result<(), Fault> {
     for (name, ByteString(content)) in secret.data.iter().flatten() {

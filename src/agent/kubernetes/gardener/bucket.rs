@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 
 use super::Refusal;
+use crate::kubernetes::folder;
 
 /// A key in the Secret of a provider, the variable for it, and whether it is required.
 type Key = (&'static str, &'static str, bool);
@@ -71,7 +72,7 @@ impl Bucket {
     /// The content of `spec.backup.credentials`.
     pub(super) fn variables(&self, secret: &Secret) -> Result<BTreeMap<String, String>, Refusal> {
         let file = |key: &str| {
-            let text = String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0).trim().to_owned();
+            let text = folder::text(secret, key)?.trim().to_owned();
             Some(text).filter(|text| !text.is_empty())
         };
         if let Some(key) = UNSUPPORTED.into_iter().find(|key| file(key).is_some_and(|text| text != "false")) {

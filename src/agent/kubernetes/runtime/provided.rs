@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Secret;
 use quorate_api::crd::ClientTlsStatus;
 use quorate_api::workload::{ClientService, ProvidedTls, SecretKey};
 use quorate_core::id::{Digest, Slot};
@@ -16,7 +15,7 @@ use quorate_link::tls::provided::{Provided, former_roots};
 
 use super::{AGAIN, Shared, replace};
 use crate::kubernetes::cluster::Described;
-use crate::kubernetes::names;
+use crate::kubernetes::{folder, names};
 use crate::ports::Fault;
 
 /// Interval of checks for changed Secrets.
@@ -53,10 +52,6 @@ fn judge(given: &[Digest], gone: &[Digest], held: &Held) -> Result<(), Code> {
     }
 }
 
-fn file(secret: &Secret, key: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0).into_owned())
-}
-
 impl Shared {
     /// Reads the Secrets; the inner error is one of their content.
     async fn given(&self, tls: &ProvidedTls) -> Result<Result<Provided, String>, Fault> {
@@ -73,7 +68,9 @@ impl Shared {
                 last = (Some(name), self.cluster.secret(&self.federation, name).await?);
             }
             let Some(secret) = &last.1 else { return Ok(Err(format!("there is no Secret {name}"))) };
-            let Some(text) = file(secret, key) else { return Ok(Err(format!("Secret {name} has no {key}"))) };
+            let Some(text) = folder::text(secret, key) else {
+                return Ok(Err(format!("Secret {name} has no {key}")));
+            };
             texts.push(text);
         }
         texts.resize(4, String::new());
@@ -91,7 +88,7 @@ impl Shared {
         }
         let secrets =
             self.cluster.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
-        let among = |secret| Provided::among(|name: &Path| file(secret, name.to_str()?));
+        let among = |secret| Provided::among(|name: &Path| folder::text(secret, name.to_str()?));
         Ok(secrets
             .iter()
             .find_map(among)
