@@ -24,7 +24,7 @@ trap 'rm -rf "$work"; [[ -n ${QUORATE_KEEP:-} ]] || e2e/kubernetes/down.sh >&2' 
 
 {
   kubectl config use-context seed
-  kubectl run bucket --image quorate.test/gofakes3:1 -- -quiet -backend memory -initialbucket backups -host 0.0.0.0:9000
+  kubectl run bucket --image quorate.test/gofakes3:1 -- -quiet -backend memory -initialbucket backups -autobucket -host 0.0.0.0:9000
   kubectl create service nodeport bucket --tcp 9000 --node-port 30900
   kubectl label pod bucket app=bucket
   helm install quorate-crds charts/quorate-crds --namespace quorate-system --create-namespace

@@ -12,13 +12,10 @@ import (
 	"strings"
 	"time"
 
-	druid "github.com/gardener/etcd-druid/api/core/v1alpha1"
 	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
-	"github.com/gardener/gardener/pkg/component/etcd/copybackupstask"
 	"github.com/gardener/gardener/pkg/component/etcd/etcd"
 	"github.com/gardener/gardener/pkg/component/shared"
 	secretsmanager "github.com/gardener/gardener/pkg/utils/secrets/manager"
-	"github.com/go-logr/logr"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -83,12 +80,12 @@ func (s *shoot) monitoring(ctx context.Context) error {
 	return expect(err != nil && strings.Contains(err.Error(), "401"), "metrics without a certificate: %v", err)
 }
 
-// snapshot expects another full snapshot in the bucket as soon as gardenlet's call has returned.
+// snapshot expects another full snapshot in the bucket, and its mark, as soon as gardenlet's call has returned.
 func (s *shoot) snapshot(ctx context.Context) error {
 	list := func() ([]string, error) {
-		url := fmt.Sprintf("%s/backups?prefix=%s/quorate-main/", os.Getenv("BUCKET"), s.namespace)
+		url := fmt.Sprintf("%s/%s?prefix=%s/quorate-main/", os.Getenv("BUCKET"), s.bucket, s.entry)
 		text, err := request(ctx, http.MethodGet, url, "", nil)
-		return regexp.MustCompile(`/data/[^<]+`).FindAllString(text, -1), err
+		return regexp.MustCompile(`/(data|final)/[^<]+`).FindAllString(text, -1), err
 	}
 	if err := until(ctx, "the first backup", func() error {
 		object, err := s.main.Get(ctx)
@@ -103,8 +100,9 @@ func (s *shoot) snapshot(ctx context.Context) error {
 	before, first := list()
 	err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main))
 	after, second := list()
-	another := slices.ContainsFunc(after, func(file string) bool { return !slices.Contains(before, file) })
-	return errors.Join(err, first, second, expect(another, "still only %v", after), healthy(s.main)(ctx))
+	added := fmt.Sprint(slices.DeleteFunc(after, func(file string) bool { return slices.Contains(before, file) }))
+	both := strings.Contains(added, "/data/") && strings.Contains(added, "/final/")
+	return errors.Join(err, first, second, expect(both, "only %s is new", added), healthy(s.main)(ctx))
 }
 
 func (s *shoot) hibernate(ctx context.Context) error {
@@ -196,42 +194,25 @@ func (s *shoot) rotate(ctx context.Context) error {
 	return s.underLoad(ctx, complete, s.deployMain(3), check(false))
 }
 
-// refusals: a copy of backups, an etcd whose bucket has backups of etcd-druid, and a namespace that has not opted in.
+// refusals: a copy from a bucket without backups, and a namespace that has not opted in.
 func (s *shoot) refusals(ctx context.Context) error {
 	moved, foreign := &shoot{client: s.client, seed: s.seed}, &shoot{client: s.client, seed: s.seed}
 	if err := errors.Join(moved.begin(ctx, true), foreign.begin(ctx, false)); err != nil {
 		return err
 	}
-	untouched, refused := foreign.etcd(constants.ETCDRoleMain, 1), moved.etcd(constants.ETCDRoleMain, 1)
-	backup := fmt.Sprintf("%s/backups/%s/etcd-main/v2/Full-00000000-00000009-1700000000.gz", os.Getenv("BUCKET"), moved.namespace)
-	_, err := request(ctx, http.MethodPut, backup, "data", nil)
-	store := druid.StoreSpec{Prefix: "etcd-main"}
-	values := &copybackupstask.Values{Name: "copy", Namespace: moved.namespace, SourceStore: store, TargetStore: store}
-	task := copybackupstask.New(logr.Discard(), s.client, values, time.Second, deadline, 3*deadline)
-	if err := errors.Join(err, steps(ctx, untouched.Deploy, refused.Deploy, task.Deploy)); err != nil {
+	untouched := foreign.etcd(constants.ETCDRoleMain, 1)
+	if err := untouched.Deploy(ctx); err != nil {
 		return err
 	}
-	if err := task.Wait(ctx); err == nil || !strings.Contains(err.Error(), "copies no backups") {
+	if err := moved.copyBackups(ctx, time.Second); err == nil || !strings.Contains(err.Error(), "has no backups") {
 		return fmt.Errorf("the copy ended with: %v", err)
 	}
-	if err := until(ctx, "the refusal", func() error {
-		object, err := refused.Get(ctx)
-		if err != nil {
-			return err
-		}
-		said := fmt.Sprint(etcd.CheckEtcdObject(object))
-		return expect(strings.Contains(said, "ERR_DATA_EXIST") && strings.Contains(said, "etcd-main has backups"), "%s", said)
-	}); err != nil {
-		return err
-	}
-	object, first := untouched.Get(ctx)
-	pods, second := moved.pods(ctx, "main")
-	if err := errors.Join(first, second); err != nil {
+	object, err := untouched.Get(ctx)
+	if err != nil {
 		return err
 	}
 	same := object.Annotations[constants.GardenerOperation] != "" && len(object.ManagedFields) == 1
-	return errors.Join(expect(same && len(pods) == 0, "%d pods; %+v", len(pods), object.ManagedFields),
-		steps(ctx, untouched.Destroy, refused.Destroy, task.Destroy, moved.end, foreign.end))
+	return errors.Join(expect(same, "%+v", object.ManagedFields), steps(ctx, untouched.Destroy, moved.end, foreign.end))
 }
 
 // end deletes the namespace, and waits until it is gone.

@@ -1,5 +1,6 @@
 // gardener: drives gardenlet's own component packages, unchanged, against the cluster of KUBECONFIG. It has to run where
-// the names of Services resolve. BUCKET is the URL of an S3 server with the bucket "backups". The last line is JSON.
+// the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second"; the
+// working directory is the root of the project. The last line is JSON.
 package main
 
 import (
@@ -44,6 +45,8 @@ var cases = []struct {
 	{"rotate_authorities", (*shoot).rotate},
 	{"refusals", (*shoot).refusals},
 	{"provided_certificates", (*shoot).provided},
+	{"backups_of_druid", (*shoot).fromDruid},
+	{"migrate", (*shoot).migrate},
 	{"destroy", (*shoot).destroy},
 }
 

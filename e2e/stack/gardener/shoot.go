@@ -33,10 +33,12 @@ type shoot struct {
 	client    client.Client
 	seed      *semver.Version
 	namespace string
-	secrets   secretsmanager.Interface
-	main      etcd.Interface
-	events    etcd.Interface
-	keys      *keys
+	// Where its backups are.
+	bucket, entry string
+	secrets       secretsmanager.Interface
+	main          etcd.Interface
+	events        etcd.Interface
+	keys          *keys
 }
 
 func newShoot(ctx context.Context) (*shoot, error) {
@@ -80,7 +82,7 @@ func (s *shoot) begin(ctx context.Context, optIn bool) error {
 	if err := s.client.Create(ctx, namespace); err != nil {
 		return err
 	}
-	s.namespace = namespace.Name
+	s.namespace, s.bucket, s.entry = namespace.Name, firstBucket, namespace.Name
 	bucket := &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "etcd-backup", Namespace: s.namespace},
 		StringData: map[string]string{
@@ -116,7 +118,7 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 	if role == constants.ETCDRoleMain {
 		values.Class, values.StorageCapacity = etcd.ClassImportant, "25Gi"
 		values.BackupConfig = &etcd.BackupConfig{
-			Provider: "aws", Container: "backups", SecretRefName: "etcd-backup", Prefix: s.namespace,
+			Provider: "aws", Container: s.bucket, SecretRefName: "etcd-backup", Prefix: s.entry,
 			FullSnapshotSchedule: "9 3 * * *",
 		}
 	}

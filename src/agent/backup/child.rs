@@ -25,9 +25,14 @@ pub(super) fn only_with(command: &mut Command, variables: &Variables) {
 
 /// Runs the command to its end; its error output becomes the fault.
 pub(super) async fn run(command: &mut Command) -> Result<(), Fault> {
+    output(command).await.map(drop)
+}
+
+/// The same, with what it has printed.
+pub(super) async fn output(command: &mut Command) -> Result<String, Fault> {
     let output = command.output().await.map_err(|error| Fault::from_error(&error))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(Fault::new(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }

@@ -14,6 +14,7 @@ use quorate_snapshot::manifest::live;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::backup::pack::final_key;
 use crate::federation::{Handle, Snapshot};
 use crate::ports::{Fault, Variables};
 
@@ -75,7 +76,7 @@ fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
     snapshot.status.backed_up(revision) && (how == Work::Changes || full())
 }
 
-/// Waits until the store, if there is one, has the newest full snapshot.
+/// Waits until the store, if there is one, has the newest full snapshot, and marks it as final there.
 async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> {
     let Some((url, credentials)) = store else { return Ok(()) };
     loop {
@@ -88,8 +89,11 @@ async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> 
         for url in [&url].into_iter().chain(&folders) {
             let store = crate::backup::open(url, credentials.as_ref())?;
             let journal = Journal::read(&store, &uid).await.map_err(|error| Fault::from_error(&error))?;
-            if live(&journal.entries).iter().any(|(_, file)| Some(file.id.as_str()) == chain.as_deref()) {
-                return Ok(());
+            let mut files = live(&journal.entries).into_iter();
+            if let Some((_, full)) = files.find(|(_, file)| Some(file.id.as_str()) == chain.as_deref()) {
+                let (store, key) = (store.of_one_writer(), final_key(&uid, full.last_rev));
+                let marked = store.create(&key, full.id.clone().into()).await;
+                return marked.map(drop).map_err(|error| Fault::from_error(&error));
             }
         }
         tokio::time::sleep(LOOK).await;
@@ -144,7 +148,7 @@ pub(crate) async fn answer(
         let stored = Box::pin(async { stored(&federation, store.await?).await });
         match tokio::time::timeout(PATIENCE, stored).await {
             Ok(Ok(())) => {}
-            Ok(Err(fault)) => return problem(502, &format!("the store cannot be read: {fault}")),
+            Ok(Err(fault)) => return problem(502, &format!("the store cannot be used: {fault}")),
             Err(_) => return problem(504, &format!("not in the store: {}", trouble(&federation.snapshot()))),
         }
     }

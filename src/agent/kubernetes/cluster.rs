@@ -84,6 +84,8 @@ pub(super) struct Described {
     workloads: Option<Workloads>,
     pub(super) backup: Option<Box<spec::BackupSpec>>,
     pub(super) client_tls: Option<Box<ClientTlsStatus>>,
+    /// See [`names::INITIAL`]; none if `spec.restore` decides instead.
+    pub(super) initial: Option<String>,
 }
 
 /// Whether the operator wants to delete a `FederatedEtcd` without its members.
@@ -111,7 +113,9 @@ impl Described {
         let at = |path| object.data.pointer(path).cloned().unwrap_or_default();
         let backup = serde_json::from_value(at("/spec/backup")).ok();
         let client_tls = serde_json::from_value(at("/status/clientTls")).ok();
-        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls }
+        let initial =
+            object.annotations().get(names::INITIAL).filter(|_| at("/spec/restore").is_null()).cloned();
+        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls, initial }
     }
 
     /// Whether the object exists and can be read.

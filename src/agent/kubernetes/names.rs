@@ -11,6 +11,10 @@ pub(super) const MANAGER: &str = "quorate-agent";
 pub(super) const FINALIZER: &str = "quorate.dev/leave";
 /// Annotation set by the operator on a `FederatedEtcd`: delete the object without its members, which keep running.
 pub(super) const ORPHAN: &str = "quorate.dev/orphan";
+/// Annotation on the `FederatedEtcd` of an `Etcd`: the backup with which it is bootstrapped, as JSON.
+pub(super) const INITIAL: &str = "quorate.dev/initial-data";
+/// Its value after the bootstrap: a second one would start without the writes since then.
+pub(super) const SPENT: &str = "spent";
 /// Annotation on a pod. A new value makes kubelet refresh its Secrets immediately instead of within a minute or two.
 pub(super) const LOOK: &str = "quorate.dev/look";
 /// Annotation on a pod: the etcd image that was requested for it. Admission may have replaced the image itself, by a

@@ -3,11 +3,10 @@
 mod backup_port;
 mod provided;
 mod restore;
+mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -538,8 +537,9 @@ impl Runtime for KubernetesRuntime {
         let wanted = Supervised { uid: grant.uid, slot: grant.slot.clone() };
         let shared = &self.shared;
         shared.prepared(&wanted, Some(&grant.settings.version)).await?;
-        if grant.restore.is_some() {
-            return Box::pin(shared.grant_restored(grant)).await;
+        let initial = Box::pin(shared.initial(grant)).await?;
+        if grant.restore.is_some() || initial.is_some() {
+            return Box::pin(shared.grant_restored(grant, initial)).await;
         }
         shared.end_restore(&grant.slot);
         shared.supervisors.grant(grant).await
@@ -582,12 +582,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn credentials(&self, name: &str) -> Result<Variables, Fault> {
-        let Shared { cluster, federation, .. } = self.shared.as_ref();
-        let secret = cluster.secret(federation, name).await?;
-        let missing =
-            || Fault::new(format!("there is no Secret {name} in the namespace {}", federation.namespace));
-        let data = secret.ok_or_else(missing)?.data.unwrap_or_default();
-        Ok(data.into_iter().map(|(name, value)| (name.into(), OsString::from_vec(value.0))).collect())
+        self.shared.variables(name).await
     }
 
     fn leaving(&self) -> Vec<Slot> {

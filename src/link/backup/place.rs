@@ -30,7 +30,11 @@ pub struct Place {
 impl Place {
     /// Lists the backups in a bucket or a folder.
     pub async fn open(url: &str) -> Result<Self, Error> {
-        let store = Store::open(url)?;
+        Self::of(Store::open(url)?).await
+    }
+
+    /// The same for a store that is open.
+    pub async fn of(store: Store) -> Result<Self, Error> {
         let mut backups = BTreeMap::<_, Vec<_>>::new();
         let mut ours = Vec::new();
         let Survey { objects, unreadable } = store.survey().await?;

@@ -44,11 +44,11 @@ fn refuse(description: String) -> Refusal {
 }
 
 impl Bucket {
-    /// From `spec.backup.store`.
-    pub(super) fn of(store: &Value) -> Result<Self, Refusal> {
+    /// From a store of etcd-druid; `field` is its place in the object.
+    pub(super) fn of(store: &Value, field: &str) -> Result<Self, Refusal> {
         let text = |path: &str| {
             let found = store.pointer(path).and_then(Value::as_str).filter(|text| !text.is_empty());
-            found.ok_or_else(|| refuse(format!("spec.backup.store{} must be given", path.replace('/', "."))))
+            found.ok_or_else(|| refuse(format!("{field}{} must be given", path.replace('/', "."))))
         };
         let provider = text("/provider")?;
         let (scheme, keys) = match provider.to_ascii_lowercase().as_str() {
@@ -61,7 +61,7 @@ impl Bucket {
         };
         let endpoint = text("/endpointOverride").ok().map(str::to_owned);
         if endpoint.is_some() && keys != S3 {
-            return Err(refuse("spec.backup.store.endpointOverride is supported for S3 only".to_owned()));
+            return Err(refuse(format!("{field}.endpointOverride is supported for S3 only")));
         }
         let of_druid = format!("{scheme}://{}/{}", text("/container")?, text("/prefix")?.trim_matches('/'));
         let (entry, last) = of_druid.rsplit_once('/').unwrap_or_default();

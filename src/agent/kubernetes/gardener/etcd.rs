@@ -1,7 +1,7 @@
 //! One pass over one `Etcd`: applies its `FederatedEtcd`, and writes its status.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,42 +9,26 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;
+use quorate_core::id::Uid;
+use quorate_core::intent::record::Record;
+use quorate_link::durable;
 use serde_json::{Value, json};
 
 use super::bucket::Bucket;
+use super::entry::Entry;
+use super::origin::CONFIRM;
 use super::translate::{self, translate};
-use super::{AGAIN, MANAGER, RESYNC, Refusal, Seed, report, resource};
+use super::{AGAIN, MANAGER, RESYNC, Refusal, Seed, Stop, report, resource};
+use crate::kubernetes::records::RECORD_KEY;
 use crate::kubernetes::status::now;
-use crate::kubernetes::{cluster, names};
+use crate::kubernetes::{cluster, folder, names};
+use crate::ports::Fault;
+use crate::store::RECORD;
 
 /// gardenlet sets it with each change, and waits until it is gone.
 const OPERATION: &str = "gardener.cloud/operation";
-/// Timeout for the listing of a bucket.
+/// Timeout for the requests to a bucket.
 const PATIENCE: Duration = Duration::from_secs(20);
-
-/// Why a pass ends early.
-enum Stop {
-    Refused(Vec<Refusal>),
-    Failed(kube::Error),
-}
-
-impl From<kube::Error> for Stop {
-    fn from(error: kube::Error) -> Self {
-        match error {
-            // The schema of the `FederatedEtcd`: only another spec helps.
-            kube::Error::Api(status) if status.code == 422 => {
-                Refusal::new("ERR_INVALID", status.message).into()
-            }
-            error => Self::Failed(error),
-        }
-    }
-}
-
-impl From<Refusal> for Stop {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(vec![refusal])
-    }
-}
 
 pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
     let Some(namespace) = seed.opted_in(&etcd).await? else { return Ok(Action::requeue(RESYNC)) };
@@ -102,13 +86,20 @@ impl Pass<'_> {
         }
         let translated =
             translate(self.etcd, self.namespace, before, &self.seed.site).map_err(Stop::Refused)?;
-        let Some((federation, bucket)) = translated else { return Ok(None) };
+        let Some((mut federation, bucket)) = translated else { return Ok(None) };
         let bucket = match bucket {
-            Some(bucket) => Some((self.variables(&bucket).await?, bucket)),
+            Some(bucket) => Some((self.seed.variables(&self.namespace.name_any(), &bucket).await?, bucket)),
             None => None,
         };
-        if before.is_none() {
-            self.unused(bucket.as_ref()).await?;
+        let initial = match before {
+            Some(before) if bucket.is_some() && !before.data["status"]["clusterId"].is_null() => {
+                Some(names::SPENT.to_owned())
+            }
+            Some(before) => before.annotations().get(names::INITIAL).cloned(),
+            None => self.initial(bucket.as_ref()).await?,
+        };
+        if let Some(initial) = initial {
+            federation["metadata"]["annotations"] = json!({names::INITIAL: initial});
         }
         let parameters = PatchParams::apply(MANAGER).force();
         if let Some((variables, _)) = &bucket {
@@ -125,15 +116,12 @@ impl Pass<'_> {
         Ok(Some(self.federations.patch(&name, &parameters, &Patch::<Value>::Apply(federation)).await?))
     }
 
-    async fn variables(&self, bucket: &Bucket) -> Result<BTreeMap<String, String>, Stop> {
-        let missing = || Refusal::new("ERR_STORE", format!("there is no Secret {}", bucket.secret));
-        let secret = self.secrets().get_opt(&bucket.secret).await?.ok_or_else(missing)?;
-        Ok(bucket.variables(&secret)?)
-    }
-
-    /// Refuses to bootstrap an empty etcd where there are data: etcd-druid would start from them, and an API server on
-    /// an empty etcd is a shoot without its objects.
-    async fn unused(&self, bucket: Option<&(BTreeMap<String, String>, Bucket)>) -> Result<(), Stop> {
+    /// [`names::INITIAL`] of a new federation. It never starts empty where there are data: an API server on an
+    /// empty etcd is a shoot without its objects.
+    async fn initial(
+        &self,
+        bucket: Option<&(BTreeMap<String, String>, Bucket)>,
+    ) -> Result<Option<String>, Stop> {
         let name = self.etcd.name_any();
         let refuse = |found: String| {
             Refusal::new("ERR_DATA_EXIST", format!("{found}; quorate does not start an empty etcd instead"))
@@ -148,28 +136,54 @@ impl Pass<'_> {
         if claims.get_opt(&claim).await?.is_some() {
             return Err(refuse(format!("etcd-druid has the volume {claim}")).into());
         }
-        let Some((variables, bucket)) = bucket else { return Ok(()) };
+        let Some((variables, bucket)) = bucket else { return Ok(None) };
+        let entry = Entry::open(bucket, variables).map_err(|fault| self.unusable(bucket, &fault))?;
+        let Some(found) = self.patiently(bucket, entry.newest()).await? else { return Ok(None) };
         // With its record a federation continues on its own volumes.
-        let record = name.parse().map(|name| names::record(&name)).unwrap_or_default();
-        let own = self.secrets().get_opt(&record).await?.is_none().then_some(&bucket.url);
-        let variables: Vec<(OsString, OsString)> =
-            variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
-        for url in [Some(&bucket.of_druid), own].into_iter().flatten() {
-            let unreadable = |why: String| {
-                // The first cause stays: each one has another duration in it, and each new status starts another pass.
-                let text = format!("cannot list {url}: ");
-                let before = self.etcd.data["status"]["lastErrors"][0]["description"].as_str();
-                let first = before.and_then(|before| Some(before.split_once(&text)?.1));
-                Refusal::new("ERR_STORE", format!("{text}{}", first.unwrap_or(&why)))
-            };
-            let store =
-                crate::backup::open(url, Some(&variables)).map_err(|fault| unreadable(fault.to_string()))?;
-            let listed = tokio::time::timeout(PATIENCE, store.list("")).await;
-            let listed = listed.map_err(|_| unreadable("no answer".to_owned()))?;
-            if !listed.map_err(|error| unreadable(crate::chain(&error)))?.is_empty() {
-                return Err(refuse(format!("{url} has backups")).into());
+        if let Some(uid) = self.bootstrapped().await? {
+            if uid.to_string() == found.backup.of {
+                return Ok(Some(names::SPENT.to_owned()));
             }
+            let text = format!(
+                "{} has backups of another etcd than the one that has run here; to start from them, delete the \
+                 record and the volumes of {name}",
+                found.backup.store
+            );
+            return Err(Refusal::new("ERR_DATA_EXIST", text).into());
         }
-        Ok(())
+        let confirmed = self.namespace.annotations().get(CONFIRM).map(String::as_str);
+        // A backup that is refused anyway is not claimed.
+        found.permit(false, confirmed)?;
+        let uid = self.etcd.uid().unwrap_or_default();
+        found.permit(self.patiently(bucket, entry.claim(&found.backup, &uid)).await?, confirmed)?;
+        Ok(Some(json!(found.backup).to_string()))
+    }
+
+    /// The federation of this name that has had members here, according to its record.
+    async fn bootstrapped(&self) -> Result<Option<Uid>, Stop> {
+        let name = self.etcd.name_any().parse().map(|name| names::record(&name)).unwrap_or_default();
+        let Some(secret) = self.secrets().get_opt(&name).await? else { return Ok(None) };
+        let text = folder::text(&secret, RECORD_KEY).unwrap_or_default();
+        let record: Record = durable::decode(Path::new(&name), RECORD, text.as_bytes())
+            .map_err(|error| Refusal::new("ERR_DATA_EXIST", crate::chain(&error)))?;
+        Ok(record.uid.filter(|_| record.seeded.is_some()))
+    }
+
+    async fn patiently<T>(
+        &self,
+        bucket: &Bucket,
+        work: impl Future<Output = Result<T, Fault>>,
+    ) -> Result<T, Refusal> {
+        let done =
+            tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| Err(Fault::new("no answer")));
+        done.map_err(|fault| self.unusable(bucket, &fault))
+    }
+
+    /// The first cause stays: each one has another duration in it, and each new status starts another pass.
+    fn unusable(&self, bucket: &Bucket, fault: &Fault) -> Refusal {
+        let text = format!("cannot use the bucket of {}: ", bucket.url);
+        let before = self.etcd.data["status"]["lastErrors"][0]["description"].as_str();
+        let first = before.and_then(|before| Some(before.split_once(&text)?.1.to_owned()));
+        Refusal::new("ERR_STORE", format!("{text}{}", first.unwrap_or_else(|| fault.to_string())))
     }
 }

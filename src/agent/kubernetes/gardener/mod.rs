@@ -1,19 +1,24 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
-//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`] and [`report`] are pure.
+//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`] and [`report`] are
+//! pure.
 
 mod bucket;
+mod entry;
 mod etcd;
+mod origin;
 mod report;
+mod task;
 #[cfg(test)]
 mod tests;
 mod translate;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, future};
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller, Error};
 use kube::runtime::watcher;
@@ -24,8 +29,8 @@ use quorate_link::repeats::Failing;
 use serde_json::{Value, json};
 
 use super::index::PAGE;
-use super::status::now;
 use super::{cluster, names};
+use bucket::Bucket;
 
 const GROUP: &str = "druid.gardener.cloud";
 const VERSION: &str = "v1alpha1";
@@ -48,6 +53,30 @@ struct Refusal {
 impl Refusal {
     fn new(code: &'static str, description: impl Into<String>) -> Self {
         Self { code, description: description.into() }
+    }
+}
+
+/// Why a pass ends early.
+enum Stop {
+    Refused(Vec<Refusal>),
+    Failed(kube::Error),
+}
+
+impl From<kube::Error> for Stop {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            // The schema of the `FederatedEtcd`: only another spec helps.
+            kube::Error::Api(status) if status.code == 422 => {
+                Refusal::new("ERR_INVALID", status.message).into()
+            }
+            error => Self::Failed(error),
+        }
+    }
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(vec![refusal])
     }
 }
 
@@ -83,7 +112,7 @@ pub(super) async fn run(client: &Client, section: &Kubernetes, site: &SiteName) 
         let etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
         let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
         all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
-        all.push(follow(tasks, |task, seed| refuse_copy(task, seed).boxed(), Arc::clone(&seed)));
+        all.push(follow(tasks, |task, seed| task::reconcile(task, seed).boxed(), Arc::clone(&seed)));
     }
     future::join_all(all).await;
 }
@@ -129,6 +158,13 @@ impl Seed {
         Ok(found.filter(|found| self.label.is_empty() || labelled(found)))
     }
 
+    /// The credentials of a bucket.
+    async fn variables(&self, namespace: &str, bucket: &Bucket) -> Result<BTreeMap<String, String>, Stop> {
+        let missing = || Refusal::new("ERR_STORE", format!("there is no Secret {}", bucket.secret));
+        let secrets: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
+        Ok(bucket.variables(&secrets.get_opt(&bucket.secret).await?.ok_or_else(missing)?)?)
+    }
+
     /// Replaces the status of an object of etcd-druid.
     async fn report(&self, kind: &str, object: &DynamicObject, status: Value) -> kube::Result<DynamicObject> {
         let patch = json!({
@@ -138,12 +174,4 @@ impl Seed {
         let api = self.api(object.namespace().as_deref(), &resource(kind));
         api.patch_status(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await
     }
-}
-
-/// A copy that nothing answers would end in a timeout without a cause.
-async fn refuse_copy(task: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
-    if task.data["status"]["conditions"].is_null() && seed.opted_in(&task).await?.is_some() {
-        seed.report("EtcdCopyBackupsTask", &task, report::of_copy(&task, &seed.site, &now())).await?;
-    }
-    Ok(Action::await_change())
 }

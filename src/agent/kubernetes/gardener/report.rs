@@ -8,6 +8,7 @@ use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use serde_json::{Value, json};
 
+use super::origin::Found;
 use super::{MANAGER, Refusal};
 use crate::kubernetes::names;
 
@@ -142,9 +143,31 @@ pub(super) fn of_etcd(
     status
 }
 
+/// The result of a pass over an `EtcdCopyBackupsTask`.
+pub(super) enum Copied {
+    Done(Found),
+    Refused(Refusal),
+    /// A store has failed, and the copy is tried again.
+    Again(String),
+}
+
 /// The status of an `EtcdCopyBackupsTask`.
-pub(super) fn of_copy(task: &DynamicObject, site: &SiteName, now: &str) -> Value {
-    let text = format!("quorate at site {site} copies no backups: a shoot cannot be migrated to this seed");
-    let failed = dated(&verdict("Failed", true, "Unsupported", text), &[], now);
-    json!({"observedGeneration": task.metadata.generation, "conditions": [failed]})
+pub(super) fn of_copy(task: &DynamicObject, copied: &Copied, site: &SiteName, now: &str) -> Value {
+    let generation = task.metadata.generation;
+    let verdict = match copied {
+        Copied::Done(Found { backup, is_final, .. }) => {
+            let reason = if *is_final { "Copied" } else { "CopiedWithoutFinalSnapshot" };
+            verdict("Succeeded", true, reason, format!("{} up to revision {}", backup.store, backup.revision))
+        }
+        Copied::Refused(Refusal { code, description }) => {
+            verdict("Failed", true, code, format!("site {site}: {description}"))
+        }
+        Copied::Again(why) => {
+            // The first cause stays: each one has another duration in it, and each new status starts another pass.
+            let first = task.data["status"]["lastError"].as_str().map(str::to_owned);
+            let error = first.unwrap_or_else(|| format!("site {site}: {why}"));
+            return json!({"observedGeneration": generation, "lastError": error});
+        }
+    };
+    json!({"observedGeneration": generation, "conditions": [dated(&verdict, &[], now)]})
 }

@@ -1,8 +1,8 @@
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::Secret;
 use quorate_api::crd::{self, FederatedEtcd};
+use quorate_snapshot::catalogue::Listed;
 
-use super::bucket::Bucket;
+use super::origin::Found;
 use super::translate::translate;
 use super::*;
 
@@ -105,7 +105,7 @@ fn every_field_that_would_be_ignored_is_named() {
 fn the_secrets_of_providers_become_variables() {
     let variables = |provider, files: &[(&str, &str)]| {
         let files = files.iter().map(|(key, text)| ((*key).to_owned(), ByteString(text.as_bytes().to_vec())));
-        let (bucket, data) = (Bucket::of(&store(provider)).unwrap(), Some(files.collect()));
+        let (bucket, data) = (Bucket::of(&store(provider), "store").unwrap(), Some(files.collect()));
         assert!(bucket.url.ends_with("://seed/shoot--1/quorate-main"), "{}", bucket.url);
         bucket.variables(&Secret { data, ..Secret::default() }).map_err(|refusal| refusal.description)
     };
@@ -163,4 +163,46 @@ fn a_pass_without_news_changes_nothing_and_another_writer_is_named() {
         json!([{"manager": MANAGER, "subresource": "status"}, {"manager": "druid", "subresource": "status"}]);
     etcd.metadata.managed_fields = serde_json::from_value(entries).unwrap();
     assert!(pass(&etcd, NOW)["conditions"].to_string().contains("druid writes this status too"));
+}
+
+/// Backups whose files are a key, a last revision and a time, beside a mark for revision 9.
+fn found(files: &[(&str, u64, i64)]) -> Found {
+    let file = |&(key, last, created): &(&str, u64, i64)| Listed {
+        key: key.to_owned(),
+        full: key.starts_with("Full"),
+        epoch: 1,
+        first: 0,
+        last,
+        created,
+        size: 1,
+        hash: None,
+    };
+    let files: Vec<_> = files.iter().map(file).collect();
+    Found::of("s3://seed", "uid", &files, &["q1/uid/final/9".to_owned()]).unwrap()
+}
+
+#[test]
+fn only_an_unused_final_snapshot_is_restored_without_a_confirmation() {
+    for last in [found(&[("Incr", 9, 1), ("Full", 9, 2)]), found(&[("Full.gz.final", 7, 1)])] {
+        assert_eq!(last.permit(false, None), Ok(()));
+        assert!(last.permit(true, None).unwrap_err().description.contains("another etcd has started"));
+    }
+    for other in [
+        found(&[("Full", 10, 1)]),
+        found(&[("Full", 9, 1), ("Incr", 10, 2)]),
+        found(&[("Full.gz.final", 7, 1), ("Incr", 10, 2)]),
+    ] {
+        assert!(other.permit(false, Some("9")).unwrap_err().description.ends_with("restore-revision=10"));
+        assert_eq!(other.permit(true, Some("10")), Ok(()));
+    }
+}
+
+#[test]
+fn a_final_snapshot_of_an_earlier_etcd_or_of_another_history_is_not_the_end() {
+    let newest = |all: &[Found]| Found::newest(all).map(|found| (found.backup.revision, found.is_final));
+    let marked = found(&[("Full", 9, 5)]);
+    assert_eq!(newest(&[marked.clone(), found(&[("Full", 4, 1)])]), Some((9, true)));
+    assert_eq!(newest(&[marked.clone(), found(&[("Full", 12, 6)])]), Some((12, false)));
+    assert_eq!(newest(&[marked.clone(), found(&[("Full", 12, 1)])]), Some((9, false)));
+    assert_eq!(newest(&[marked, found(&[("Full", 2, 6)])]), Some((2, false)));
 }

@@ -146,7 +146,7 @@ pub(super) fn translate(
 ) -> Result<Option<(Value, Option<Bucket>)>, Vec<Refusal>> {
     let (name, spec) = (etcd.name_any(), &etcd.data["spec"]);
     let mut refusals = unsupported(spec);
-    let store = spec["backup"].get("store").map(Bucket::of).transpose();
+    let store = spec["backup"].get("store").map(|store| Bucket::of(store, "spec.backup.store")).transpose();
     let bucket = store.map_err(|refusal| refusals.push(refusal)).unwrap_or_default();
     if !refusals.is_empty() {
         return Err(refusals);

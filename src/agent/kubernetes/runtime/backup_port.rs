@@ -7,9 +7,8 @@ use quorate_core::id::Slot;
 
 use super::{AGAIN, KubernetesRuntime};
 use crate::federation::Handle;
-use crate::http::snapshots::{self, Place};
+use crate::http::snapshots;
 use crate::kubernetes::objects::port;
-use crate::ports::{Fault, Runtime as _};
 
 impl KubernetesRuntime {
     /// Serves at all local members, until dropped.
@@ -30,22 +29,11 @@ impl KubernetesRuntime {
     /// Serves at one member; never ends.
     async fn answered(&self, slot: &Slot, anonymous: bool, federation: &Handle) {
         loop {
-            let answer = |asked| snapshots::answer(federation.clone(), asked, self.store().boxed());
+            let answer = |asked| snapshots::answer(federation.clone(), asked, self.shared.store().boxed());
             if let Err(error) = self.shared.supervisors.borrow(slot, port::BACKUPS, anonymous, answer).await {
                 tracing::debug!(federation = %self.shared.federation, %slot, %error, "cannot serve backup requests");
             }
             tokio::time::sleep(AGAIN).await;
         }
-    }
-
-    /// The store of the federation, if it has one.
-    async fn store(&self) -> Result<Option<Place>, Fault> {
-        let backup = self.shared.cluster.described(&self.shared.federation).await?.backup.unwrap_or_default();
-        let Some(url) = backup.store else { return Ok(None) };
-        let credentials = match &backup.credentials {
-            Some(name) => Some(self.credentials(name).await?),
-            None => None,
-        };
-        Ok(Some((url, credentials)))
     }
 }

@@ -11,17 +11,18 @@ use futures::future::{self, BoxFuture, FutureExt as _};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use quorate_core::federation::member::{Grant, Origin};
+use quorate_core::federation::member::{Grant, GrantKind, Origin};
 use quorate_core::id::{FederationKey, Slot};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::Clock;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Shared;
-use crate::backup::pack::packed;
+use crate::backup::pack::{Initial, fetched, packed};
+use crate::backup::vault::Vault;
 use crate::kubernetes::cluster::{self, refusal};
 use crate::kubernetes::objects::{self, Owner};
-use crate::kubernetes::trouble;
+use crate::kubernetes::{names, trouble};
 use crate::ports::Fault;
 
 /// How long one call waits for the restore, which goes on afterwards: less than an action of the controller may take.
@@ -37,10 +38,31 @@ type Restored = Arc<(Grant, Option<String>)>;
 pub(super) struct Restoring(Box<Grant>, future::Shared<BoxFuture<'static, Result<Restored, Fault>>>);
 
 impl Shared {
+    /// The backup with which a seed starts that would start empty otherwise.
+    pub(super) async fn initial(&self, grant: &Grant) -> Result<Option<Initial>, Fault> {
+        if grant.kind != GrantKind::Seed || grant.restore.is_some() {
+            return Ok(None);
+        }
+        let described = self.cluster.described(&self.federation).await?;
+        if !described.valid() {
+            return Err(Fault::new("without its FederatedEtcd it is unknown whether the etcd starts empty"));
+        }
+        if described.initial.as_deref() == Some(names::SPENT) {
+            let text = "this etcd has had data; to start from its bucket, delete the FederatedEtcd and keep the Etcd";
+            return Err(Fault::new(text));
+        }
+        let initial = described.initial.as_deref().map(serde_json::from_str).transpose();
+        initial.map_err(|error| Fault::new(format!("the annotation {} is invalid: {error}", names::INITIAL)))
+    }
+
     /// Starts the restore for a grant, unless that is done, and sends the grant if it ends within a while.
-    pub(super) async fn grant_restored(self: &Arc<Self>, grant: &Grant) -> Result<(), Fault> {
+    pub(super) async fn grant_restored(
+        self: &Arc<Self>,
+        grant: &Grant,
+        initial: Option<Initial>,
+    ) -> Result<(), Fault> {
         let begin = || {
-            let task = self.site.drain.spawn_until(Arc::clone(self).restore(grant.clone()));
+            let task = self.site.drain.spawn_until(Arc::clone(self).restore(grant.clone(), initial));
             let stopped = || Err(Fault::new("the agent is stopping"));
             let result =
                 AbortOnDropHandle::new(task).map(move |done| done.ok().flatten().unwrap_or_else(stopped));
@@ -74,11 +96,20 @@ impl Shared {
         self.restoring.lock().take_if(|Restoring(grant, _)| grant.slot == *slot);
     }
 
-    async fn restore(self: Arc<Self>, mut grant: Grant) -> Result<Restored, Fault> {
+    async fn restore(self: Arc<Self>, mut grant: Grant, initial: Option<Initial>) -> Result<Restored, Fault> {
         let (federation, slot) = (&self.federation, self.slot_name(&grant.slot));
-        if let Some(Origin::Backup(place)) = &mut grant.restore {
-            let file = packed(&self.site.executable, Path::new(place), grant.uid).await?;
-            *place = self.supervisors.bring(&grant.slot, file).await?;
+        let program = &self.site.executable;
+        let file = match (&grant.restore, initial) {
+            (Some(Origin::Backup(place)), _) => Some(packed(program, Path::new(place), grant.uid).await?),
+            (None, Some(initial)) => {
+                let place = Vault::of(&self.site.config, federation, program.clone()).place();
+                let credentials = self.store().await?.and_then(|(_, credentials)| credentials);
+                Some(fetched(program, Path::new(&place), &initial, credentials.as_ref()).await?)
+            }
+            _ => None,
+        };
+        if let Some(file) = file {
+            grant.restore = Some(Origin::Backup(self.supervisors.bring(&grant.slot, file).await?));
         }
         let pod = self.cluster.pod(federation, &slot).await?;
         let pod = pod.ok_or_else(|| Fault::new(format!("{slot} has no pod")))?;

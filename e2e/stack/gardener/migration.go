@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	druid "github.com/gardener/etcd-druid/api/core/v1alpha1"
+	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
+	"github.com/gardener/gardener/pkg/component/etcd/copybackupstask"
+	"github.com/gardener/gardener/pkg/component/etcd/etcd"
+	"github.com/gardener/gardener/pkg/component/shared"
+	"github.com/go-logr/logr"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// The buckets of two seeds.
+const firstBucket, secondBucket = "backups", "second"
+
+// Backups that etcd-backup-restore has written, up to revision 411, without a final snapshot.
+const ofDruid = "src/snapshot/tests/fixtures/etcd-backup-restore/gzip/x/v2/*"
+
+// copyBackups does what gardenlet does at the destination of a migration, before it creates etcd-main.
+func (s *shoot) copyBackups(ctx context.Context, wait time.Duration) error {
+	store := func(bucket string) druid.StoreSpec {
+		return druid.StoreSpec{
+			Provider: new(druid.StorageProvider("aws")), Container: &bucket, Prefix: s.entry + "/etcd-main",
+			SecretRef: &corev1.SecretReference{Name: "etcd-backup"},
+		}
+	}
+	s.bucket = secondBucket
+	task := copybackupstask.New(logr.Discard(), s.client, &copybackupstask.Values{
+		Name: "copy", Namespace: s.namespace, SourceStore: store(firstBucket), TargetStore: store(secondBucket),
+		WaitForFinalSnapshot: &druid.WaitForFinalSnapshotSpec{Enabled: true, Timeout: &metav1.Duration{Duration: wait}},
+	}, 250*time.Millisecond, deadline, 4*deadline)
+	return steps(ctx, task.Deploy, task.Wait, task.Destroy, task.WaitCleanup)
+}
+
+// migrate moves the shoot to another namespace and bucket, as to another seed. The old namespace is gone by then.
+func (s *shoot) migrate(ctx context.Context) error {
+	entry, cluster := s.entry, s.keys.cluster
+	if err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main), s.destroy(ctx), s.begin(ctx, true)); err != nil {
+		return err
+	}
+	s.entry, s.keys.cluster = entry, 0
+	if err := s.copyBackups(ctx, copybackupstask.DefaultTimeout); err != nil {
+		return err
+	}
+	if err := steps(ctx, s.deployBoth, s.kept); err != nil {
+		return err
+	}
+	return errors.Join(expect(s.keys.cluster != cluster, "the cluster id is the old one"), s.underLoad(ctx, s.deployMain(3)))
+}
+
+// fromDruid: the former seed had etcd-druid, and was lost before a final snapshot.
+func (s *shoot) fromDruid(ctx context.Context) error {
+	moved := &shoot{client: s.client, seed: s.seed}
+	files, err := filepath.Glob(ofDruid)
+	if err := errors.Join(err, expect(len(files) > 0, "no %s", ofDruid), moved.begin(ctx, true)); err != nil {
+		return err
+	}
+	for _, file := range files {
+		content, unread := os.ReadFile(file)
+		url := fmt.Sprintf("%s/%s/%s/etcd-main/v2/%s", os.Getenv("BUCKET"), firstBucket, moved.entry, filepath.Base(file))
+		if _, err := request(ctx, http.MethodPut, url, string(content), nil); err != nil || unread != nil {
+			return errors.Join(err, unread)
+		}
+	}
+	begun := time.Now()
+	if err := moved.copyBackups(ctx, deadline); err != nil || time.Since(begun) < deadline/2 {
+		return errors.Join(err, errors.New("the copy did not wait for a final snapshot and then succeed"))
+	}
+	main := moved.etcd(constants.ETCDRoleMain, 1)
+	refused := func(ctx context.Context) error {
+		return until(ctx, "the refusal", func() error {
+			object, first := main.Get(ctx)
+			pods, second := moved.pods(ctx, "main")
+			if err := errors.Join(first, second); err != nil {
+				return err
+			}
+			said := fmt.Sprint(etcd.CheckEtcdObject(object))
+			return expect(strings.Contains(said, "quorate.dev/restore-revision=411") && len(pods) == 0, "%s", said)
+		})
+	}
+	confirm := func(ctx context.Context) error {
+		patch := []byte(`{"metadata": {"annotations": {"quorate.dev/restore-revision": "411"}}}`)
+		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: moved.namespace}}
+		return s.client.Patch(ctx, namespace, client.RawPatch(types.MergePatchType, patch))
+	}
+	restored := func(ctx context.Context) error {
+		c, err := moved.connect(ctx, "etcd-main")
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		last, err := c.Get(ctx, "", clientv3.WithLastRev()...)
+		if err != nil {
+			return err
+		}
+		return expect(len(last.Kvs) == 1 && last.Kvs[0].ModRevision == 411, "the last change is %v", last.Kvs)
+	}
+	return steps(ctx, main.Deploy, refused, confirm, main.Wait, restored, main.Destroy, moved.end)
+}
