@@ -6,7 +6,7 @@ use quorate_link::backup::place::Place;
 use quorate_link::store::{Object, Store};
 
 use super::bucket::Bucket;
-use super::origin::Found;
+use super::origin::{Found, named_final};
 use crate::backup::pack::Initial;
 use crate::ports::{Fault, Variables};
 
@@ -73,11 +73,7 @@ impl Entry {
 
 /// Files before their manifest, and what is final last: an interrupted copy must never look complete.
 fn rank(key: &str) -> u8 {
-    if key.contains("/final/") || key.rsplit('.').next() == Some("final") {
-        2
-    } else {
-        key.contains("/manifest/").into()
-    }
+    if key.contains("/final/") || named_final(key) { 2 } else { key.contains("/manifest/").into() }
 }
 
 /// Returns whether anything was missing.

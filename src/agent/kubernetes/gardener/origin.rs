@@ -11,6 +11,11 @@ use crate::backup::pack::{Initial, final_key};
 /// On the namespace, since gardenlet replaces the annotations of an `Etcd`: the revision that the operator accepts.
 pub(super) const CONFIRM: &str = "quorate.dev/restore-revision";
 
+/// Whether etcd-backup-restore has named a file as its final snapshot.
+pub(super) fn named_final(key: &str) -> bool {
+    key.rsplit('.').next() == Some("final")
+}
+
 /// The newest state in the backups of one etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Found {
@@ -26,11 +31,14 @@ impl Found {
     pub(super) fn of(store: &str, of: &str, files: &[Listed], keys: &[String]) -> Option<Self> {
         let last = files.iter().max_by_key(|file| (file.epoch, file.last, file.created))?;
         let marked = keys.contains(&final_key(of, last.last));
-        let named = |file: &Listed| file.key.rsplit('.').next() == Some("final");
         let mut fulls =
             files.iter().filter(|file| file.full && (file.epoch, file.last) == (last.epoch, last.last));
         let backup = Initial { store: store.to_owned(), of: of.to_owned(), revision: last.last };
-        Some(Self { backup, created: last.created, is_final: fulls.any(|file| marked || named(file)) })
+        Some(Self {
+            backup,
+            created: last.created,
+            is_final: fulls.any(|file| marked || named_final(&file.key)),
+        })
     }
 
     /// The latest of them. Each etcd continues the revisions of the one before it; if times and revisions disagree,
