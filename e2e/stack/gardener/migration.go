@@ -88,7 +88,8 @@ func (s *shoot) fromDruid(ctx context.Context) error {
 				return err
 			}
 			said := fmt.Sprint(etcd.CheckEtcdObject(object))
-			return expect(strings.Contains(said, "quorate.dev/restore-revision=411") && len(pods) == 0, "%s", said)
+			named := strings.Contains(said, "ERR_DATA_EXIST") && strings.Contains(said, "quorate.dev/restore-revision=411")
+			return expect(named && len(pods) == 0, "%s", said)
 		})
 	}
 	confirm := func(ctx context.Context) error {
