@@ -7,13 +7,12 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, SYSTEM, until};
 use crate::mesh;
+use crate::ports::BUCKET_PORT;
 
 /// Where the federation of a case has its backups.
 pub(crate) const PLACE: &str = "s3://backups/main";
 /// The Secret with the credentials, as in `docs/how-to/drill.yaml`.
 const SECRET: &str = "backups";
-/// The port of each node that leads to the server.
-const PORT: u16 = 30_900;
 /// How long the server may take to start, and a Job to end.
 const SOON: Duration = Duration::from_mins(3);
 /// How long new writes may take to reach the bucket: incremental backups are taken every minute.
@@ -25,7 +24,7 @@ pub(crate) type Environment = Vec<(&'static str, String)>;
 /// For the server in this cluster.
 pub(crate) fn environment(home: &Cluster) -> Environment {
     vec![
-        ("AWS_ENDPOINT", format!("http://{}:{PORT}", home.node())),
+        ("AWS_ENDPOINT", format!("http://{}:{BUCKET_PORT}", home.node())),
         ("AWS_ALLOW_HTTP", "true".to_owned()),
         ("AWS_REGION", "us-east-1".to_owned()),
         ("AWS_ACCESS_KEY_ID", "test".to_owned()),
@@ -35,7 +34,7 @@ pub(crate) fn environment(home: &Cluster) -> Environment {
 
 /// Where the server is, from every cluster.
 pub(crate) fn address(home: &Cluster) -> String {
-    format!("{}:{PORT}", home.node())
+    format!("{}:{BUCKET_PORT}", home.node())
 }
 
 /// Starts the server in one cluster.
@@ -52,7 +51,7 @@ pub(crate) async fn start(home: &Cluster) -> Result<()> {
     });
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "bucket", "namespace": "default"},
-        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 9000, "nodePort": PORT}]},
+        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 9000, "nodePort": BUCKET_PORT}]},
     });
     for object in [pod, service] {
         home.apply(&object.to_string()).await?;

@@ -17,6 +17,7 @@ mod losses;
 mod mesh;
 mod planned;
 mod platform;
+mod ports;
 mod rights;
 mod writer;
 mod writes;

@@ -6,13 +6,12 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::ports::MESH_PORT;
 
 /// The mesh of the tests.
 const MESH: &str = "6f0c8d1e-0000-4000-8000-000000000001";
 /// The federation of most cases.
 pub(crate) const MAIN: &str = "main";
-/// The port of each node that leads to the active agent.
-const MESH_PORT: u16 = 30_843;
 /// How long a deletion may take.
 const GONE: Duration = Duration::from_mins(5);
 /// How long an agent may take to come up.

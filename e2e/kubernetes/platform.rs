@@ -15,14 +15,13 @@ use crate::bucket;
 use crate::changes::AGAIN;
 use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
 use crate::mesh::{self, MAIN};
+use crate::ports::TLS_BUCKET_PORT;
 use crate::writes::Writes;
 use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
 /// After any restart the next member may be evicted within a minute or two, unless it is the leader.
 const TURN: Duration = Duration::from_secs(150);
-/// The port of the bucket that uses TLS.
-const DOOR: u16 = 30_943;
 /// Places in the buckets of the tests.
 const OWN: &str = "s3://backups/own";
 const COMPANY: &str = "s3://backups/company";
@@ -354,7 +353,10 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         std::fs::write(files.path().join("server.pem"), leaf.pem() + &own.serialize_pem())?;
         let mut door = Command::new("nsenter")
             .arg(format!("--net={}", home.network().display()))
-            .args(["socat", &format!("OPENSSL-LISTEN:{DOOR},cert=server.pem,verify=0,fork,reuseaddr")])
+            .args([
+                "socat",
+                &format!("OPENSSL-LISTEN:{TLS_BUCKET_PORT},cert=server.pem,verify=0,fork,reuseaddr"),
+            ])
             .arg(format!("TCP:{}", bucket::address(home)))
             .current_dir(files.path())
             .kill_on_drop(true)
@@ -366,7 +368,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         north.apply(&map.to_string()).await?;
         let mut environment = bucket::environment(home);
         environment.retain(|(name, _)| !["AWS_ENDPOINT", "AWS_ALLOW_HTTP"].contains(name));
-        environment.push(("AWS_ENDPOINT", format!("https://{address}:{DOOR}")));
+        environment.push(("AWS_ENDPOINT", format!("https://{address}:{TLS_BUCKET_PORT}")));
         bucket::secret(north, SYSTEM, "company-bucket", environment).await?;
         let mut values = mesh::values_beside(&clusters, north);
         values["backups"] = json!({"credentials": "company-bucket", "authorities": "company"});

@@ -17,11 +17,10 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::ports::MEMBERS_PORT;
 use crate::writer::{Keys, Writer};
 use crate::{Measured, mesh};
 
-/// The port of each node through which the test reaches the members, whatever their Service for clients does.
-const PORT: u16 = 31_379;
 /// The Secret with what clients need comes with the first member.
 const SOON: Duration = Duration::from_mins(1);
 
@@ -100,7 +99,7 @@ async fn client(cluster: &Cluster, federation: &str, files: &TempDir) -> Result<
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "writes", "namespace": NAMESPACE},
         "spec": {
-            "type": "NodePort", "ports": [{"name": "client", "port": 2379, "nodePort": PORT}],
+            "type": "NodePort", "ports": [{"name": "client", "port": 2379, "nodePort": MEMBERS_PORT}],
             "selector": {"quorate.dev/federation": federation, "app.kubernetes.io/component": "member"},
         },
     });
@@ -115,7 +114,7 @@ async fn client(cluster: &Cluster, federation: &str, files: &TempDir) -> Result<
     }
     let pair = Pair { cert: folder.join("tls.crt"), key: folder.join("tls.key") };
     let tls = EtcdTls::load(folder.join("ca.crt"), pair)?;
-    let address = format!("{}:{PORT}", cluster.node());
+    let address = format!("{}:{MEMBERS_PORT}", cluster.node());
     // The Service may still lead to the etcd of the case before, and a connection stays where it was made.
     let client = until("a member of this etcd behind the Service", SOON, async || {
         let client = EtcdClient::connect_at("https://localhost:2379", Some(&address), &tls).await?;

@@ -18,14 +18,14 @@ etcd=$("$("$stack/etcd.sh" --tools 3.6)/etcd" --version | sed -n 's/^etcd Versio
 export QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
 KUBECONFIG=$(CLUSTERS=seed:3 e2e/kubernetes/up.sh)
 # The first node of the first cluster.
-export KUBECONFIG BUCKET=http://10.99.0.11:30900
+export KUBECONFIG BUCKET=http://10.99.0.11:30009
 work=$(mktemp -d)
 trap 'rm -rf "$work"; [[ -n ${QUORATE_KEEP:-} ]] || e2e/kubernetes/down.sh >&2' EXIT
 
 {
   kubectl config use-context seed
   kubectl run bucket --image quorate.test/gofakes3:1 -- -quiet -backend memory -initialbucket backups -autobucket -host 0.0.0.0:9000
-  kubectl create service nodeport bucket --tcp 9000 --node-port 30900
+  kubectl create service nodeport bucket --tcp 9000 --node-port 30009
   kubectl label pod bucket app=bucket
   helm install quorate-crds charts/quorate-crds --namespace quorate-system --create-namespace
   helm install quorate charts/quorate --namespace quorate-system --wait --values - <<VALUES

@@ -12,11 +12,10 @@ use tokio::process::Command;
 
 use crate::cluster::{Cluster, NAMESPACE, until};
 use crate::mesh::MAIN;
+use crate::ports::API_SERVER_PORT;
 
 /// The name of its pod, its Service and its Secret.
 const NAME: &str = "applications";
-/// The port of each node that leads to it.
-const PORT: u16 = 30_643;
 /// The bearer token of the test, which may do everything.
 const TOKEN: &str = "applications";
 /// How long connections may take to return to the local member.
@@ -76,7 +75,7 @@ pub(super) async fn start(cluster: &Cluster) -> Result<()> {
     let labels = json!({"app": NAME});
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME, "namespace": NAMESPACE},
-        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 6443, "nodePort": PORT}]},
+        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 6443, "nodePort": API_SERVER_PORT}]},
     });
     cluster.apply(&service.to_string()).await?;
     cluster.apply(&pod(cluster).to_string()).await
@@ -152,7 +151,7 @@ pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
     let root = secret.into_iter().find(|(name, _)| name == "tls.crt").context("no certificate")?.1;
     let kubeconfig: Kubeconfig = serde_json::from_value(json!({
         "clusters": [{"name": NAME, "cluster": {
-            "server": format!("https://{}:{PORT}", cluster.node()),
+            "server": format!("https://{}:{API_SERVER_PORT}", cluster.node()),
             "certificate-authority-data": k8s_openapi::ByteString(root),
         }}],
         "users": [{"name": NAME, "user": {"token": TOKEN}}],
