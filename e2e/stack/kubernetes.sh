@@ -35,7 +35,12 @@ QUORATE_KUBECONFIG=$(CLUSTERS="east west:2 north:3" "$root/e2e/kubernetes/up.sh"
 [[ -n ${QUORATE_KEEP:-} ]] || trap '"$root/e2e/kubernetes/down.sh" >&2' EXIT
 export QUORATE_BIN=$(target_dir)/debug/quorate
 export QUORATE_KUBECONFIG QUORATE_HELM=$helm/helm QUORATE_KUBECTL=$kubernetes/kubectl QUORATE_ETCD_VERSIONS=$versions
+# The program measures the gaps of its own requests. With the weight of any other session it would wait for a processor
+# behind the pods (lib.sh), and count that too.
+weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
+weigh -20
 code=0
 # The clusters are shared: one case after the other.
 "$program" --test-threads 1 "$@" || code=$?
+weigh 0
 exit "$code"
