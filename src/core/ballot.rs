@@ -258,6 +258,12 @@ fn fresh(s: Situation<'_>, sites: &[SiteName]) -> BallotMove {
     if let Err(reason) = clean(s.me, s.record) {
         return BallotMove::Wait(reason);
     }
+    // That site would never vote, and the local vote would keep this one from joining its etcd.
+    if let Some(site) =
+        sites.iter().find(|site| s.observation(site).is_some_and(|o| o.record.seeded.is_some()))
+    {
+        return BallotMove::Wait(Reason::new(Code::VoteRefused).site(site));
+    }
     // etcd's timers become part of the ballot, which never changes.
     if let (true, Some((_, far))) = (s.measuring && is_auto(s.spec), distance(s).unknown) {
         return BallotMove::Wait(Reason::new(Code::MeasuringDistance).site(&far));

@@ -328,6 +328,18 @@ fn the_seed_site_of_a_lower_ballot_must_vote_in_every_later_one() {
     assert_eq!((refused.code, refused.site), (Code::VoteRefused, Some(east)));
 }
 
+/// All sites hold the spec with the new one, which is not effective yet.
+#[test]
+fn a_site_that_is_added_begins_no_ballot_even_if_it_is_the_first_by_name() {
+    let mut w = three();
+    let running = Record { effective: None, ..learn(&born(&w, 7), SEEDED) };
+    for name in ["north", "west"] {
+        w.put(&site(name), running.clone());
+    }
+    let next = w.next(&site("east"));
+    assert_eq!(next, BallotMove::Wait(Reason::new(Code::VoteRefused).site(&site("north"))));
+}
+
 /// Two sites that a running federation moves to: the activation binds both, and neither knows of the bootstrap.
 #[test]
 fn who_was_brought_in_by_an_activation_never_gives_birth() {
