@@ -88,6 +88,15 @@ spec:
                     - message: is not valid; see `quorate validate`
                       messageExpression: "'\"' + self.filter(e, !e.matches('^https://.+:[0-9]{1,5}$'))[0] + '\" must have the form https://host:port'"
                       rule: self.all(e, e.matches('^https://.+:[0-9]{1,5}$'))
+                  mode:
+                    description: What happens to the members of an external etcd.
+                    enum:
+                    - Replace
+                    - ReplaceStopped
+                    - Extend
+                    - Return
+                    nullable: true
+                    type: string
                   peerCA:
                     description: >-
                       Root certificates (PEM) that sign the peer certificates of the external

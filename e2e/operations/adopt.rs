@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_core::condition::Status;
 use quorate_demo::mesh::{CLIENT_PORT, NAMESPACE, Site};
 use quorate_demo::process::Kind;
 use quorate_e2e::field::{FEDERATION, Field, UP, binary};
@@ -24,6 +25,7 @@ use crate::course::{Course, PATIENCE, case};
 pub(crate) const CASES: &[Case] = &[
     Case { name: "adopt::one_foreign_member", minors: ALL, short: Some(Minor::V3_6), run: one },
     case("adopt::three_foreign_members", three),
+    case("adopt::extended_and_given_back", given_back),
     case("adopt::agents_die_meanwhile", agents_die),
     case("adopt::signed_by_hand_as_the_page_says", as_the_page_says),
 ];
@@ -89,6 +91,28 @@ fn one(minor: Minor) -> Result<Outcome> {
     beside(minor, 1, |mut course, foreign| async move {
         looks(&course, &foreign).await?;
         taken_over(&mut course, &foreign, "west").await?;
+        course.end(&OURS, &SLOTS, 0).await
+    })
+}
+
+/// Two members join, and leave again; the same federation then replaces the external members.
+fn given_back(minor: Minor) -> Result<Outcome> {
+    beside(minor, 3, |course, foreign| async move {
+        let site = course.field.site("west")?;
+        let manifest = foreign.hand_over(site).await?;
+        ensure!(manifest.contains("    clusterId:"), "another manifest: {manifest}");
+        for (mode, own) in [("Extend", 2), ("Return", 0)] {
+            let changed = manifest.replace("    clusterId:", &format!("    mode: {mode}\n    clusterId:"));
+            course.field.mesh.sites.iter().try_for_each(|site| site.apply(&file(), &changed))?;
+            let there = |status: &Status| {
+                let external = status.members.iter().filter(|m| m.zone == "external").count();
+                (external, status.arithmetic.alive, status.members.len()) == (3, 3 + own, 3 + own)
+                    && status.decision == "Done"
+            };
+            course.until(mode, |all| all.len() == OURS.len() && all.values().all(there)).await?;
+        }
+        course.field.mesh.sites.iter().try_for_each(|site| site.apply(&file(), &manifest))?;
+        course.settled(&course.field.sites.clone(), &SLOTS).await?;
         course.end(&OURS, &SLOTS, 0).await
     })
 }

@@ -58,6 +58,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn autoscaled(&self) -> bool {
         false
     }
+    /// The subfolder of a slot's folder with its certificates.
+    fn certificates(&self) -> &'static str {
+        "pki"
+    }
     /// Whether etcd's program comes with the image of the supervisor.
     fn images(&self) -> bool {
         false

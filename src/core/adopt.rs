@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::federation::observed::{MemberList, Seeded, Status};
-use crate::federation::spec::AdoptSpec;
+use crate::federation::spec::{AdoptMode, AdoptSpec};
+use crate::federation::view::View;
 use crate::id::{Epoch, ObjectName, PeerUrl, SiteName, Slot};
 use crate::reason::{Code, Reason};
 
@@ -76,6 +77,22 @@ pub fn taken(
     Ok(Seeded { epoch, cluster: adopt.cluster_id, member })
 }
 
+/// The desired slots. While external members stay they are desired ones, so the planner needs no other case for that.
+pub fn desired(mode: AdoptMode, layout: &[Slot], view: Option<&View>) -> Vec<Slot> {
+    let own = match mode {
+        AdoptMode::Replace | AdoptMode::ReplaceStopped => return layout.to_vec(),
+        // The number stays odd (rule I12), and three external voters remain a majority.
+        AdoptMode::Extend => 2,
+        AdoptMode::Return => 0,
+    };
+    let external = view.into_iter().flat_map(View::voters).filter(|m| m.external() && !m.life.dead());
+    let mut slots: Vec<Slot> = external.filter_map(|m| m.slot.clone()).collect();
+    let own = if slots.is_empty() { layout.len() } else { own };
+    slots.extend(layout.iter().take(own).cloned());
+    slots.sort();
+    slots
+}
+
 /// The kinds of peer certificates that a site can request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CertificateKind {
@@ -141,7 +158,13 @@ mod tests {
 
     fn adopt() -> AdoptSpec {
         let endpoints = vec!["https://old:2379".to_owned()];
-        AdoptSpec { cluster: site("east"), cluster_id: ClusterId(0xc), endpoints, peer_ca: String::new() }
+        AdoptSpec {
+            cluster: site("east"),
+            cluster_id: ClusterId(0xc),
+            endpoints,
+            peer_ca: String::new(),
+            mode: None,
+        }
     }
 
     fn status(cluster: u64, member: u64, leader: u64) -> Status {

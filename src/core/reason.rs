@@ -507,6 +507,9 @@ codes! {
     /// A site cannot connect to the peer port of an external member. Until it can, its slots are not offered.
     AdoptPeerUnreachable, None, "site {site} does not reach the peer port of external member {member}, or is refused there",
         "open the port between them; the external member must trust the CA that is given as spec.adopt.peerCA";
+    /// `spec.adopt.mode` permits the removal of an external member only once it cannot start again.
+    AdoptMemberRuns, None, "external member {member} at site {site} is removed only after it is stopped permanently",
+        "stop it so that it cannot start again, then list its id in lostMembers";
     /// An external member is still listed, and no agent could manage it without spec.adopt.
     AdoptUnfinished, None, "external member {member} is still listed; spec.adopt can be removed only after it",
         "put spec.adopt back, and wait until quorate has removed the external members";

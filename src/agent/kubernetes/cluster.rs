@@ -86,6 +86,8 @@ pub(super) struct Described {
     pub(super) client_tls: Option<Box<ClientTlsStatus>>,
     /// See [`names::INITIAL`]; none if `spec.restore` decides instead.
     pub(super) initial: Option<String>,
+    /// The roots of the peers of an external etcd, if one is adopted.
+    pub(super) peer_ca: Option<String>,
 }
 
 /// Whether the operator wants to delete a `FederatedEtcd` without its members.
@@ -115,7 +117,8 @@ impl Described {
         let client_tls = serde_json::from_value(at("/status/clientTls")).ok();
         let initial =
             object.annotations().get(names::INITIAL).filter(|_| at("/spec/restore").is_null()).cloned();
-        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls, initial }
+        let peer_ca = at("/spec/adopt/peerCA").as_str().map(str::to_owned);
+        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls, initial, peer_ca }
     }
 
     /// Whether the object exists and can be read.
@@ -283,24 +286,36 @@ impl Cluster {
         Ok(())
     }
 
-    /// Applies the client Service. Without a valid `FederatedEtcd` an existing one stays unchanged.
+    /// The client Service, also if it is not quorate's.
+    pub(super) async fn client_service(
+        api: &Api<Service>,
+        federation: &str,
+    ) -> kube::Result<Option<Service>> {
+        let named = ListParams::default().fields(&format!("metadata.name={federation}-client"));
+        Ok(api.list(&named).await?.items.pop())
+    }
+
+    /// Applies the client Service. Without a valid `FederatedEtcd` an existing one stays unchanged, and so does that of
+    /// an external etcd until it is handed over; only then the result is false.
     pub(super) async fn clients(
         &self,
         federation: &FederationKey,
         site: &SiteName,
         section: &Kubernetes,
-    ) -> Result<(), Fault> {
+    ) -> Result<bool, Fault> {
         let described = self.described(federation).await?;
-        if !described.valid() {
-            let ours = format!("{}={},{}=client", names::FEDERATION, federation.name, names::COMPONENT);
-            let there = self.api::<Service>(federation).list(&ListParams::default().labels(&ours)).await;
-            if !there.map_err(|error| refusal(&error))?.items.is_empty() {
-                return Ok(());
+        if !described.valid() || described.peer_ca.is_some() {
+            let there = Self::client_service(&self.api(federation), federation.name.as_str()).await;
+            if let Some(service) = there.map_err(|error| refusal(&error))? {
+                let ours = service.labels().get(names::MANAGED_BY).is_some_and(|by| by == names::QUORATE);
+                if !ours || !described.valid() {
+                    return Ok(ours);
+                }
             }
         }
         let owner = Owner { federation, reference: described.owner.as_ref() };
         let section = described.section(site, section);
-        self.apply(federation, &objects::clients(&owner, &section)).await.map(drop)
+        self.apply(federation, &objects::clients(&owner, &section)).await.map(|_| true)
     }
 
     /// Routes clients to the pod of a slot, or away from it before its member is removed.

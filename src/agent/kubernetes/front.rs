@@ -218,8 +218,8 @@ impl Front {
             }
         }
         if !done.service {
-            self.cluster.clients(&self.federation, &self.site.config.site, &self.section).await?;
-            done.service = true;
+            done.service =
+                self.cluster.clients(&self.federation, &self.site.config.site, &self.section).await?;
         }
         if now.certificate == Certificate::Unknown {
             return Ok(());

@@ -89,6 +89,11 @@ pub(super) fn member(slot_name: &str) -> String {
     format!("{slot_name}-quorate")
 }
 
+/// The Secret with the credentials for an external etcd.
+pub(super) fn adopt(federation: &str) -> String {
+    format!("{federation}-quorate-adopt")
+}
+
 /// The Secret with the high-water mark of a slot.
 pub(super) fn highwater(slot_name: &str) -> String {
     format!("{slot_name}-highwater")

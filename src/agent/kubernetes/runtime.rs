@@ -1,5 +1,6 @@
 //! The runtime whose members are pods: one StatefulSet, one Service and one Secret for each local slot.
 
+mod adoption;
 mod backup_port;
 mod provided;
 mod restore;
@@ -166,6 +167,9 @@ impl KubernetesRuntime {
         shared.said.send_replace(told);
         shared.addresses.lock().extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
         shared.placed();
+        if let Err(error) = shared.resume_adoption().await {
+            tracing::warn!(federation = %shared.federation, %error, "cannot read the certificates of an adoption");
+        }
     }
 
     /// Keeps the addresses of local members current at other sites, and those of remote members here, until dropped.
@@ -553,6 +557,11 @@ impl Runtime for KubernetesRuntime {
         let found = cluster.check(federation, &site.config.site, section, version).await?;
         *checked.lock() = Some(Box::new((version.to_owned(), found.clone())));
         found
+    }
+
+    /// A Secret has no folders.
+    fn certificates(&self) -> &'static str {
+        ""
     }
 
     fn images(&self) -> bool {

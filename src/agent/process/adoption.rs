@@ -35,6 +35,7 @@ pub struct ProcessAdoption {
     peers: ForeignPeers,
     federation: FederationKey,
     members: PathBuf,
+    certificates: &'static str,
     credentials: PathBuf,
 }
 
@@ -43,9 +44,15 @@ fn fault(error: &pki::Error) -> Fault {
 }
 
 impl ProcessAdoption {
-    /// `folder` is that of the federation, `credentials` the operator's.
-    pub fn new(peers: ForeignPeers, federation: FederationKey, folder: &Path, credentials: PathBuf) -> Self {
-        Self { peers, federation, members: folder.join("members"), credentials }
+    /// `folder` is that of the federation, `certificates` that within a slot's, `credentials` the operator's.
+    pub fn new(
+        peers: ForeignPeers,
+        federation: FederationKey,
+        folder: &Path,
+        certificates: &'static str,
+        credentials: PathBuf,
+    ) -> Self {
+        Self { peers, federation, members: folder.join("members"), certificates, credentials }
     }
 
     fn leaf(&self, uid: Uid, kind: &CertificateKind) -> Leaf {
@@ -63,7 +70,9 @@ impl ProcessAdoption {
 
     fn pair(&self, kind: &CertificateKind) -> Pair {
         let files = |slot: &Slot| {
-            Certificates::in_folder(&self.members.join(slot.name(&self.federation.name)).join("pki"))
+            Certificates::in_folder(
+                &self.members.join(slot.name(&self.federation.name)).join(self.certificates),
+            )
         };
         match kind {
             CertificateKind::PeerServer { slot, .. } => {
@@ -183,7 +192,7 @@ mod tests {
         let pki = SitePki::init(&at("west"), "west", "quorate.test").unwrap();
         let credentials = credentials(&at("west"), &key);
         let peers = ForeignPeers::new(pki, at("west/foreign"));
-        let adoption = ProcessAdoption::new(peers.clone(), key, &at("west/fed"), credentials.clone());
+        let adoption = ProcessAdoption::new(peers.clone(), key, &at("west/fed"), "pki", credentials.clone());
         assert!(adoption.trust(Some(&std::fs::read_to_string(&ca.cert).unwrap())).unwrap());
         let slot = Slot { site: west.clone(), ordinal: 0, zone: default_zone() };
         let slots = [(slot, PeerUrl("https://main-west-0.west.test:2380".into()))];

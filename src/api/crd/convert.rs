@@ -149,11 +149,11 @@ fn cluster(i: usize, cluster: &Cluster, errors: &mut Errors) -> Option<ClusterSp
 }
 
 fn adopt_of(section: &AdoptSection, errors: &mut Errors) -> Option<AdoptSpec> {
-    let AdoptSection { cluster, cluster_id, endpoints, peer_ca } = section;
+    let AdoptSection { cluster, cluster_id, endpoints, peer_ca, mode } = section;
     let cluster = errors.parse("spec.adopt.cluster", cluster);
     let cluster_id = errors.parse("spec.adopt.clusterId", cluster_id);
     let (endpoints, peer_ca) = (endpoints.clone(), peer_ca.clone());
-    Some(AdoptSpec { cluster: cluster?, cluster_id: cluster_id?, endpoints, peer_ca })
+    Some(AdoptSpec { cluster: cluster?, cluster_id: cluster_id?, endpoints, peer_ca, mode: *mode })
 }
 
 fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSpec> {

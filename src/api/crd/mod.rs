@@ -16,7 +16,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::{CustomResource, CustomResourceExt as _};
 use quorate_core::federation::spec::{
-    BackupSpec, EtcdSettings, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
+    AdoptMode, BackupSpec, EtcdSettings, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -193,6 +193,11 @@ pub struct AdoptSection {
     #[serde(rename = "peerCA")]
     #[schemars(length(max = 65536), extend("x-kubernetes-validations" = rules::peer_ca()))]
     pub peer_ca: String,
+    /// What happens to the external members. `Replace`: all new members join, then the external ones are removed.
+    /// `ReplaceStopped`: each only once it is in `lostMembers`. `Extend`: two new members join, and the external ones
+    /// stay. `Return`: the new members are removed again. Absent: `Replace`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<AdoptMode>,
 }
 
 /// The operator's decision after a disaster.

@@ -27,7 +27,7 @@ fn full() -> Value {
         },
         "allowSingleVoter": false,
         "bootstrap": {"skipClusters": ["west"]},
-        "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem"},
+        "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem", "mode": "Extend"},
         "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60},
         "restore": {
             "mode": "Snapshot", "confirm": "01234567-89ab-cdef-0123-456789abcdef/2", "lostSites": ["west"],

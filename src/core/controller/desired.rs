@@ -7,7 +7,7 @@ use super::{Controller, Declared};
 use crate::backup::Schedule;
 use crate::federation::layout::Layout;
 use crate::federation::member::{EtcdOptions, IncarnationState};
-use crate::federation::spec::{BackupSpec, Spec};
+use crate::federation::spec::{AdoptMode, BackupSpec, Spec};
 use crate::federation::track::Frame;
 use crate::federation::view::{Maintenance, Pending, View, Wish};
 use crate::federation::{distance, seating};
@@ -15,9 +15,9 @@ use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::membership::placement::{self, Patience};
 use crate::membership::step::Decision;
 use crate::membership::{address, plan, window};
-use crate::node;
 use crate::reason::{Code, Reason};
 use crate::timing::{self, Steady, Timing};
+use crate::{adopt, node};
 
 /// The spec of the local CR.
 #[derive(Debug, Clone)]
@@ -100,6 +100,9 @@ impl Controller {
                 self.note_own();
             }
             let view = Arc::new(self.merge(&wish));
+            if let Some(layout) = self.layout().filter(|_| wish.adopts.is_some()) {
+                wish.slots = adopt::desired(wish.adopt_mode, &layout.slots, Some(&view));
+            }
             self.drains.tokens.note(&view, self.now);
             self.updating.note(&view, &mut wish, self.now);
             let decision = self.explained(plan::next(&view, &wish), &view);
@@ -177,12 +180,13 @@ impl Controller {
         let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
         Some(Wish {
             generation: effective.generation,
-            slots: layout.slots.clone(),
+            slots: adopt::desired(effective.spec.adopt_mode(), &layout.slots, self.view()),
             allow_single_voter: layout.allow_single_voter,
             exception: own.and_then(|own| own.spec.exception.clone()),
             pending: self.pending(&lost_members),
             lost_members,
             adopts: effective.spec.adopts().cloned(),
+            adopt_mode: effective.spec.adopt_mode(),
             max_backup_age_s: self.max_backup_age_s(&effective.spec),
             backup_every_s: self.settings.backups.as_ref().map(|_| Schedule::of(&effective.spec).changes_s()),
             retimed: self.retimed(),
@@ -226,10 +230,12 @@ impl Controller {
         })
     }
 
-    /// Rule I17. Not applied where no backups are made: while an external member may lead, no agent backs it up.
+    /// Rule I17. Not applied where no backups are made: while an external member may lead, no agent backs it up. Only
+    /// `ReplaceStopped` moves leadership away from all of them first.
     fn max_backup_age_s(&self, spec: &Spec) -> Option<u64> {
         let told = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
-        let saves = self.settings.backups.is_some() && spec.adopt.is_none();
+        let saves = self.settings.backups.is_some()
+            && (spec.adopt.is_none() || spec.adopt_mode() == AdoptMode::ReplaceStopped);
         saves.then(|| u64::from(told.unwrap_or(BackupSpec::MAX_AGE_S)))
     }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::federation::flags;
-use crate::federation::spec::{BackupSpec, ClusterSpec, STORES, Spec, SpecError, Survive};
+use crate::federation::spec::{AdoptMode, BackupSpec, ClusterSpec, STORES, Spec, SpecError, Survive};
 use crate::id::{ObjectName, SiteName, Slot, ZoneName};
 
 /// More voters make every write slower and add little fault tolerance; etcd itself recommends at most 7.
@@ -62,6 +62,9 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
             "no cluster that may vote has a member; give one of them members",
         )]);
     };
+    if spec.adopt_mode() == AdoptMode::Extend && slots.len() == 1 {
+        return Err(vec![error("spec.adopt.mode", "Extend adds two voters, and the spec has only one")]);
+    }
     slots.sort();
     let survives = survives(&slots);
     if let Some(wanted) = spec.survive

@@ -255,6 +255,23 @@ pub struct AdoptSpec {
     /// PEM with the root certificates for the external members' peer ports. All sites trust them while this is set.
     #[serde(rename = "peerCA")]
     pub peer_ca: String,
+    /// What happens to the external members. Default: `Replace`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<AdoptMode>,
+}
+
+/// What happens to the members of an external etcd.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AdoptMode {
+    /// All new members join, then the external ones are removed.
+    #[default]
+    Replace,
+    /// The same, but each is removed only once it is in `lostMembers`: for members that would add themselves again.
+    ReplaceStopped,
+    /// Two new members join, and the external ones stay.
+    Extend,
+    /// The new members are removed again, and the external ones stay.
+    Return,
 }
 
 /// Backups beside the copies in the clusters.
@@ -427,6 +444,11 @@ impl Spec {
     /// The site whose agent reports the external members of an adopted etcd cluster.
     pub fn adopts(&self) -> Option<&SiteName> {
         self.adopt.as_ref().map(|adopt| &adopt.cluster)
+    }
+
+    /// What happens to the external members.
+    pub fn adopt_mode(&self) -> AdoptMode {
+        self.adopt.as_ref().and_then(|adopt| adopt.mode).unwrap_or_default()
     }
 
     /// Whether all members are to be stopped.

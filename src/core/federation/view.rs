@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 use crate::federation::distance;
 use crate::federation::member::{EtcdOptions, VolumeUse};
 use crate::federation::observed::{Alarm, DataCheck, MemberList, SiteObservation, Version};
-use crate::federation::spec::{Defragmentation, Override, Spec, UpdateSpec};
+use crate::federation::spec::{AdoptMode, Defragmentation, Override, Spec, UpdateSpec};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::HeldIntent;
 use crate::reason::{Code, Reason};
@@ -173,6 +173,9 @@ pub struct Wish {
     pub exception: Option<Override>,
     /// The site that reports the external members of an adopted etcd cluster.
     pub adopts: Option<SiteName>,
+    /// What happens to those members.
+    #[serde(default)]
+    pub adopt_mode: AdoptMode,
     /// Largest age of the newest verified backup, seconds; none = rule I17 is off.
     pub max_backup_age_s: Option<u64>,
     /// Seconds between two incremental backups; none = there are no automatic backups.

@@ -7,6 +7,7 @@ pub use model::{Planned, Remark, plan};
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::SlotOffer;
+use crate::federation::spec::AdoptMode;
 use crate::federation::view::{Life, MemberView, Pending, View, Wish};
 use crate::id::{MemberId, SiteName, Slot};
 use crate::intent::{IntentKind, Operation, OperationKind};
@@ -269,7 +270,7 @@ fn goal(view: &View, wish: &Wish) -> Goal {
     }
     let n = view.voters().count();
     let open = || wish.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
-    let extra = extras(view, wish).max_by_key(|m| departure_order(view, m));
+    let extra = next_to_leave(view, wish);
     // Add before remove, but never more than one voter above the desired number; or all of them, if everything moves.
     if open().next().is_some() && (n <= wish.slots.len() || safety::everything_moves(view, wish)) {
         return fill(view, wish, n, extra);
@@ -348,6 +349,13 @@ fn only_forward(view: &View, wish: &Wish) -> bool {
     });
     let complete = wish.slots.iter().all(|slot| view.voters().any(|m| m.slot.as_ref() == Some(slot)));
     removed && complete && extras(view, wish).next().is_some() && view.voters().all(|m| m.life.alive())
+}
+
+/// External members that have to be stopped first go by their URLs, as a StatefulSet stops its pods.
+fn next_to_leave<'a>(view: &'a View, wish: &'a Wish) -> Option<&'a MemberView> {
+    let stopped = extras(view, wish).filter(|m| m.external() && wish.adopt_mode == AdoptMode::ReplaceStopped);
+    let first = stopped.max_by_key(|m| &m.peer_url);
+    first.or_else(|| extras(view, wish).max_by_key(|m| departure_order(view, m)))
 }
 
 /// The order of removal: dead before unknown before alive, from the site with most voters, the leader last.

@@ -166,11 +166,12 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
     };
     let wish = Wish {
         generation: Generation(1),
-        slots: layout.slots.clone(),
+        slots: crate::adopt::desired(spec.adopt_mode(), &layout.slots, Some(&view)),
         allow_single_voter: layout.allow_single_voter,
         lost_members: Vec::new(),
         exception: None,
         adopts: spec.adopts().cloned(),
+        adopt_mode: spec.adopt_mode(),
         max_backup_age_s: None,
         backup_every_s: None,
         pending: None,
@@ -277,7 +278,8 @@ mod tests {
         assert_eq!(wish.pending.unwrap().lost_sites, [SiteName::new("west").unwrap()]);
         for (id, other) in [(0xc, false), (0xd, true)] {
             let (cluster, cluster_id) = (SiteName::new("west").unwrap(), ClusterId(id));
-            let adopt = AdoptSpec { cluster, cluster_id, endpoints: Vec::new(), peer_ca: String::new() };
+            let adopt =
+                AdoptSpec { cluster, cluster_id, endpoints: Vec::new(), peer_ca: String::new(), mode: None };
             let (_, wish) = draft(&Spec { adopt: Some(adopt), ..spec.clone() });
             assert_eq!(wish.pending.unwrap().other_cluster, other);
         }
@@ -363,7 +365,8 @@ mod tests {
     fn a_foreign_etcd_is_foreseen_to_leave() {
         let cluster_id = ClusterId(0xc);
         let cluster = SiteName::new("b").unwrap();
-        let adopt = AdoptSpec { cluster, cluster_id, endpoints: Vec::new(), peer_ca: String::new() };
+        let adopt =
+            AdoptSpec { cluster, cluster_id, endpoints: Vec::new(), peer_ca: String::new(), mode: None };
         let layout = spec(&["a", "b", "c"]).layout().unwrap();
         let spec = Spec { adopt: Some(adopt), ..spec(&["a", "b", "c"]) };
         let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };

@@ -8,6 +8,7 @@
 use crate::backup;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{AlarmKind, DataCheck};
+use crate::federation::spec::AdoptMode;
 use crate::federation::view::{Life, MemberView, View, Wish};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
@@ -72,7 +73,9 @@ impl Proposed<'_> {
         i4_domain_bound(self)?;
         i12_bounded_even_state(self)?;
         i10_leader_out_of_the_way(self)?;
-        self.overridable(Rule::I17, i17_backup_first(self))
+        self.overridable(Rule::I17, i17_backup_first(self))?;
+        // Last: its reason tells the owner of the member that all rules permit the removal.
+        stopped_first(self)
     }
 
     /// The operator may override I3, I13 and I17 for one operation.
@@ -624,15 +627,29 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     if others_alive && proven { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
 }
 
+/// An external member that may add itself again is removed only once it is declared lost.
+pub fn stopped_first(p: Proposed<'_>) -> Verdict {
+    let StepKind::Change(Remove { member, .. }) = p.kind else {
+        return Ok(());
+    };
+    let kept = |m: &&MemberView| p.wish.adopt_mode != AdoptMode::Replace && m.external() && !m.life.dead();
+    p.view.member(*member).filter(kept).map_or(Ok(()), |m| Err(about(Code::AdoptMemberRuns, m)))
+}
+
 /// I17: a recent verified backup before a voter is removed; off where no backups are made.
 pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
     let (Some(limit), StepKind::Change(Remove { learner: false, .. })) = (p.wish.max_backup_age_s, p.kind)
     else {
         return Ok(());
     };
-    match backup::age_s(p.view) {
-        Some(age) if age <= limit => Ok(()),
-        age => Err(Reason::new(Code::BackupTooOld).numbers(age.unwrap_or(u64::MAX), limit)),
+    let leader = p.view.leader.and_then(|id| p.view.member(id));
+    match (backup::age_s(p.view), leader.filter(|leader| leader.external())) {
+        (Some(age), _) if age <= limit => Ok(()),
+        // Only the agent of the leader takes backups.
+        (_, Some(leader)) if p.view.voters().any(|m| wanted(p.wish, m) && may_lead(m)) => {
+            Err(about(Code::LeaderInTheWay, leader))
+        }
+        (age, _) => Err(Reason::new(Code::BackupTooOld).numbers(age.unwrap_or(u64::MAX), limit)),
     }
 }
 

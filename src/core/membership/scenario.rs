@@ -12,7 +12,7 @@ use crate::federation::observed::{
     Alarm, AlarmKind, DataCheck, Heard, LeaderClaim, Link, ListedMember, LocalMember, MemberList, PeerLink,
     Seeded, SiteObservation, SlotOffer, Status, Version,
 };
-use crate::federation::spec::Override;
+use crate::federation::spec::{AdoptMode, Override};
 use crate::federation::view::{
     LearnerTrack, Life, Maintenance, MemberView, SiteView, Space, Update, View, Wish,
 };
@@ -78,6 +78,7 @@ pub(crate) struct Story {
     adopts: Option<SiteName>,
     /// The same by the pending one.
     pending_adopts: Option<SiteName>,
+    adopt_mode: AdoptMode,
     /// Sites of another etcd cluster of the same federation: its epoch, its id, and whether it serves.
     others: Vec<(SiteName, Epoch, ClusterId, bool)>,
     /// The facts for a run of the executor.
@@ -126,6 +127,7 @@ impl Story {
             distances: Vec::new(),
             adopts: None,
             pending_adopts: None,
+            adopt_mode: AdoptMode::default(),
             others: Vec::new(),
             run: Vec::new(),
         };
@@ -169,6 +171,7 @@ impl Story {
                 self.distances.push((site(0), site(1), rest[2].parse().unwrap()));
             }
             "adopts" => self.adopts = sites().pop(),
+            "adopt-mode" => self.adopt_mode = serde_json::from_value(rest[0].into()).unwrap(),
             "pending-adopts" => self.pending_adopts = sites().pop(),
             "other" => {
                 let (epoch, cluster) = (Epoch(rest[1].parse().unwrap()), rest[2].parse().unwrap());
@@ -447,7 +450,10 @@ impl Story {
     pub(crate) fn wish(&self) -> Wish {
         Wish {
             generation: Generation(1),
-            slots: self.wish.clone(),
+            slots: match self.adopt_mode {
+                AdoptMode::Replace => self.wish.clone(),
+                mode => crate::adopt::desired(mode, &self.wish, Some(&self.view())),
+            },
             allow_single_voter: self.single,
             lost_members: self.lost.clone(),
             exception: self.exception.clone(),
@@ -474,6 +480,7 @@ impl Story {
                 other_cluster: false,
             }),
             adopts: self.adopts.clone(),
+            adopt_mode: self.adopt_mode,
             url_changes: Vec::new(),
             leader: self.steady.then(|| placement::better(&self.view())).flatten(),
             deadline_ms: 7_000,

@@ -265,6 +265,7 @@ impl Code {
             Self::AdoptPeerUnreachable => {
                 "the external peer ports are probed repeatedly; no learner is added at that site before all of them answer"
             }
+            Self::AdoptMemberRuns => "the member stays listed; all other rules permit its removal now",
             Self::AdoptUnfinished => {
                 "the spec with spec.adopt stays effective, and the external members are removed as it says"
             }
@@ -396,6 +397,7 @@ impl Code {
             | Self::AdoptPeerUrl
             | Self::AdoptLearner
             | Self::AdoptEndpointMissing
+            | Self::AdoptMemberRuns
             | Self::AdoptUnfinished
             | Self::Retired => Topic::Spec,
             Self::IntentUnresolved

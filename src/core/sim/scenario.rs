@@ -230,7 +230,13 @@ impl World {
         let cluster = self.start_cluster("external", members.collect());
         let endpoints = (0..self.scenario.external).map(|n| address(n, 2379)).collect();
         let peer_ca = "-----BEGIN CERTIFICATE-----".to_owned();
-        let adopt = AdoptSpec { cluster: self.names[0].clone(), cluster_id: cluster.id, endpoints, peer_ca };
+        let adopt = AdoptSpec {
+            cluster: self.names[0].clone(),
+            cluster_id: cluster.id,
+            endpoints,
+            peer_ca,
+            mode: None,
+        };
         self.clusters.push(cluster);
         let spec =
             self.scenario.current.as_ref().map(|cr| Spec { adopt: Some(adopt), ..Spec::clone(&cr.spec) });

@@ -131,7 +131,7 @@ impl Shared {
             let due = async {
                 tokio::time::sleep(wait).await;
                 // A hibernation may last months, and causes no requests.
-                while self.unsupervised().is_some() {
+                while self.unsupervised().is_some() && !self.foreign.active() {
                     tokio::time::sleep(AGAIN).await;
                 }
             };
@@ -149,6 +149,7 @@ impl Shared {
         let described = self.cluster.described(&self.federation).await?;
         let service = described.section(&self.site.config.site, &self.section).client_service;
         let problem = self.provide(&described, &service).await?;
+        self.follow_credentials(&described).await?;
         drop(turn);
         if !described.valid() {
             // An object that is created again requests a renewal.
@@ -156,7 +157,7 @@ impl Shared {
         }
         replace(&self.anonymous, service.backup_port.is_some_and(|port| port.anonymous == Some(true)));
         if service.tls.is_none() && described.client_tls.is_none() {
-            return Ok(Duration::MAX);
+            return Ok(if described.peer_ca.is_some() { AGAIN } else { Duration::MAX });
         }
         let (reason, message) = match (problem, self.pending().await) {
             (Some(problem), _) => (ClientTlsStatus::INVALID, problem),

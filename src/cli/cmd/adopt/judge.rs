@@ -118,6 +118,7 @@ fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
         cluster_id: ClusterId(seen.cluster),
         endpoints: Vec::new(),
         peer_ca: String::new(),
+        mode: None,
     };
     let foreign = Foreign { statuses: &statuses, list: seen.stale.is_none().then_some(&list) };
     let found = adopt::obstacles(&adopt, &key.name, foreign);

@@ -40,6 +40,7 @@ fn wish(wanted: &Manifest) -> Wish {
         lost_members: Vec::new(),
         exception: None,
         adopts: wanted.spec.adopts().cloned(),
+        adopt_mode: wanted.spec.adopt_mode(),
         max_backup_age_s: None,
         backup_every_s: None,
         pending: None,
