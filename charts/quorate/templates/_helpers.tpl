@@ -296,10 +296,11 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 {{- if .Values.gardener.enabled }}
 - apiGroups: [quorate.dev]
   resources: [federatedetcds]
-  verbs: [create]
+  # delete: an adoption is aborted
+  verbs: [create, delete]
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds]
-  # patch: the annotation with which gardenlet requests a reconcile
+  # patch: finalizers, and the annotation with which gardenlet requests a reconcile
   verbs: [list, watch, patch]
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdcopybackupstasks]
@@ -309,7 +310,7 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
   verbs: [patch]
 - apiGroups: [""]
   resources: [namespaces]
-  verbs: [get]
+  verbs: [get, list, watch]
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]

@@ -1038,10 +1038,11 @@ rules:
     verbs: [update]
   - apiGroups: [quorate.dev]
     resources: [federatedetcds]
-    verbs: [create]
+    # delete: an adoption is aborted
+    verbs: [create, delete]
   - apiGroups: [druid.gardener.cloud]
     resources: [etcds]
-    # patch: the annotation with which gardenlet requests a reconcile
+    # patch: finalizers, and the annotation with which gardenlet requests a reconcile
     verbs: [list, watch, patch]
   - apiGroups: [druid.gardener.cloud]
     resources: [etcdcopybackupstasks]
@@ -1051,7 +1052,7 @@ rules:
     verbs: [patch]
   - apiGroups: [""]
     resources: [namespaces]
-    verbs: [get]
+    verbs: [get, list, watch]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1698,6 +1699,69 @@ spec:
         + " as the FederatedEtcd says; if you mean it, annotate it with quorate.dev/unprotected=true first"
       reason: Forbidden
 ---
+# Source: quorate/templates/fence.yaml
+# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. Like the
+# members, the policy outlives the release.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: quorate-system-quorate-mesh-fence
+  annotations:
+    example.com/contact: platform
+    helm.sh/resource-policy: keep
+  labels:
+    helm.sh/chart: quorate-0.1.0
+    app.kubernetes.io/name: mesh
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    cost-centre: "42"
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [druid.gardener.cloud]
+        apiVersions: [v1alpha1]
+        resources: [etcds/status, etcdcopybackupstasks/status]
+        operations: [UPDATE]
+      - apiGroups: [apps]
+        apiVersions: [v1]
+        resources: [statefulsets]
+        operations: [UPDATE]
+  matchConditions:
+    # With a dry run the agent tests that the policy is effective.
+    - name: not-the-agent
+      expression: >-
+        request.userInfo.username != "system:serviceaccount:quorate-system:quorate-mesh" || (has(request.dryRun) && request.dryRun)
+  variables:
+    - name: finalizers
+      expression: >-
+        has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : []
+    - name: optedIn
+      expression: >-
+        has(namespaceObject.metadata.labels) && "example.com/quorate" in namespaceObject.metadata.labels
+        && namespaceObject.metadata.labels["example.com/quorate"] == "true"
+    # The agent has marked it, or it is new.
+    - name: fenced
+      expression: >-
+        "quorate.dev/etcd" in variables.finalizers
+        || (variables.optedIn && !("druid.gardener.cloud/etcd-druid" in variables.finalizers))
+    - name: replaced
+      expression: >-
+        has(oldObject.metadata.annotations) && "quorate.dev/replaced" in oldObject.metadata.annotations
+  validations:
+    - expression: request.resource.resource != "etcds" || !variables.fenced
+      message: quorate runs this etcd, and only its agent writes the status
+      reason: Forbidden
+    # etcd-druid would report success without quorate's backups.
+    - expression: request.resource.resource != "etcdcopybackupstasks" || !variables.optedIn
+      message: quorate copies these backups, and only its agent writes the status
+      reason: Forbidden
+    - expression: request.resource.resource != "statefulsets" || !variables.replaced || object.spec == oldObject.spec
+      message: quorate runs this etcd; these pods would add their former members again
+      reason: Forbidden
+---
 # Source: quorate/templates/admissionpolicy.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -1715,4 +1779,24 @@ metadata:
     cost-centre: "42"
 spec:
   policyName: quorate-system-quorate-mesh-protection
+  validationActions: [Deny]
+---
+# Source: quorate/templates/fence.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: quorate-system-quorate-mesh-fence
+  annotations:
+    example.com/contact: platform
+    helm.sh/resource-policy: keep
+  labels:
+    helm.sh/chart: quorate-0.1.0
+    app.kubernetes.io/name: mesh
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    cost-centre: "42"
+spec:
+  policyName: quorate-system-quorate-mesh-fence
   validationActions: [Deny]

@@ -160,7 +160,7 @@ impl Active {
             let sight = self.sight.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);
-            let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config.site));
+            let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config));
             let made = futures::future::join4(healing, records, led, etcds);
             futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
         };

@@ -6,41 +6,86 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
-use kube::ResourceExt as _;
+use k8s_openapi::{ByteString, NamespaceResourceScope};
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;
+use kube::{Resource, ResourceExt as _};
 use quorate_core::id::Uid;
 use quorate_core::intent::record::Record;
 use quorate_link::durable;
 use serde_json::{Value, json};
 
 use super::bucket::Bucket;
+use super::druid::Adopted;
 use super::entry::Entry;
 use super::origin::CONFIRM;
 use super::translate::{self, translate};
-use super::{AGAIN, MANAGER, RESYNC, Refusal, Seed, Stop, report, resource};
+use super::{AGAIN, MANAGER, OPERATION, RESYNC, Refusal, Seed, Stop, fence, report, resource, seeds};
 use crate::kubernetes::records::RECORD_KEY;
 use crate::kubernetes::status::now;
 use crate::kubernetes::{cluster, folder, names};
 use crate::ports::Fault;
 use crate::store::RECORD;
 
-/// gardenlet sets it with each change, and waits until it is gone.
-const OPERATION: &str = "gardener.cloud/operation";
+/// Interval of passes during an adoption: the pods of etcd-druid are not watched.
+const ADOPTING: Duration = Duration::from_secs(3);
 /// Timeout for the requests to a bucket.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// A bucket with the variables for it.
+type Store = (BTreeMap<String, String>, Bucket);
+
 pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
+    let etcds = seed.api(etcd.namespace().as_deref(), &resource("Etcd"));
+    if etcd.metadata.deletion_timestamp.is_some() && fence::is_up(&etcd) {
+        fence::lift(&etcds, &etcd, None).await?;
+        return Ok(Action::requeue(AGAIN));
+    }
     let Some(namespace) = seed.opted_in(&etcd).await? else { return Ok(Action::requeue(RESYNC)) };
     let federations = seed.api(etcd.namespace().as_deref(), &cluster::resource());
     let pass = Pass { seed: &seed, etcd: &etcd, namespace: &namespace, federations };
+    if fence::of_druid(&etcd) && !fence::is_up(&etcd) {
+        match Box::pin(pass.adoptable()).await {
+            Ok(true) => {}
+            Ok(false) => return fence::lift(&etcds, &etcd, None).await.map(|()| Action::requeue(RESYNC)),
+            Err(Stop::Refused(refusals)) => {
+                let all: Vec<_> = refusals.into_iter().map(|refusal| refusal.description).collect();
+                let why = format!("site {}: {}", seed.site, all.join("; "));
+                return fence::lift(&etcds, &etcd, Some(why)).await.map(|()| Action::requeue(AGAIN));
+            }
+            Err(Stop::Failed(error)) => return Err(error),
+        }
+    }
+    if fence::raise(&etcds, &etcd).await? {
+        return Ok(Action::requeue(AGAIN));
+    }
     let before = pass.federations.get_opt(&etcd.name_any()).await?;
-    let (federation, refusals) = match Box::pin(pass.apply(before.as_ref())).await {
-        Ok(federation) => (federation, Vec::new()),
+    let mut adopting = fence::of_druid(&etcd).then(|| "the etcd of etcd-druid is adopted".to_owned());
+    let applied = async {
+        if before.as_ref().is_some_and(|before| !pass.owns(before)) {
+            let text = format!("FederatedEtcd {} exists, and does not belong to this Etcd", etcd.name_any());
+            return Err(Refusal::new("ERR_NAME_TAKEN", text).into());
+        }
+        if adopting.is_some() {
+            match pass.adopt(before.as_ref()).await? {
+                Adopted::Not => return Ok(None),
+                Adopted::Partly(federation, waits) => {
+                    adopting = Some(waits);
+                    return Ok(Some(Some(*federation)));
+                }
+                Adopted::Fully => {}
+            }
+        }
+        pass.apply(before.as_ref()).await.map(Some)
+    };
+    let (federation, refusals) = match Box::pin(applied).await {
+        Ok(None) => return Ok(Action::requeue(ADOPTING)),
+        Ok(Some(federation)) => (federation, Vec::new()),
         Err(Stop::Refused(refusals)) => (before.filter(|before| pass.owns(before)), refusals),
         Err(Stop::Failed(error)) => return Err(error),
     };
-    let status = report::of_etcd(&etcd, federation.as_ref(), &refusals, &seed.site, &now());
+    let status =
+        report::of_etcd(&etcd, federation.as_ref(), &refusals, adopting.as_deref(), &seed.site, &now());
     let written = seed.report("Etcd", &etcd, status).await?;
     if !refusals.is_empty() {
         return Ok(Action::requeue(AGAIN));
@@ -52,20 +97,19 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
         let metadata =
             json!({"resourceVersion": written.resource_version(), "annotations": {OPERATION: null}});
         let patch = Patch::Merge(json!({"metadata": metadata}));
-        let etcds = seed.api(etcd.namespace().as_deref(), &resource("Etcd"));
         match etcds.patch(&etcd.name_any(), &PatchParams::default(), &patch).await {
             Err(kube::Error::Api(status)) if status.code == 409 => {}
             patched => drop(patched?),
         }
     }
-    Ok(Action::requeue(RESYNC))
+    Ok(Action::requeue(if adopting.is_some() { ADOPTING } else { RESYNC }))
 }
 
-struct Pass<'a> {
-    seed: &'a Seed,
-    etcd: &'a DynamicObject,
-    namespace: &'a Namespace,
-    federations: Api<DynamicObject>,
+pub(super) struct Pass<'a> {
+    pub(super) seed: &'a Seed,
+    pub(super) etcd: &'a DynamicObject,
+    pub(super) namespace: &'a Namespace,
+    pub(super) federations: Api<DynamicObject>,
 }
 
 impl Pass<'_> {
@@ -73,25 +117,33 @@ impl Pass<'_> {
         federation.owner_references().iter().any(|owner| Some(&owner.uid) == self.etcd.metadata.uid.as_ref())
     }
 
-    fn secrets(&self) -> Api<Secret> {
+    pub(super) fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
         Api::namespaced(self.seed.client.clone(), &self.namespace.name_any())
     }
 
-    /// Returns the `FederatedEtcd`; none as long as the `Etcd` has never had a replica.
-    async fn apply(&self, before: Option<&DynamicObject>) -> Result<Option<DynamicObject>, Stop> {
-        let name = self.etcd.name_any();
-        if before.is_some_and(|before| !self.owns(before)) {
-            let text = format!("FederatedEtcd {name} exists, and does not belong to this Etcd");
-            return Err(Refusal::new("ERR_NAME_TAKEN", text).into());
-        }
+    pub(super) fn etcds(&self) -> Api<DynamicObject> {
+        self.seed.api(self.etcd.namespace().as_deref(), &resource("Etcd"))
+    }
+
+    /// The `FederatedEtcd` for one seed; none as long as the `Etcd` has never had a replica.
+    pub(super) async fn translated(
+        &self,
+        before: Option<&DynamicObject>,
+    ) -> Result<Option<(Value, Option<Store>)>, Stop> {
         let translated =
             translate(self.etcd, self.namespace, before, &self.seed.site).map_err(Stop::Refused)?;
-        let Some((mut federation, bucket)) = translated else { return Ok(None) };
-        let bucket = match bucket {
-            Some(bucket) => Some((self.seed.variables(&self.namespace.name_any(), &bucket).await?, bucket)),
-            None => None,
-        };
+        let Some((federation, bucket)) = translated else { return Ok(None) };
+        let Some(bucket) = bucket else { return Ok(Some((federation, None))) };
+        let variables = self.seed.variables(&self.namespace.name_any(), &bucket).await?;
+        Ok(Some((federation, Some((variables, bucket)))))
+    }
+
+    /// Applies the `FederatedEtcd`, if there is to be one.
+    async fn apply(&self, before: Option<&DynamicObject>) -> Result<Option<DynamicObject>, Stop> {
+        let Some((mut federation, bucket)) = self.translated(before).await? else { return Ok(None) };
+        let moves = seeds::moving(&mut federation["spec"], self.namespace, before, &self.seed.site)?;
         let initial = match before {
+            _ if moves => Some(names::SPENT.to_owned()),
             Some(before) if bucket.is_some() && !before.data["status"]["clusterId"].is_null() => {
                 Some(names::SPENT.to_owned())
             }
@@ -101,46 +153,58 @@ impl Pass<'_> {
         if let Some(initial) = initial {
             federation["metadata"]["annotations"] = json!({names::INITIAL: initial});
         }
-        let parameters = PatchParams::apply(MANAGER).force();
-        if let Some((variables, _)) = &bucket {
-            let name = translate::credentials(&name);
-            let metadata = translate::metadata(self.etcd, &name);
-            let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata});
-            let mut secret: Secret = serde_json::from_value(secret).map_err(kube::Error::SerdeError)?;
-            let file = |(name, value): (&String, &String)| {
-                (name.clone(), k8s_openapi::ByteString(value.clone().into()))
-            };
-            secret.data = Some(variables.iter().map(file).collect());
-            self.secrets().patch(&name, &parameters, &Patch::Apply(secret)).await?;
+        self.write(federation, bucket.as_ref()).await.map(Some)
+    }
+
+    /// Applies a Secret that is deleted together with the `Etcd`.
+    pub(super) async fn keep(&self, name: &str, files: BTreeMap<String, ByteString>) -> kube::Result<()> {
+        let metadata = translate::metadata(self.etcd, name);
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": files});
+        self.api::<Secret>()
+            .patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(secret))
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn write(
+        &self,
+        federation: Value,
+        bucket: Option<&Store>,
+    ) -> Result<DynamicObject, Stop> {
+        let name = self.etcd.name_any();
+        if let Some((variables, _)) = bucket {
+            let files =
+                variables.iter().map(|(name, value)| (name.clone(), ByteString(value.clone().into())));
+            self.keep(&translate::credentials(&name), files.collect()).await?;
         }
-        Ok(Some(self.federations.patch(&name, &parameters, &Patch::<Value>::Apply(federation)).await?))
+        Ok(self
+            .federations
+            .patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(federation))
+            .await?)
     }
 
     /// [`names::INITIAL`] of a new federation. It never starts empty where there are data: an API server on an
     /// empty etcd is a shoot without its objects.
-    async fn initial(
-        &self,
-        bucket: Option<&(BTreeMap<String, String>, Bucket)>,
-    ) -> Result<Option<String>, Stop> {
+    async fn initial(&self, bucket: Option<&Store>) -> Result<Option<String>, Stop> {
         let name = self.etcd.name_any();
         let refuse = |found: String| {
             Refusal::new("ERR_DATA_EXIST", format!("{found}; quorate does not start an empty etcd instead"))
         };
-        if let Some(other) = report::other_writer(self.etcd) {
+        // With a record, what etcd-druid has left is from before the adoption.
+        let known = self.bootstrapped().await?;
+        if let Some(other) = report::other_writer(self.etcd, None).filter(|_| known.is_none()) {
             return Err(refuse(format!("{other} has written the status of this Etcd")).into());
         }
         let template = self.etcd.data["spec"]["volumeClaimTemplate"].as_str().unwrap_or(&name);
         let claim = format!("{template}-{name}-0");
-        let claims: Api<PersistentVolumeClaim> =
-            Api::namespaced(self.seed.client.clone(), &self.namespace.name_any());
-        if claims.get_opt(&claim).await?.is_some() {
+        if known.is_none() && self.api::<PersistentVolumeClaim>().get_opt(&claim).await?.is_some() {
             return Err(refuse(format!("etcd-druid has the volume {claim}")).into());
         }
         let Some((variables, bucket)) = bucket else { return Ok(None) };
         let entry = Entry::open(bucket, variables).map_err(|fault| self.unusable(bucket, &fault))?;
         let Some(found) = self.patiently(bucket, entry.newest()).await? else { return Ok(None) };
         // With its record a federation continues on its own volumes.
-        if let Some(uid) = self.bootstrapped().await? {
+        if let Some(uid) = known {
             if uid.to_string() == found.backup.of {
                 return Ok(Some(names::SPENT.to_owned()));
             }
@@ -162,7 +226,7 @@ impl Pass<'_> {
     /// The federation of this name that has had members here, according to its record.
     async fn bootstrapped(&self) -> Result<Option<Uid>, Stop> {
         let name = self.etcd.name_any().parse().map(|name| names::record(&name)).unwrap_or_default();
-        let Some(secret) = self.secrets().get_opt(&name).await? else { return Ok(None) };
+        let Some(secret) = self.api::<Secret>().get_opt(&name).await? else { return Ok(None) };
         let text = folder::text(&secret, RECORD_KEY).unwrap_or_default();
         let record: Record = durable::decode(Path::new(&name), RECORD, text.as_bytes())
             .map_err(|error| Refusal::new("ERR_DATA_EXIST", crate::chain(&error)))?;

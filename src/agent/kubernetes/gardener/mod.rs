@@ -1,18 +1,23 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
-//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`] and [`report`] are
-//! pure.
+//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
+//! [`seeds`] and [`report`] are pure.
 
+mod adoption;
 mod bucket;
+mod druid;
 mod entry;
 mod etcd;
+mod fence;
 mod origin;
 mod report;
+mod seeds;
 mod task;
 #[cfg(test)]
 mod tests;
 mod translate;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +26,10 @@ use futures::{FutureExt as _, StreamExt as _, future};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller, Error};
+use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
-use quorate_api::config::Kubernetes;
+use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_core::id::SiteName;
 use quorate_link::repeats::Failing;
 use serde_json::{Value, json};
@@ -36,7 +42,9 @@ const GROUP: &str = "druid.gardener.cloud";
 const VERSION: &str = "v1alpha1";
 /// The field manager of everything that is written here.
 const MANAGER: &str = "quorate-gardener";
-/// Interval of passes without an event: namespaces and Secrets are not watched.
+/// gardenlet sets it with each change, and waits until it is gone.
+const OPERATION: &str = "gardener.cloud/operation";
+/// Interval of passes without an event: Secrets are not watched, and namespaces only with the scope of a cluster.
 const RESYNC: Duration = Duration::from_mins(5);
 /// Delay after a failed request or a refusal.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -53,6 +61,30 @@ struct Refusal {
 impl Refusal {
     fn new(code: &'static str, description: impl Into<String>) -> Self {
         Self { code, description: description.into() }
+    }
+}
+
+/// How far the operator wants an adoption or a move to go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Two new members join; the old ones keep the majority.
+    Join,
+    Complete,
+    Abort,
+}
+
+impl Phase {
+    fn of(namespace: &Namespace, annotation: &str) -> Result<Option<Self>, Refusal> {
+        let phase = |text: &String| match text.to_ascii_lowercase().trim() {
+            "join" => Ok(Self::Join),
+            "complete" => Ok(Self::Complete),
+            "abort" => Ok(Self::Abort),
+            _ => {
+                let text = format!("{annotation} of the namespace is {text:?}, not Join, Complete or Abort");
+                Err(Refusal::new("ERR_INVALID", text))
+            }
+        };
+        namespace.annotations().get(annotation).map(phase).transpose()
     }
 }
 
@@ -86,6 +118,8 @@ struct Seed {
     site: SiteName,
     /// The label of the namespaces that have opted in; empty = all.
     label: String,
+    /// A folder in memory.
+    scratch: PathBuf,
 }
 
 type Reconcile = fn(Arc<DynamicObject>, Arc<Seed>) -> BoxFuture<'static, kube::Result<Action>>;
@@ -95,9 +129,14 @@ fn resource(kind: &str) -> ApiResource {
 }
 
 /// Reconciles until dropped, if the configuration asks for it.
-pub(super) async fn run(client: &Client, section: &Kubernetes, site: &SiteName) {
+pub(super) async fn run(client: &Client, section: &Kubernetes, config: &SiteConfig) {
     let Some(gardener) = &section.gardener else { return };
-    let seed = Seed { client: client.clone(), site: site.clone(), label: gardener.namespace_label.clone() };
+    let seed = Seed {
+        client: client.clone(),
+        site: config.site.clone(),
+        label: gardener.namespace_label.clone(),
+        scratch: config.state_dir.join("gardener"),
+    };
     let seed = Arc::new(seed);
     let mut namespaces: Vec<_> = section.watch.iter().map(|namespace| Some(namespace.as_str())).collect();
     if namespaces.is_empty() {
@@ -109,7 +148,15 @@ pub(super) async fn run(client: &Client, section: &Kubernetes, site: &SiteName) 
         let (listed, federations) = (watcher::Config::default().page_size(PAGE), cluster::resource());
         let ours = listed.clone().labels(&format!("{}={}", names::KIND, translate::KIND));
         let etcds = Controller::new_with(seed.api(namespace, &etcds), listed.clone(), etcds);
-        let etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
+        let mut etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
+        if namespace.is_none() {
+            let (all, known) = (Api::<Namespace>::all(client.clone()), etcds.store());
+            etcds = etcds.watches(all, listed.clone(), move |changed| {
+                let mut within = known.state();
+                within.retain(|etcd| etcd.metadata.namespace == changed.metadata.name);
+                within.into_iter().map(|etcd| ObjectRef::from_obj_with(&*etcd, resource("Etcd")))
+            });
+        }
         let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
         all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
         all.push(follow(tasks, |task, seed| task::reconcile(task, seed).boxed(), Arc::clone(&seed)));
@@ -146,7 +193,7 @@ impl Seed {
         }
     }
 
-    /// The namespace of an object, unless that object must not be touched.
+    /// The namespace of an object, unless that object must not be touched. A fenced one has no other controller.
     async fn opted_in(&self, object: &DynamicObject) -> kube::Result<Option<Namespace>> {
         if object.metadata.deletion_timestamp.is_some() {
             return Ok(None);
@@ -155,7 +202,7 @@ impl Seed {
         let found = namespaces.get_opt(&object.namespace().unwrap_or_default()).await?;
         let labelled =
             |found: &Namespace| found.labels().get(&self.label).is_some_and(|value| value == "true");
-        Ok(found.filter(|found| self.label.is_empty() || labelled(found)))
+        Ok(found.filter(|found| self.label.is_empty() || labelled(found) || fence::is_up(object)))
     }
 
     /// The credentials of a bucket.

@@ -23,10 +23,21 @@ fn holds(verdict: &Verdict) -> bool {
     verdict.status == ConditionStatus::True
 }
 
-/// The field manager of another controller that has written the status.
-pub(super) fn other_writer(etcd: &DynamicObject) -> Option<&str> {
+/// The field manager of another controller that has written the status, since the `FederatedEtcd` exists if it does.
+pub(super) fn other_writer<'a>(
+    etcd: &'a DynamicObject,
+    federation: Option<&FederatedEtcd>,
+) -> Option<&'a str> {
+    let since = federation.and_then(|federation| federation.metadata.creation_timestamp.as_ref());
     let entries = etcd.managed_fields().iter().filter(|entry| entry.subresource.as_deref() == Some("status"));
+    let entries = entries.filter(|entry| since.is_none() || entry.time.as_ref() > since);
     entries.filter_map(|entry| entry.manager.as_deref()).find(|manager| *manager != MANAGER)
+}
+
+/// Whether the status is that of the present spec.
+pub(super) fn effective(federation: &FederatedEtcd) -> bool {
+    let digest = crd::from_cr(federation).ok().map(|(key, spec)| spec.digest(&key));
+    digest.is_some() && digest == federation.status.as_ref().and_then(|status| status.federation.digest)
 }
 
 /// A condition of the federation under a type of etcd-druid.
@@ -43,8 +54,7 @@ fn mapped(federation: &FederatedEtcd, from: ConditionType, kind: &'static str) -
 fn updated(federation: &FederatedEtcd) -> Verdict {
     const KIND: &str = "AllMembersUpdated";
     let status = federation.status.clone().unwrap_or_default();
-    let digest = crd::from_cr(federation).ok().map(|(key, spec)| spec.digest(&key));
-    if digest.is_none() || digest != status.federation.digest {
+    if !effective(federation) {
         let text = format!("the spec is not effective yet: {}", status.federation.decision);
         return verdict(KIND, false, "Pending", text);
     }
@@ -93,11 +103,12 @@ fn dated(verdict: &Verdict, before: &[Value], now: &str) -> Value {
     new
 }
 
-/// The status of an `Etcd`, after its `FederatedEtcd` was applied or refused.
+/// The status of an `Etcd`, after its `FederatedEtcd` was applied or refused. `adopting`: what an adoption waits for.
 pub(super) fn of_etcd(
     etcd: &DynamicObject,
     federation: Option<&DynamicObject>,
     refusals: &[Refusal],
+    adopting: Option<&str>,
     site: &SiteName,
     now: &str,
 ) -> Value {
@@ -112,15 +123,22 @@ pub(super) fn of_etcd(
     if let Some(federation) = federation.as_ref().filter(|_| replicas > 0) {
         let quorate = mapped(federation, ConditionType::Quorate, "Ready");
         let members = mapped(federation, ConditionType::AllMembersReady, "AllMembersReady");
-        ready = holds(&quorate) && holds(&members) && u64::try_from(alive) == Ok(replicas);
-        let updated = updated(federation);
+        let complete = holds(&members) && u32::try_from(alive).ok() == federation.spec.members;
+        ready = holds(&quorate) && (complete || adopting.is_some());
+        // The old members get no changes, such as other certificates: gardenlet must not go on.
+        let updated = adopting.map_or_else(
+            || updated(federation),
+            |waits| verdict("AllMembersUpdated", false, "Adopting", waits),
+        );
         if updated.reason == ClientTlsStatus::INVALID {
             errors.push(Refusal::new("ERR_CERTIFICATES", &updated.message));
         }
         verdicts.extend([quorate, members, updated]);
-        verdicts.extend(backup(federation, before.iter().any(|old| old["type"] == "BackupReady")));
+        // While an old member leads, its sidecar takes the backups.
+        let was_there = before.iter().any(|old| old["type"] == "BackupReady");
+        verdicts.extend(backup(federation, was_there).filter(|_| adopting.is_none()));
     }
-    if let Some(other) = other_writer(etcd) {
+    if let Some(other) = other_writer(etcd, federation.as_ref()) {
         let text = format!("{other} writes this status too; only one controller may run an Etcd");
         verdicts.push(verdict("SingleController", false, "OtherWriter", text));
     }

@@ -1,7 +1,11 @@
 use k8s_openapi::ByteString;
 use quorate_api::crd::{self, FederatedEtcd};
+use quorate_core::condition::MemberStatus;
+use quorate_core::id::MemberId;
+use quorate_core::reason::{Code, Reason};
 use quorate_snapshot::catalogue::Listed;
 
+use super::adoption::{Act, Next, Old};
 use super::origin::Found;
 use super::translate::translate;
 use super::*;
@@ -58,7 +62,7 @@ fn running(etcd: &DynamicObject) -> DynamicObject {
 }
 
 fn status(etcd: &DynamicObject, federation: &DynamicObject) -> Value {
-    report::of_etcd(etcd, Some(federation), &[], &site(), NOW)
+    report::of_etcd(etcd, Some(federation), &[], None, &site(), NOW)
 }
 
 fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a str> {
@@ -91,7 +95,7 @@ fn every_field_that_would_be_ignored_is_named() {
     wrong.data["spec"]["backup"]["port"] = json!(8081);
     wrong.data["spec"]["backup"]["store"] = store("openstack");
     let refusals = translate(&wrong, &Namespace::default(), None, &site()).unwrap_err();
-    let status = report::of_etcd(&wrong, None, &refusals, &site(), NOW);
+    let status = report::of_etcd(&wrong, None, &refusals, None, &site(), NOW);
     for named in
         ["spec.etcd.bootstrapWithExistingCluster", "spec.ofALaterVersion", "spec.backup.port", "openstack"]
     {
@@ -156,7 +160,8 @@ fn only_the_wait_for_the_first_backup_is_no_failure() {
 fn a_pass_without_news_changes_nothing_and_another_writer_is_named() {
     let (mut etcd, federation) = (etcd(3), running(&etcd(3)));
     let refusals = [Refusal::new("ERR_STORE", "no answer")];
-    let pass = |etcd: &DynamicObject, now| report::of_etcd(etcd, Some(&federation), &refusals, &site(), now);
+    let pass =
+        |etcd: &DynamicObject, now| report::of_etcd(etcd, Some(&federation), &refusals, None, &site(), now);
     etcd.data["status"] = pass(&etcd, NOW);
     assert_eq!(pass(&etcd, "2027-01-01T00:00:00Z"), etcd.data["status"]);
     let entries =
@@ -205,4 +210,137 @@ fn a_final_snapshot_of_an_earlier_etcd_or_of_another_history_is_not_the_end() {
     assert_eq!(newest(&[marked.clone(), found(&[("Full", 12, 6)])]), Some((12, false)));
     assert_eq!(newest(&[marked.clone(), found(&[("Full", 12, 1)])]), Some((9, false)));
     assert_eq!(newest(&[marked, found(&[("Full", 2, 6)])]), Some((2, false)));
+}
+
+fn annotated(pairs: &[(&str, &str)]) -> Namespace {
+    let annotations: BTreeMap<_, _> = pairs.iter().copied().collect();
+    serde_json::from_value(json!({"metadata": {"annotations": annotations}})).unwrap()
+}
+
+/// Makes the spec effective, and reports members with the ids 1, 2, ...: an ordinal of etcd-druid, or a site.
+fn with_members(mut federation: DynamicObject, members: &[&str]) -> DynamicObject {
+    let (key, spec) = crd::from_cr(&federation.clone().try_parse::<FederatedEtcd>().unwrap()).unwrap();
+    let member = |(at, id): (&&str, u64)| {
+        let host = if at.len() == 1 { format!("{at}.etcd-main-peer") } else { format!("{at}-{id}") };
+        MemberStatus {
+            id: MemberId(id).to_string(),
+            site: (*at).to_owned(),
+            role: "voter".to_owned(),
+            state: "alive".to_owned(),
+            peer_url: format!("https://etcd-main-{host}.shoot.svc:2380"),
+            ..MemberStatus::default()
+        }
+    };
+    let status = &mut federation.data["status"];
+    status["members"] = json!(members.iter().zip(1..).map(member).collect::<Vec<_>>());
+    (status["digest"], status["clusterId"], status["leader"]) =
+        (json!(spec.digest(&key)), json!("c"), json!("1"));
+    federation
+}
+
+/// An adoption whose planner waits for the stop of one member.
+fn adopting(mode: &str, members: &[&str], named: u64) -> DynamicObject {
+    let mut federation = running(&etcd(3));
+    federation.data["spec"]["adopt"] = json!({
+        "cluster": "east", "clusterId": "c", "endpoints": ["https://old:2379"], "peerCA": "-----BEGIN CERTIFICATE-----",
+        "mode": mode,
+    });
+    federation.data["status"]["reason"] = json!(Reason::new(Code::AdoptMemberRuns).member(MemberId(named)));
+    with_members(federation, members)
+}
+
+fn step(phase: Phase, (replicas, pods): (i32, i32), federation: &DynamicObject) -> Next {
+    let pods = (0..pods).map(|ordinal| format!("etcd-main-{ordinal}")).collect();
+    let old = Old { replicas, ready: replicas, replaced: replicas < 3, pods };
+    adoption::next(phase, &old, &federation.clone().try_parse().unwrap())
+}
+
+const SIX: [&str; 6] = ["0", "1", "2", "east", "east", "east"];
+
+#[test]
+fn an_old_pod_is_stopped_only_when_nothing_else_is_missing() {
+    let ready = adopting("ReplaceStopped", &SIX, 3);
+    assert_eq!(step(Phase::Complete, (3, 3), &ready).act, Act::Stop(2));
+    assert_eq!(step(Phase::Abort, (3, 3), &ready).act, Act::Wait);
+    assert_eq!(
+        step(Phase::Complete, (2, 3), &ready).act,
+        Act::Wait,
+        "the status is from before the last stop"
+    );
+    for (path, value) in [
+        ("/status/members/4/state", json!("unknown")),
+        ("/status/members/2/role", json!("learner")),
+        ("/status/reason/code", json!(Code::TooSoon)),
+        ("/status/reason/member", json!(MemberId(2))),
+        ("/status/conditions/0/status", json!("False")),
+        ("/status/conditions/3/status", json!("False")),
+        ("/spec/members", json!(5)),
+    ] {
+        let mut other = ready.clone();
+        *other.data.pointer_mut(path).unwrap() = value;
+        assert_eq!(step(Phase::Complete, (3, 3), &other).act, Act::Wait, "{path}");
+    }
+}
+
+#[test]
+fn an_old_member_is_lost_only_if_its_pod_is_gone_and_is_not_created_again() {
+    let lost = |set| step(Phase::Complete, set, &adopting("ReplaceStopped", &SIX, 3)).lost;
+    assert_eq!([lost((3, 2)), lost((2, 3))], [[""; 0]; 2]);
+    assert_eq!([lost((2, 2)), lost((2, 0))], [[MemberId(3).to_string()], [MemberId(3).to_string()]]);
+}
+
+#[test]
+fn an_adoption_ends_either_way_only_without_the_other_members() {
+    let act =
+        |phase, replicas, mode, members| step(phase, (replicas, replicas), &adopting(mode, members, 9)).act;
+    assert_eq!(act(Phase::Abort, 3, "Return", &SIX[..3]), Act::Leave);
+    assert_eq!(act(Phase::Abort, 3, "Return", &[]), Act::Leave, "it has never begun");
+    assert_eq!(act(Phase::Abort, 3, "Return", &SIX[..4]), Act::Wait);
+    assert_eq!(act(Phase::Abort, 3, "Extend", &SIX[..3]), Act::Wait, "a learner may be added at any moment");
+    assert_eq!(act(Phase::Abort, 0, "ReplaceStopped", &SIX[3..]), Act::End, "it is too late to abort");
+    assert_eq!(act(Phase::Complete, 0, "ReplaceStopped", &["0", "east", "east", "east"]), Act::Wait);
+}
+
+/// The spec for a move from east to west; none if there is no move at that site.
+fn moved(phase: &str, at: &str, before: Option<&DynamicObject>) -> Result<Option<Value>, String> {
+    let namespace = annotated(&[
+        ("quorate.dev/move", phase),
+        ("quorate.dev/move-from", "east"),
+        ("quorate.dev/move-to", "west"),
+    ]);
+    let (mut etcd, site) = (etcd(3), SiteName::new(at).unwrap());
+    etcd.data["spec"]["backup"]["store"]["container"] = json!(at);
+    let mut spec = translate(&etcd, &namespace, before, &site).unwrap().unwrap().0["spec"].take();
+    let moves = seeds::moving(&mut spec, &namespace, before, &site).map_err(|refusal| refusal.description)?;
+    Ok(moves.then_some(spec))
+}
+
+#[test]
+fn both_seeds_hold_the_same_spec_until_all_members_are_at_one() {
+    let holding = |spec: &Value, members: &[&str]| {
+        let mut federation = running(&etcd(3));
+        federation.data["spec"] = spec.clone();
+        with_members(federation, members)
+    };
+    let source = with_members(running(&etcd(3)), &["east"; 3]);
+    let join = moved("Join", "east", Some(&source)).unwrap().unwrap();
+    assert_eq!(moved("Join", "west", None), Ok(Some(join.clone())));
+    let five = ["east", "east", "east", "west", "west"];
+    for (phase, end, other) in [("Complete", "west", "east"), ("Abort", "east", "west")] {
+        let spec = moved(phase, other, Some(&holding(&join, &five))).unwrap().unwrap();
+        assert_eq!(spec["clusters"], json!([{"name": end}]));
+        for before in [holding(&join, &five), holding(&spec, &five)] {
+            assert_eq!(moved(phase, end, Some(&before)), Ok(Some(spec.clone())));
+        }
+        assert_eq!(moved(phase, end, Some(&holding(&spec, &[end; 3]))), Ok(None));
+    }
+}
+
+#[test]
+fn a_move_never_bootstraps_an_etcd() {
+    assert!(moved("Complete", "west", None).unwrap_err().contains("has not joined"));
+    assert!(moved("Complete", "west", Some(&running(&etcd(3)))).unwrap_err().contains("has not joined"));
+    assert!(moved("Join", "east", None).unwrap_err().contains("no etcd runs here"));
+    assert!(moved("Join", "north", None).unwrap_err().contains("one of them north"));
+    assert!(moved("Finish", "west", None).unwrap_err().contains("not Join, Complete or Abort"));
 }

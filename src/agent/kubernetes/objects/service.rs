@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_api::config::Kubernetes;
 use quorate_api::workload::{ClientService, ServiceKind};
 use quorate_core::id::{ObjectName, Slot};
+use serde_json::{Value, json};
 
 use super::{Owner, port};
 use crate::kubernetes::names;
@@ -102,4 +103,18 @@ pub(in super::super) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Serv
         spec.load_balancer_class.clone_from(load_balancer_class);
     }
     Service { metadata, spec: Some(spec), ..Service::default() }
+}
+
+/// The merge patch that makes the Service of an external etcd the client Service, with the address that it has.
+pub(in super::super) fn handed_over(service: &Service, federation: &ObjectName) -> Value {
+    let ServiceSpec { selector, ports, .. } = service.spec.clone().unwrap_or_default();
+    let former = selector.into_iter().flatten().map(|(key, _)| (key, None));
+    let selector: BTreeMap<_, _> =
+        former.chain(serving(federation).into_iter().map(|(key, value)| (key, Some(value)))).collect();
+    let ports: Vec<_> =
+        ports.into_iter().flatten().filter(|at| at.port != i32::from(port::MEMBER.peer)).collect();
+    json!({
+        "metadata": {"ownerReferences": null, "labels": {names::MANAGED_BY: names::QUORATE, names::FEDERATION: federation}},
+        "spec": {"selector": selector, "ports": ports},
+    })
 }

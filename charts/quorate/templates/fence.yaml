@@ -1,0 +1,82 @@
+{{- if and .Values.gardener.enabled (ne .Values.scope "Namespace") }}
+{{- $name := printf "%s-fence" (include "quorate.clusterwide" .) }}
+{{- $agent := printf "system:serviceaccount:%s:%s" .Release.Namespace (include "quorate.serviceAccount" .) }}
+{{- $annotations := merge (dict "helm.sh/resource-policy" "keep") .Values.commonAnnotations }}
+# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. Like the
+# members, the policy outlives the release.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ $name }}
+  annotations:
+    {{- toYaml $annotations | nindent 4 }}
+  labels:
+    {{- include "quorate.labels" . | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    {{- with include "quorate.watch" . | fromJsonArray }}
+    namespaceSelector:
+      matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values: {{ toJson . }}
+    {{- end }}
+    resourceRules:
+      - apiGroups: [druid.gardener.cloud]
+        apiVersions: [v1alpha1]
+        resources: [etcds/status, etcdcopybackupstasks/status]
+        operations: [UPDATE]
+      - apiGroups: [apps]
+        apiVersions: [v1]
+        resources: [statefulsets]
+        operations: [UPDATE]
+  matchConditions:
+    # With a dry run the agent tests that the policy is effective.
+    - name: not-the-agent
+      expression: >-
+        request.userInfo.username != {{ quote $agent }} || (has(request.dryRun) && request.dryRun)
+  variables:
+    - name: finalizers
+      expression: >-
+        has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : []
+    - name: optedIn
+      expression: >-
+        {{- with .Values.gardener.namespaceLabel }}
+        has(namespaceObject.metadata.labels) && {{ quote . }} in namespaceObject.metadata.labels
+        && namespaceObject.metadata.labels[{{ quote . }}] == "true"
+        {{- else }}
+        true
+        {{- end }}
+    # The agent has marked it, or it is new.
+    - name: fenced
+      expression: >-
+        "quorate.dev/etcd" in variables.finalizers
+        || (variables.optedIn && !("druid.gardener.cloud/etcd-druid" in variables.finalizers))
+    - name: replaced
+      expression: >-
+        has(oldObject.metadata.annotations) && "quorate.dev/replaced" in oldObject.metadata.annotations
+  validations:
+    - expression: request.resource.resource != "etcds" || !variables.fenced
+      message: quorate runs this etcd, and only its agent writes the status
+      reason: Forbidden
+    # etcd-druid would report success without quorate's backups.
+    - expression: request.resource.resource != "etcdcopybackupstasks" || !variables.optedIn
+      message: quorate copies these backups, and only its agent writes the status
+      reason: Forbidden
+    - expression: request.resource.resource != "statefulsets" || !variables.replaced || object.spec == oldObject.spec
+      message: quorate runs this etcd; these pods would add their former members again
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}
+  annotations:
+    {{- toYaml $annotations | nindent 4 }}
+  labels:
+    {{- include "quorate.labels" . | nindent 4 }}
+spec:
+  policyName: {{ $name }}
+  validationActions: [Deny]
+{{- end }}
