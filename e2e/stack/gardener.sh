@@ -1,58 +1,108 @@
 #!/usr/bin/env bash
-# gardener.sh [current|previous]...: gardenlet's own code, of these minors of Gardener (default: both), against quorate in
-# a real cluster without etcd-druid, which it starts and stops. The last line on stdout is one JSON object.
-# QUORATE_KEEP=1 leaves the cluster.
-# shellcheck source=e2e/stack/lib.sh
-source "$(dirname "$0")/lib.sh"
+# gardener.sh [current|previous|druid|adoption]...: gardenlet's own code in a real cluster, which it starts and stops.
+# current, previous (default: both): that minor of Gardener against quorate. druid: the same cases against etcd-druid.
+# adoption: from etcd-druid to quorate, back, and to a second seed. The last two need QUORATE_DRUID, a folder with the
+# static programs etcd-druid and etcd-wrapper. The last line on stdout is one JSON object. QUORATE_KEEP=1 leaves the cluster.
+# shellcheck source=e2e/kubernetes/lib.sh
+source "$(dirname "$0")/../kubernetes/lib.sh"
 
 [[ $# -gt 0 ]] || set -- current previous
-for minor in "$@"; do
-  [[ $minor == current || $minor == previous ]] || die "usage: gardener.sh [current|previous]..."
+seeds=(seed) druid=
+for suite in "$@"; do
+  case $suite in
+    current | previous) ;;
+    druid) druid=1 ;;
+    adoption) druid=1 seeds=(seed second) ;;
+    *) die "usage: gardener.sh [current|previous|druid|adoption]..." ;;
+  esac
 done
+[[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
+  die "gardener: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
 [[ $(id -u) -eq 0 ]] || die "gardener: network namespaces need root"
 "$stack/setup.sh" build cluster >/dev/null
 cd "$root"
-programs=$("$stack/build.sh" gardener)
+gardener=$("$stack/build.sh" gardener)
 PATH=$("$stack/build.sh" helm):$("$stack/build.sh" kubernetes):$PATH
-etcd=$("$("$stack/etcd.sh" --tools 3.6)/etcd" --version | sed -n 's/^etcd Version: *//p')
-export QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
-KUBECONFIG=$(CLUSTERS=seed:3 e2e/kubernetes/up.sh)
-# The first node of the first cluster.
-export KUBECONFIG BUCKET=http://10.99.0.11:30009
+image_of() { "$("$stack/etcd.sh" --tools "$1")/etcd" --version | sed -n 's|^etcd Version: *|quorate.test/etcd:|p'; }
 work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export QUORATE_PROFILE=${QUORATE_PROFILE:-dev} QUORATE_IMAGES=$work/images
+mkdir "$QUORATE_IMAGES"
+e2e/kubernetes/images.sh pause coredns gofakes3 etcd-3.5 etcd-3.6 quorate | xargs -d '\n' ln -s -t "$QUORATE_IMAGES"
+if [[ -n $druid ]]; then
+  # Both write a file into their home folder.
+  echo 'nonroot:x:65532:65532::/tmp:' >"$work/passwd"
+  for program in "$QUORATE_DRUID/etcd-wrapper" "$("$stack/build.sh" etcdbrctl)/etcdbrctl"; do
+    name=$(basename "$program")
+    e2e/kubernetes/image.sh "quorate.test/$name:1" "$QUORATE_IMAGES/$name.tar" "/$name" "$program=/$name" "$work/passwd=/etc/passwd"
+  done
+fi
 trap 'rm -rf "$work"; [[ -n ${QUORATE_KEEP:-} ]] || e2e/kubernetes/down.sh >&2' EXIT
+KUBECONFIG=$(CLUSTERS="seed:3 ${seeds[1]:-}" e2e/kubernetes/up.sh)
+# The first node of each cluster.
+declare -A node=([seed]=10.99.0.11 [second]=10.99.0.21)
+export KUBECONFIG BUCKET=http://${node[seed]}:30009
+
+install() { # SEED OTHER
+  local mesh='service: {type: ClusterIP}'
+  [[ ${#seeds[@]} -eq 1 ]] ||
+    mesh="service: {type: NodePort, nodePort: 30043}, exposure: {mode: NodePort}, peers: [{name: $2, endpoint: '${node[$2]}:30043'}]"
+  helm install quorate-crds charts/quorate-crds --kube-context "$1" --namespace quorate-system --create-namespace
+  helm install quorate charts/quorate --kube-context "$1" --namespace quorate-system --wait --values - <<VALUES
+cluster: {name: $1, zones: [$1-a, $1-b, $1-c]}
+image: {repository: quorate.test/quorate, tag: dev}
+mesh: {id: 6f0c8d1e-0000-4000-8000-000000000001, trustDomain: quorate.test, $mesh}
+members: {etcdImages: {"3.5": "$(image_of 3.5)", "3.6": "$(image_of 3.6)"}}
+gardener: {enabled: true}
+VALUES
+}
+
+# Addresses and names of Services are known only in a node, and to the DNS server of the cluster.
+printf 'nameserver 10.96.0.10\nsearch svc.cluster.local\noptions ndots:5\n' >"$run/seed/resolv.conf"
+# shellcheck disable=SC2016 # the inner shell expands them
+inside=(nsenter --net=/run/netns/quorate-seed-1 unshare --mount
+  sh -c 'mount --bind "$0" /etc/resolv.conf && exec "$@"' "$run/seed/resolv.conf")
 
 {
   kubectl config use-context seed
   kubectl run bucket --image quorate.test/gofakes3:1 -- -quiet -backend memory -initialbucket backups -autobucket -host 0.0.0.0:9000
   kubectl create service nodeport bucket --tcp 9000 --node-port 30009
   kubectl label pod bucket app=bucket
-  helm install quorate-crds charts/quorate-crds --namespace quorate-system --create-namespace
-  helm install quorate charts/quorate --namespace quorate-system --wait --values - <<VALUES
-cluster: {name: seed, zones: [seed-a, seed-b, seed-c]}
-image: {repository: quorate.test/quorate, tag: dev}
-mesh: {id: 6f0c8d1e-0000-4000-8000-000000000001, trustDomain: quorate.test, service: {type: ClusterIP}}
-members: {etcdImages: {"3.6": "quorate.test/etcd:$etcd"}}
-gardener: {enabled: true}
-VALUES
+  install seed second
+  if [[ ${#seeds[@]} -eq 2 ]]; then
+    install second seed
+    within 120 "the roots of both seeds" "$(target_dir)/debug/quorate" mesh connect -n quorate-system --context seed --context second
+  fi
+  if [[ -n $druid ]]; then
+    "${inside[@]}" "$gardener/current" definitions
+    cat >"$run/seed/images.yaml" <<IMAGES
+images:
+  - {name: etcd-wrapper-next, repository: quorate.test/etcd-wrapper, tag: "1"}
+  - {name: etcd-backup-restore-next, repository: quorate.test/etcdbrctl, tag: "1"}
+IMAGES
+    IMAGEVECTOR_OVERWRITE=$run/seed/images.yaml launch "$run/seed" druid "${inside[@]}" "$QUORATE_DRUID/etcd-druid" \
+      --feature-gates=UpgradeEtcdVersion=true --metrics-bind-address=127.0.0.1
+  fi
 } >&2
 
-# Addresses and names of Services are known only in a node, and to the DNS server of the cluster.
-printf 'nameserver 10.96.0.10\nsearch svc.cluster.local\noptions ndots:5\n' >"$work/resolv.conf"
 code=0
-for minor in "$@"; do
-  # shellcheck disable=SC2016 # the inner shell expands them
-  nsenter --net=/run/netns/quorate-seed-1 unshare --mount \
-    sh -c 'mount --bind "$1" /etc/resolv.conf && exec "$2"' sh "$work/resolv.conf" "$programs/$minor" >>"$work/results" || code=1
+for suite in "$@"; do
+  case $suite in
+    current | previous) program=("$gardener/$suite" quorate) ;;
+    *) program=("$gardener/current" "$suite") ;;
+  esac
+  "${inside[@]}" "${program[@]}" >>"$work/results" || code=1
 done
 if [[ $code -ne 0 ]]; then
-  kubectl get pods,etcds,federatedetcds --all-namespaces -o wide >&2 || true
-  kubectl logs --namespace quorate-system --selector app.kubernetes.io/name=quorate --prefix --tail 100 >&2 || true
+  for seed in "${seeds[@]}"; do
+    kubectl --context "$seed" get pods,etcds,federatedetcds --all-namespaces -o wide >&2 || true
+    kubectl --context "$seed" logs --namespace quorate-system --selector app.kubernetes.io/name=quorate --prefix --tail 100 >&2 || true
+  done
 fi
 sum() { grep -o "\"$1\":[0-9]*" "$work/results" | awk -F : '{ sum += $2 } END { print sum + 0 }'; }
 printf '{'
 for figure in tests passed failed acknowledged lost failed_writes; do
   printf '"%s":%d,' "$figure" "$(sum "$figure")"
 done
-printf '"gardener_versions":[%s]}\n' "$(sed 's/.*"gardener":\("[^"]*"\).*/\1/' "$work/results" | paste -sd ,)"
+printf '"gardener_versions":[%s]}\n' "$(sed 's/.*"gardener":\("[^"]*"\).*/\1/' "$work/results" | uniq | paste -sd ,)"
 exit "$code"

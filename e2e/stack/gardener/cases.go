@@ -30,7 +30,7 @@ func (s *shoot) deployBoth(ctx context.Context) error {
 	if err := steps(ctx, s.events.Deploy, s.deployMain(1), s.events.Wait); err != nil {
 		return errors.Join(err, errNoEtcd)
 	}
-	return steps(ctx, healthy(s.main), healthy(s.events))
+	return steps(ctx, s.healthy(s.main), s.healthy(s.events))
 }
 
 func (s *shoot) writeBoth(ctx context.Context) error {
@@ -68,6 +68,10 @@ func (s *shoot) monitoring(ctx context.Context) error {
 		urls[port.Name] = fmt.Sprintf("https://etcd-main-client.%s:%d/metrics", s.namespace, port.Port)
 	}
 	wanted := map[string]string{"client": "etcd_server_is_leader 1", "backuprestore": `etcdbr_snapshot_required{kind="Incr"} 0`}
+	if s.druid {
+		// Its last writes have no backup for five minutes.
+		wanted["backuprestore"] = `etcdbr_snapshot_required{kind="Incr"}`
+	}
 	for _, endpoint := range monitor.Spec.Endpoints {
 		if err := until(ctx, "the metrics of port "+endpoint.Port, func() error {
 			text, err := request(ctx, http.MethodGet, urls[endpoint.Port], "", identity)
@@ -76,33 +80,50 @@ func (s *shoot) monitoring(ctx context.Context) error {
 			return err
 		}
 	}
+	if s.druid {
+		return nil
+	}
 	_, err = request(ctx, http.MethodGet, urls["backuprestore"], "", &tls.Config{RootCAs: identity.RootCAs})
 	return expect(err != nil && strings.Contains(err.Error(), "401"), "metrics without a certificate: %v", err)
 }
 
-// snapshot expects another full snapshot in the bucket, and its mark, as soon as gardenlet's call has returned.
-func (s *shoot) snapshot(ctx context.Context) error {
-	list := func() ([]string, error) {
-		url := fmt.Sprintf("%s/%s?prefix=%s/quorate-main/", os.Getenv("BUCKET"), s.bucket, s.entry)
-		text, err := request(ctx, http.MethodGet, url, "", nil)
-		return regexp.MustCompile(`/(data|final)/[^<]+`).FindAllString(text, -1), err
+// backups lists the full snapshots in the bucket, and the marks of final ones.
+func (s *shoot) backups(ctx context.Context) ([]string, error) {
+	folder := "quorate-main"
+	if s.druid {
+		folder = "etcd-main"
 	}
-	if err := until(ctx, "the first backup", func() error {
+	url := fmt.Sprintf("%s/%s?prefix=%s/%s/", os.Getenv("BUCKET"), s.bucket, s.entry, folder)
+	text, err := request(ctx, http.MethodGet, url, "", nil)
+	return regexp.MustCompile(`/(data/|final/|Full-)[^<]+`).FindAllString(text, -1), err
+}
+
+func (s *shoot) backedUp(ctx context.Context) error {
+	return until(ctx, "the first backup", func() error {
 		object, err := s.main.Get(ctx)
-		files, unlisted := list()
+		files, unlisted := s.backups(ctx)
 		if err != nil || unlisted != nil {
 			return errors.Join(err, unlisted)
 		}
 		return expect(len(files) > 0 && strings.Contains(fmt.Sprint(object.Status.Conditions), "BackupReady True"), "%+v", object.Status)
-	}); err != nil {
+	})
+}
+
+// snapshot expects another full snapshot in the bucket, and its mark, as soon as gardenlet's call has returned.
+func (s *shoot) snapshot(ctx context.Context) error {
+	full, mark := "/data/", "/final/"
+	if s.druid {
+		full, mark = "/Full-", ".final"
+	}
+	if err := s.backedUp(ctx); err != nil {
 		return err
 	}
-	before, first := list()
+	before, first := s.backups(ctx)
 	err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main))
-	after, second := list()
+	after, second := s.backups(ctx)
 	added := fmt.Sprint(slices.DeleteFunc(after, func(file string) bool { return slices.Contains(before, file) }))
-	both := strings.Contains(added, "/data/") && strings.Contains(added, "/final/")
-	return errors.Join(err, first, second, expect(both, "only %s is new", added), healthy(s.main)(ctx))
+	both := strings.Contains(added, full) && strings.Contains(added, mark)
+	return errors.Join(err, first, second, expect(both, "only %s is new", added), s.healthy(s.main)(ctx))
 }
 
 func (s *shoot) hibernate(ctx context.Context) error {
@@ -116,7 +137,7 @@ func (s *shoot) hibernate(ctx context.Context) error {
 				return errors.Join(err, expect(len(pods) == 0, "%d are left", len(pods)))
 			})
 		}
-		if err := steps(ctx, scale(0), e.Wait, stopped, scale(1), e.Wait, healthy(e)); err != nil {
+		if err := steps(ctx, scale(0), e.Wait, stopped, scale(1), e.Wait, s.healthy(e)); err != nil {
 			return err
 		}
 	}
@@ -144,8 +165,8 @@ func (s *shoot) oneToThree(ctx context.Context) error {
 		for _, pod := range pods {
 			nodes[pod.Spec.NodeName] = true
 		}
-		// Each node has a zone of its own.
-		return errors.Join(expect(voters == 3 && len(nodes) == 3, "%d voters on %v", voters, nodes), healthy(s.main)(ctx))
+		// Each node has a zone of its own. etcd-druid leaves the spreading to a webhook of Gardener.
+		return errors.Join(expect(voters == 3 && (s.druid || len(nodes) == 3), "%d voters on %v", voters, nodes), s.healthy(s.main)(ctx))
 	})
 }
 
@@ -211,7 +232,9 @@ func (s *shoot) refusals(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	same := object.Annotations[constants.GardenerOperation] != "" && len(object.ManagedFields) == 1
+	same := !slices.ContainsFunc(object.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+		return strings.Contains(entry.Manager, "quorate")
+	})
 	return errors.Join(expect(same, "%+v", object.ManagedFields), steps(ctx, untouched.Destroy, moved.end, foreign.end))
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 	secretsutils "github.com/gardener/gardener/pkg/utils/secrets"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 )
 
 // An API server gives a request more time than this.
@@ -43,7 +45,14 @@ func (s *shoot) connect(ctx context.Context, name string) (*clientv3.Client, err
 		return nil, err
 	}
 	url := fmt.Sprintf("https://%s-client.%s:2379", name, s.namespace)
-	return clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: identity, Logger: zap.NewNop()})
+	config := clientv3.Config{Endpoints: []string{url}, TLS: identity, Logger: zap.NewNop()}
+	if s.address != "" {
+		dial := func(ctx context.Context, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "tcp", s.address)
+		}
+		config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+	}
+	return clientv3.New(config)
 }
 
 // request sends one request over a new connection, and wants the status 200.
@@ -66,6 +75,8 @@ func request(ctx context.Context, method, url, body string, identity *tls.Config
 type keys struct {
 	acknowledged, failed, lost int
 	cluster                    uint64
+	// The members that etcd-druid has had at first.
+	olds []uint64
 }
 
 func key(number int) string { return fmt.Sprintf("/test/%09d", number) }

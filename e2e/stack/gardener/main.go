@@ -1,6 +1,6 @@
-// gardener: drives gardenlet's own component packages, unchanged, against the cluster of KUBECONFIG. It has to run where
-// the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second"; the
-// working directory is the root of the project. The last line is JSON.
+// gardener SUITE: drives gardenlet's own component packages, unchanged, against the context "seed" of KUBECONFIG. It has
+// to run where the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second";
+// the working directory is the root of the project. The last line is JSON.
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/gardener/gardener/pkg/component/etcd/etcd"
@@ -18,7 +19,7 @@ import (
 // How long a case, and a condition within it, may take.
 const (
 	patience = 15 * time.Minute
-	soon     = 3 * time.Minute
+	soon     = 7 * time.Minute
 )
 
 type report struct {
@@ -31,11 +32,13 @@ type report struct {
 	Gardener     string `json:"gardener"`
 }
 
-// The life of one shoot, in this order. A case that fails leaves a state on which the next one may fail too.
-var cases = []struct {
+type test struct {
 	name string
 	run  func(*shoot, context.Context) error
-}{
+}
+
+// The life of one shoot, in this order. A case that fails leaves a state on which the next one may fail too.
+var life = []test{
 	{"deploy", (*shoot).deployBoth},
 	{"write", (*shoot).writeBoth},
 	{"monitoring", (*shoot).monitoring},
@@ -43,11 +46,28 @@ var cases = []struct {
 	{"hibernate", (*shoot).hibernate},
 	{"one_to_three", (*shoot).oneToThree},
 	{"rotate_authorities", (*shoot).rotate},
-	{"refusals", (*shoot).refusals},
-	{"provided_certificates", (*shoot).provided},
-	{"backups_of_druid", (*shoot).fromDruid},
-	{"migrate", (*shoot).migrate},
-	{"destroy", (*shoot).destroy},
+}
+
+var end = []test{{"migrate", (*shoot).migrate}, {"destroy", (*shoot).destroy}}
+
+var suites = map[string][]test{
+	// Installs only the CRDs, without which etcd-druid does not start.
+	"definitions": nil,
+	"quorate": slices.Concat(life, []test{
+		{"refusals", (*shoot).refusals},
+		{"provided_certificates", (*shoot).provided},
+		{"backups_of_druid", (*shoot).fromDruid},
+	}, end),
+	"druid": slices.Concat(life, end),
+	"adoption": {
+		{"deploy_with_druid", (*shoot).deployThree},
+		{"join", (*shoot).join},
+		{"fence", (*shoot).fence},
+		{"abort", (*shoot).abort},
+		{"complete", (*shoot).complete},
+		{"move_and_abort", (*shoot).moveAndAbort},
+		{"move", (*shoot).move},
+	},
 }
 
 func version() string {
@@ -100,7 +120,17 @@ func main() {
 	// More often than gardenlet, so that a status that is good for a moment only would end a wait too early.
 	etcd.DefaultInterval = 250 * time.Millisecond
 	etcd.DefaultSevereThreshold = 30 * time.Second
-	s, err := newShoot(context.Background())
+	suite := os.Args[len(os.Args)-1]
+	cases, known := suites[suite]
+	if !known {
+		fmt.Fprintln(os.Stderr, "usage: gardener definitions|quorate|druid|adoption")
+		os.Exit(2)
+	}
+	s, err := newShoot(context.Background(), "seed")
+	if err == nil && len(cases) > 0 {
+		s.druid = suite != "quorate"
+		err = s.begin(context.Background(), !s.druid)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "cannot prepare the seed:", err)
 		os.Exit(1)
@@ -117,7 +147,7 @@ func main() {
 			continue
 		}
 		fmt.Fprintf(os.Stderr, "FAIL  %s %s: %v\n", result.Gardener, c.name, err)
-		if errors.Is(err, errNoEtcd) {
+		if errors.Is(err, errNoEtcd) || suite == "adoption" {
 			break
 		}
 	}

@@ -48,7 +48,7 @@ func (s *shoot) copyBackups(ctx context.Context, wait time.Duration) error {
 // migrate moves the shoot to another namespace and bucket, as to another seed. The old namespace is gone by then.
 func (s *shoot) migrate(ctx context.Context) error {
 	entry, cluster := s.entry, s.keys.cluster
-	if err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main), s.destroy(ctx), s.begin(ctx, true)); err != nil {
+	if err := errors.Join(s.underLoad(ctx), shared.SnapshotEtcd(ctx, s.secrets, s.main), s.destroy(ctx), s.begin(ctx, !s.druid)); err != nil {
 		return err
 	}
 	s.entry, s.keys.cluster = entry, 0
@@ -58,7 +58,7 @@ func (s *shoot) migrate(ctx context.Context) error {
 	if err := steps(ctx, s.deployBoth, s.kept); err != nil {
 		return err
 	}
-	return errors.Join(expect(s.keys.cluster != cluster, "the cluster id is the old one"), s.underLoad(ctx, s.deployMain(3)))
+	return errors.Join(expect(s.druid || s.keys.cluster != cluster, "the cluster id is the old one"), s.underLoad(ctx, s.deployMain(3)))
 }
 
 // fromDruid: the former seed had etcd-druid, and was lost before a final snapshot.

@@ -26,6 +26,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 )
 
+const optInLabel = constants.LabelExtensionPrefix + "quorate"
+
 var errNoEtcd = errors.New("there is no etcd for the other cases")
 
 // shoot is the part of gardenlet that is no package: the values of a control plane, and its authorities.
@@ -39,11 +41,17 @@ type shoot struct {
 	main          etcd.Interface
 	events        etcd.Interface
 	keys          *keys
+	// Whether etcd-druid runs its etcds.
+	druid bool
+	// The address of etcd-main if its name does not resolve here.
+	address string
+	// The same shoot in the second seed.
+	next *shoot
 }
 
-func newShoot(ctx context.Context) (*shoot, error) {
+func newShoot(ctx context.Context, seed string) (*shoot, error) {
 	log.SetLogger(logr.Discard())
-	rest, err := config.GetConfig()
+	rest, err := config.GetConfigWithContext(seed)
 	if err != nil {
 		return nil, err
 	}
@@ -67,18 +75,23 @@ func newShoot(ctx context.Context) (*shoot, error) {
 			return nil, err
 		}
 	}
-	return s, s.begin(ctx, true)
+	return s, nil
 }
 
-// begin creates the namespace of a control plane with its Secrets.
+// begin creates the namespace of a highly available control plane with its Secrets.
 func (s *shoot) begin(ctx context.Context, optIn bool) error {
 	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		GenerateName: "shoot--test--",
 		Annotations:  map[string]string{"high-availability-config.resources.gardener.cloud/failure-tolerance-type": "zone"},
 	}}
 	if optIn {
-		namespace.Labels = map[string]string{constants.LabelExtensionPrefix + "quorate": "true"}
+		namespace.Labels = map[string]string{optInLabel: "true"}
 	}
+	return errors.Join(s.create(ctx, namespace), s.authorities(ctx, nil))
+}
+
+// create creates a namespace with the credentials of its bucket.
+func (s *shoot) create(ctx context.Context, namespace *corev1.Namespace) error {
 	if err := s.client.Create(ctx, namespace); err != nil {
 		return err
 	}
@@ -89,7 +102,7 @@ func (s *shoot) begin(ctx context.Context, optIn bool) error {
 			"accessKeyID": "test", "secretAccessKey": "test", "region": "us-east-1", "endpoint": os.Getenv("BUCKET"),
 		},
 	}
-	return errors.Join(s.client.Create(ctx, bucket), s.authorities(ctx, nil))
+	return s.client.Create(ctx, bucket)
 }
 
 // authorities starts a reconcile of the shoot; `rotated` has the times at which rotations began.
@@ -125,14 +138,21 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 	return s.component(values)
 }
 
-// healthy is the health check of a shoot.
-func healthy(e etcd.Interface) func(context.Context) error {
+// healthy is the health check of a shoot. etcd-druid passes it only a while after gardenlet's wait: its BackupReady is
+// Unknown for the first five minutes.
+func (s *shoot) healthy(e etcd.Interface) func(context.Context) error {
 	return func(ctx context.Context) error {
-		object, err := e.Get(ctx)
-		if err != nil {
-			return err
+		check := func() error {
+			object, err := e.Get(ctx)
+			if err != nil {
+				return err
+			}
+			return health.CheckEtcd(object)
 		}
-		return health.CheckEtcd(object)
+		if s.druid {
+			return until(ctx, "the health check", check)
+		}
+		return check()
 	}
 }
 
