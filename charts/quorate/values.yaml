@@ -209,7 +209,8 @@ backups:
 
 # On a seed of Gardener (docs/how-to/gardener.md).
 gardener:
-  # -- Whether the agent runs the objects of kind Etcd that gardenlet creates, instead of etcd-druid. Implies `backups.endpoints`.
+  # -- Whether the agent runs the objects of kind Etcd that gardenlet creates, instead of etcd-druid. Implies `backups.endpoints`,
+  # and an admission policy that keeps etcd-druid away from them.
   enabled: false
   # -- Only those in namespaces with this label and the value "true"; empty = all.
   namespaceLabel: extensions.gardener.cloud/quorate
