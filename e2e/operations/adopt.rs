@@ -113,7 +113,7 @@ fn given_back(minor: Minor) -> Result<Outcome> {
         }
         course.field.mesh.sites.iter().try_for_each(|site| site.apply(&file(), &manifest))?;
         course.settled(&course.field.sites.clone(), &SLOTS).await?;
-        course.end(&OURS, &SLOTS, 0).await
+        course.end(&OURS, &SLOTS, 1).await
     })
 }
 
