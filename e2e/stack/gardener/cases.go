@@ -232,9 +232,14 @@ func (s *shoot) refusals(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	same := !slices.ContainsFunc(object.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
-		return strings.Contains(entry.Manager, "quorate")
-	})
+	writtenBy := func(name string) bool {
+		return slices.ContainsFunc(object.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+			return strings.Contains(entry.Manager, name)
+		})
+	}
+	same := object.Annotations[constants.GardenerOperation] != "" && len(object.ManagedFields) == 1
+	// If etcd-druid runs in this seed too, the object is its own.
+	same = same || writtenBy("druid") && !writtenBy("quorate")
 	return errors.Join(expect(same, "%+v", object.ManagedFields), steps(ctx, untouched.Destroy, moved.end, foreign.end))
 }
 
