@@ -22,7 +22,7 @@ use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::{folder, names, objects};
 use crate::ports::Fault;
 
-/// On the old StatefulSet, from the point of no return on. The policy of the chart keeps others from scaling it.
+/// On the old StatefulSet, from the point of no return on. The policy of the chart guards its spec then.
 const REPLACED: &str = "quorate.dev/replaced";
 /// The field manager that keeps `spec.version` after the adoption.
 const KEEPER: &str = "quorate-gardener-version";
