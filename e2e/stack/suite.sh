@@ -18,7 +18,8 @@ if [[ $suite == compat ]]; then
   program=operations
 elif [[ $suite == day2 ]]; then
   "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
-  export QUORATE_DAY2=1
+  # It measures gaps, which more cases on the same processors would lengthen.
+  export QUORATE_DAY2=1 QUORATE_JOBS=${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}
   program=operations
 fi
 say "$suite: building"
