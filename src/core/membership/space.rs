@@ -2,7 +2,7 @@
 //! stored: every agent derives the same from the view, and each restart takes the token of [`super::disruption`].
 
 use crate::federation::observed::{Alarm, AlarmKind};
-use crate::federation::view::{MemberView, Space, View, Wish};
+use crate::federation::view::{MemberView, View, Wish};
 use crate::id::MemberId;
 use crate::membership::{disruption, window};
 use crate::reason::{Code, Reason};
@@ -38,8 +38,9 @@ pub fn requested(view: &View, m: &MemberView) -> bool {
     requests.any(|request| *request == (m.id, m.space.defragmented_s()))
 }
 
-fn fragmented(wish: &Wish, m: &MemberView) -> bool {
-    let Space { size, in_use, .. } = m.space;
+/// Whether its file is worth a defragmentation if so much of it holds data.
+fn fragmented(wish: &Wish, m: &MemberView, in_use: u64) -> bool {
+    let size = m.space.size;
     let free = size.saturating_sub(in_use);
     let rested = |rest_s| {
         m.space.defragmented_s().is_none_or(|at| wish.maintenance.unix_s.saturating_sub(at) >= rest_s)
@@ -49,13 +50,22 @@ fn fragmented(wish: &Wish, m: &MemberView) -> bool {
         || (size >= WORTH && at_least(free, 45, size) && rested(REST_S))
 }
 
+/// Whether a follower is going to be due once it reports as little data as the leader. All compact at the same time, but
+/// the leader's agent sees its own member first. Leadership would move at once, and again for the last of the others.
+fn follower_is_late(view: &View, wish: &Wish, leader: &MemberView) -> bool {
+    let mut all = view.voters().filter(|m| m.space.volume.is_some());
+    all.any(|m| fragmented(wish, m, leader.space.in_use) && !fragmented(wish, m, m.space.in_use))
+}
+
 /// The voters that are to be defragmented, in the order of their restarts.
 pub fn due<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
     // The restart of a single voter stops writes: only a window says when that is acceptable.
     let automatic =
         wish.maintenance.defragments && (wish.slots.len() > 1 || wish.maintenance.opening.is_some());
+    let early = |m: &MemberView| view.leader == Some(m.id) && follower_is_late(view, wish, m);
     let due = |m: &&MemberView| {
-        m.space.volume.is_some() && (requested(view, m) || automatic && fragmented(wish, m))
+        m.space.volume.is_some()
+            && (requested(view, m) || automatic && fragmented(wish, m, m.space.in_use) && !early(m))
     };
     let mut all: Vec<_> = view.voters().filter(due).collect();
     all.sort_by_key(|m| view.leader == Some(m.id));

@@ -158,3 +158,20 @@ fn the_alarm_ends_only_with_room_at_every_voter() {
     };
     assert_eq!([said(900 * MB - 1), said(900 * MB)], [Ok(()), Err("DatabaseFull 3".to_owned())]);
 }
+
+#[test]
+fn the_leader_waits_for_followers_that_have_not_reported_the_same_compaction_yet() {
+    let others = |size| {
+        case(THREE, 500 * MB, 10 * MB).with(|case| {
+            for m in &mut case.view.members[1..] {
+                (m.space.size, m.space.in_use) = (size, size);
+            }
+        })
+    };
+    let late = others(500 * MB);
+    assert_eq!((late.next(), late.plan()), (String::new(), String::new()));
+    assert_eq!(late.with(|case| case.request(1)).next(), "1");
+    assert_eq!(others(10 * MB).next(), "1", "their files are small");
+    let rest = |case: &mut Case| (1..3).for_each(|at| case.volume(at).defragmented_s = Some(NOW_S));
+    assert_eq!(others(500 * MB).with(rest).next(), "1", "they will not be due today");
+}
