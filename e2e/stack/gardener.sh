@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# gardener.sh [current|previous|druid|adoption]...: gardenlet's own code in a real cluster, which it starts and stops.
-# current, previous (default: both): that minor of Gardener against quorate. druid: the same cases against etcd-druid.
+# gardener.sh [current|previous|contract|druid|adoption]...: gardenlet's own code in a real cluster, which it starts and stops.
+# current, previous (default: both): that minor of Gardener against quorate. contract: the cases must fail without any one
+# thing that gardenlet needs. druid: the same cases against etcd-druid.
 # adoption: from etcd-druid to quorate, back, and to a second seed. The last two need QUORATE_DRUID, a folder with the
 # static programs etcd-druid and etcd-wrapper. The last line on stdout is one JSON object. QUORATE_KEEP=1 leaves the cluster.
 # shellcheck source=e2e/kubernetes/lib.sh
@@ -10,10 +11,10 @@ source "$(dirname "$0")/../kubernetes/lib.sh"
 seeds=(seed) druid=
 for suite in "$@"; do
   case $suite in
-    current | previous) ;;
+    current | previous | contract) ;;
     druid) druid=1 ;;
     adoption) druid=1 seeds=(seed second) ;;
-    *) die "usage: gardener.sh [current|previous|druid|adoption]..." ;;
+    *) die "usage: gardener.sh [current|previous|contract|druid|adoption]..." ;;
   esac
 done
 [[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||

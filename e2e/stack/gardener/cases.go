@@ -217,7 +217,7 @@ func (s *shoot) rotate(ctx context.Context) error {
 
 // refusals: a copy from a bucket without backups, and a namespace that has not opted in.
 func (s *shoot) refusals(ctx context.Context) error {
-	moved, foreign := &shoot{client: s.client, seed: s.seed}, &shoot{client: s.client, seed: s.seed}
+	moved, foreign := s.sibling(), s.sibling()
 	if err := errors.Join(moved.begin(ctx, true), foreign.begin(ctx, false)); err != nil {
 		return err
 	}

@@ -42,6 +42,7 @@ var life = []test{
 	{"deploy", (*shoot).deployBoth},
 	{"write", (*shoot).writeBoth},
 	{"monitoring", (*shoot).monitoring},
+	{"settings", (*shoot).settings},
 	{"snapshot", (*shoot).snapshot},
 	{"hibernate", (*shoot).hibernate},
 	{"one_to_three", (*shoot).oneToThree},
@@ -59,6 +60,8 @@ var suites = map[string][]test{
 		{"backups_of_druid", (*shoot).fromDruid},
 	}, end),
 	"druid": slices.Concat(life, end),
+	// What the rows are tried with.
+	"contract": slices.Concat(life, []test{{"backups_of_druid", (*shoot).fromDruid}, {"destroy", (*shoot).destroy}}),
 	"adoption": {
 		{"deploy_with_druid", (*shoot).deployThree},
 		{"join", (*shoot).join},
@@ -85,14 +88,19 @@ func version() string {
 func until(ctx context.Context, what string, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, soon)
 	defer cancel()
+	var last error
 	for {
 		err := check()
 		if err == nil {
 			return nil
 		}
+		// A check that was interrupted says nothing.
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("waited for %s: %w", what, err)
+			return fmt.Errorf("waited for %s: %w", what, last)
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
@@ -116,6 +124,20 @@ func steps(ctx context.Context, all ...func(context.Context) error) error {
 	return nil
 }
 
+// try runs a case, and reports how it went.
+func (s *shoot) try(c test, result *report) error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	begun := time.Now()
+	if err := c.run(s, ctx); err != nil {
+		fmt.Fprintf(os.Stderr, "FAIL  %s %s: %v\n", result.Gardener, c.name, err)
+		return err
+	}
+	result.Passed++
+	fmt.Fprintf(os.Stderr, "ok    %s %s, %.0f s\n", result.Gardener, c.name, time.Since(begun).Seconds())
+	return nil
+}
+
 func main() {
 	// More often than gardenlet, so that a status that is good for a moment only would end a wait too early.
 	etcd.DefaultInterval = 250 * time.Millisecond
@@ -123,12 +145,12 @@ func main() {
 	suite := os.Args[len(os.Args)-1]
 	cases, known := suites[suite]
 	if !known {
-		fmt.Fprintln(os.Stderr, "usage: gardener definitions|quorate|druid|adoption")
+		fmt.Fprintln(os.Stderr, "usage: gardener definitions|quorate|druid|adoption|contract")
 		os.Exit(2)
 	}
 	s, err := newShoot(context.Background(), "seed")
 	if err == nil && len(cases) > 0 {
-		s.druid = suite != "quorate"
+		s.druid = suite == "druid" || suite == "adoption"
 		err = s.begin(context.Background(), !s.druid)
 	}
 	if err != nil {
@@ -136,19 +158,16 @@ func main() {
 		os.Exit(1)
 	}
 	result := report{Tests: len(cases), Gardener: version()}
-	for _, c := range cases {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		begun := time.Now()
-		err := c.run(s, ctx)
-		cancel()
-		if err == nil {
-			result.Passed++
-			fmt.Fprintf(os.Stderr, "ok    %s %s, %.0f s\n", result.Gardener, c.name, time.Since(begun).Seconds())
-			continue
+	if suite == "contract" {
+		if err := s.contract(cases, &result); err != nil {
+			fmt.Fprintln(os.Stderr, "cannot add or remove the webhooks:", err)
+			os.Exit(1)
 		}
-		fmt.Fprintf(os.Stderr, "FAIL  %s %s: %v\n", result.Gardener, c.name, err)
-		if errors.Is(err, errNoEtcd) || suite == "adoption" {
-			break
+	} else {
+		for _, c := range cases {
+			if err := s.try(c, &result); errors.Is(err, errNoEtcd) || err != nil && suite == "adoption" {
+				break
+			}
 		}
 	}
 	result.Failed = result.Tests - result.Passed

@@ -63,7 +63,7 @@ func (s *shoot) migrate(ctx context.Context) error {
 
 // fromDruid: the former seed had etcd-druid, and was lost before a final snapshot.
 func (s *shoot) fromDruid(ctx context.Context) error {
-	moved := &shoot{client: s.client, seed: s.seed}
+	moved := s.sibling()
 	files, err := filepath.Glob(ofDruid)
 	if err := errors.Join(err, expect(len(files) > 0, "no %s", ofDruid), moved.begin(ctx, true)); err != nil {
 		return err

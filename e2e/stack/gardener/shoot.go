@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	secretsmanager "github.com/gardener/gardener/pkg/utils/secrets/manager"
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/api/scheduling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/discovery"
 	"k8s.io/utils/clock"
@@ -26,7 +28,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 )
 
-const optInLabel = constants.LabelExtensionPrefix + "quorate"
+const (
+	optInLabel = constants.LabelExtensionPrefix + "quorate"
+	priority   = constants.PriorityClassNameShootControlPlane500
+)
 
 var errNoEtcd = errors.New("there is no etcd for the other cases")
 
@@ -35,6 +40,8 @@ type shoot struct {
 	client    client.Client
 	seed      *semver.Version
 	namespace string
+	// More labels for its namespace.
+	labels map[string]string
 	// Where its backups are.
 	bucket, entry string
 	secrets       secretsmanager.Interface
@@ -75,17 +82,24 @@ func newShoot(ctx context.Context, seed string) (*shoot, error) {
 			return nil, err
 		}
 	}
-	return s, nil
+	class := &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: priority}}
+	return s, client.IgnoreAlreadyExists(c.Create(ctx, class))
+}
+
+// sibling is another shoot in the same seed.
+func (s *shoot) sibling() *shoot {
+	return &shoot{client: s.client, seed: s.seed, labels: s.labels, keys: &keys{}}
 }
 
 // begin creates the namespace of a highly available control plane with its Secrets.
 func (s *shoot) begin(ctx context.Context, optIn bool) error {
 	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		GenerateName: "shoot--test--",
+		Labels:       maps.Clone(s.labels),
 		Annotations:  map[string]string{"high-availability-config.resources.gardener.cloud/failure-tolerance-type": "zone"},
 	}}
 	if optIn {
-		namespace.Labels = map[string]string{optInLabel: "true"}
+		metav1.SetMetaDataLabel(&namespace.ObjectMeta, optInLabel, "true")
 	}
 	return errors.Join(s.create(ctx, namespace), s.authorities(ctx, nil))
 }
@@ -125,7 +139,7 @@ func (s *shoot) authorities(ctx context.Context, rotated map[string]time.Time, m
 func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 	values := etcd.Values{
 		Role: role, Class: etcd.ClassNormal, Replicas: &replicas, StorageCapacity: "10Gi",
-		DefragmentationSchedule: new("7 3 * * *"), RuntimeKubernetesVersion: s.seed,
+		DefragmentationSchedule: new("7 3 * * *"), RuntimeKubernetesVersion: s.seed, PriorityClassName: priority,
 		HighAvailabilityEnabled: replicas > 1, TopologyAwareRoutingEnabled: replicas > 1,
 	}
 	if role == constants.ETCDRoleMain {
