@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::federation::member::VolumeUse;
-use crate::federation::view::Opening;
+use crate::federation::view::{Opening, Space};
 use crate::membership::plan;
 use crate::membership::scenario::Story;
 use crate::membership::step::Decision;
