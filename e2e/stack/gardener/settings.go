@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
@@ -50,11 +50,14 @@ func (s *shoot) settings(ctx context.Context) error {
 	); err != nil {
 		return err
 	}
+	// The case "policies" checks what those with ports bring about.
+	annotations := maps.Clone(wanted.Etcd.ClientService.Annotations)
+	maps.DeleteFunc(annotations, func(name, _ string) bool { return strings.HasSuffix(name, "-allowed-ports") })
 	quota := fmt.Sprint("etcd_server_quota_backend_bytes ", float64(wanted.Etcd.Quota.Value()))
 	err = errors.Join(
 		among("labels of the pod", wanted.Labels, pod.Labels),
 		among("annotations of the pod", wanted.Annotations, pod.Annotations),
-		among("annotations of the Service", wanted.Etcd.ClientService.Annotations, service.Annotations),
+		among("annotations of the Service", annotations, service.Annotations),
 		same("the resources", wanted.Etcd.Resources.Requests, pod.Spec.Containers[container].Resources.Requests),
 		same("the volume", wanted.StorageCapacity, claim.Spec.Resources.Requests.Storage()),
 		same("the priority", priority, pod.Spec.PriorityClassName),
@@ -67,7 +70,7 @@ func (s *shoot) settings(ctx context.Context) error {
 	spread := slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(rule corev1.TopologySpreadConstraint) bool {
 		return rule.TopologyKey == corev1.LabelTopologyZone && rule.WhenUnsatisfiable == corev1.DoNotSchedule
 	})
-	federated := &unstructured.Unstructured{Object: fields{"apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd"}}
+	federated := s.federation()
 	return errors.Join(err, expect(spread, "the pods are not spread over zones"),
 		s.client.Get(ctx, named("etcd-main"), federated),
 		expect(at(federated.Object, "spec maintenance windows") != nil, "there is no maintenance window"))

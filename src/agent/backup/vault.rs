@@ -177,6 +177,7 @@ impl Vault {
             full: none,
             last: none,
             at_s: 0,
+            full_at_s: 0,
             verified: false,
             keepers: 0,
             wanted: Wanted::default(),
@@ -320,7 +321,7 @@ impl Vault {
             if let Some(chain) = state.and_then(State::newest) {
                 next.epoch = Epoch(chain.epoch);
                 (next.chain, next.full, next.last) = (Some(chain.id.as_str().into()), chain.full, chain.last);
-                next.at_s = chain.last_s;
+                (next.at_s, next.full_at_s) = (chain.last_s, chain.made_s);
                 next.verified = state.is_some_and(State::newest_is_verified);
             }
             let changed = next != *held;

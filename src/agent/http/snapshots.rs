@@ -100,22 +100,22 @@ async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> 
     }
 }
 
-/// The figures that the alerts for etcd-backup-restore use. The time of the last full snapshot is not known here.
-fn metrics(status: &Status) -> String {
+/// The figures that the alerts for etcd-backup-restore use. They fire if a snapshot is old and required.
+fn metrics(status: &Status, newest: Option<&Copies>) -> String {
     let ready = status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
     let required = ready.map(|ready| u64::from(ready.status != ConditionStatus::True));
+    let full = newest.filter(|copies| copies.full_at_s > 0);
     let figures = [
-        ("latest_revision", status.backup.revision),
-        ("latest_timestamp", status.backup.saved_at),
-        ("required", required),
+        ("latest_revision", full.and_then(|full| full.full.0.try_into().ok()), status.backup.revision),
+        ("latest_timestamp", full.map(|full| full.full_at_s), status.backup.saved_at),
+        ("required", full.map(|full| u64::from(full.last > full.full)).max(required), required),
     ];
-    let line = |(name, value): (&str, Option<u64>)| {
-        Some(format!(
-            "# TYPE etcdbr_snapshot_{name} gauge\netcdbr_snapshot_{name}{{kind=\"Incr\"}} {}\n",
-            value?
-        ))
+    let family = |(name, full, changes): (&str, Option<u64>, Option<u64>)| {
+        let line = |kind, value| format!("etcdbr_snapshot_{name}{{kind=\"{kind}\"}} {value}\n");
+        let lines = [("Full", full), ("Incr", changes)].map(|(kind, value)| Some(line(kind, value?)));
+        format!("# TYPE etcdbr_snapshot_{name} gauge\n{}", lines.into_iter().flatten().collect::<String>())
     };
-    figures.into_iter().filter_map(line).collect()
+    figures.map(family).concat()
 }
 
 /// Answers a path with its query: an HTTP status and a body. `store` finds the store of the federation.
@@ -130,7 +130,11 @@ pub(crate) async fn answer(
         "/snapshot/full" => Some(Work::Full),
         "/snapshot/delta" => Some(Work::Changes),
         "/snapshot/latest" => None,
-        "/metrics" => return (200, metrics(&federation.snapshot().status).into_bytes()),
+        "/metrics" => {
+            let snapshot = federation.snapshot();
+            let newest = snapshot.view.as_deref().and_then(backup::newest);
+            return (200, metrics(&snapshot.status, newest).into_bytes());
+        }
         _ => return problem(404, "ask for /snapshot/full, /snapshot/delta or /snapshot/latest"),
     };
     let mut snapshots = federation.watch();

@@ -83,8 +83,7 @@ const fn there(copies: &Copies) -> bool {
 
 fn value((federation, held): &Held) -> Value {
     let site = |(site, copies): &(SiteName, Copies)| {
-        let Copies { epoch, chain, full, last, at_s, verified: _, keepers, wanted: _, trouble, moving: _ } =
-            copies;
+        let Copies { epoch, chain, full, last, at_s, keepers, trouble, .. } = copies;
         json!({
             "site": site, "epoch": epoch, "snapshot": chain, "from": full, "revision": last, "savedAt": at_s,
             "volumes": u32::from(there(copies)) + u32::from(*keepers),

@@ -23,6 +23,9 @@ pub struct Copies {
     /// When that revision was backed up, in seconds since 1970; for display.
     #[serde(default)]
     pub at_s: u64,
+    /// When the full snapshot was taken, likewise; 0 from an older agent.
+    #[serde(default)]
+    pub full_at_s: u64,
     /// The full snapshot was verified here.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verified: bool,

@@ -133,6 +133,7 @@ mod tests {
             full,
             last: Revision(9),
             at_s: 0,
+            full_at_s: 0,
             verified: true,
             keepers: 0,
             wanted,

@@ -39,6 +39,7 @@ impl World {
             full: last,
             last,
             at_s: 0,
+            full_at_s: 0,
             verified: true,
             keepers: 0,
             wanted,

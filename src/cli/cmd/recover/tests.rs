@@ -33,6 +33,7 @@ fn west(saved: Option<i64>) -> SiteObservation {
         full: Revision(1),
         last: Revision(last),
         at_s: 1_700_000_000,
+        full_at_s: 1_700_000_000,
         verified: true,
         keepers: 0,
         wanted: quorate_core::backup::Wanted::default(),
