@@ -75,6 +75,42 @@ pub(crate) fn tools(minor: &str) {
     }
 }
 
+/// `make e2e-gardener ARGS=adoption` has etcd-backup-restore itself restore such a file.
+pub(crate) fn hand_over() {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, place) = (sample("3.5", folder.path()), folder.path().join("etcd-main"));
+    let hand_over = |more: &[&str]| {
+        let ended = quorate(&["hand-over", text(&source), text(&place)]).args(more).output().unwrap();
+        (ended.status.success(), String::from_utf8(ended.stderr).unwrap())
+    };
+    let files = || fs::read_dir(place.join("v2")).unwrap().map(|file| file.unwrap().path());
+    assert!(hand_over(&["--final"]).0);
+    let file = files().next().unwrap();
+    let name = text(&file).rsplit_once("/v2/").unwrap().1;
+    assert!(name.starts_with("Full-00000000-00000803-") && name.ends_with(".gz.final"), "{name}");
+    let unpacked = folder.path().join("unpacked.db");
+    fs::write(&unpacked, done(Command::new("gzip").arg("-dc").arg(&file)).stdout).unwrap();
+    // It verifies the checksum.
+    let mut restore = Command::new(programs("3.5").join("etcdutl"));
+    done(restore.args(["snapshot", "restore", text(&unpacked), "--data-dir"]).arg(folder.path().join("new")));
+    let hash = |path: &Path| json(&mut quorate(&["inspect", text(path)]))["hashKV"].clone();
+    assert_eq!(hash(&place), hash(&source));
+
+    let (written, said) = hand_over(&["--revision", "804"]);
+    assert!(!written && said.contains("804"), "{said}");
+    for (other, words) in
+        [("Incr-00000804-00000900-1.gz", "ends at revision 900"), ("q1/a/data/b", "a backup of quorate")]
+    {
+        let other = place.join(other);
+        fs::create_dir_all(other.parent().unwrap()).unwrap();
+        fs::write(&other, "").unwrap();
+        let (written, said) = hand_over(&[]);
+        assert!(!written && said.contains(words), "{said}");
+        fs::remove_file(other).unwrap();
+    }
+    assert_eq!(files().count(), 1);
+}
+
 /// An etcd writes and deletes for a while. Afterwards its database is still valid.
 fn go_on(minor: &str, data: &Path, peer: &str) {
     let mut etcd = Etcd::member(minor, data, &Who { name: "one", peer, cluster: "" });

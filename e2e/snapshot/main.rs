@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         trial("rivals::one_of_two_goes_on", || rivals::at_once("folder")),
         trial("rivals::a_store_that_writes_over_what_is_there", rivals::careless),
         trial("rivals::a_store_that_keeps_everything", rivals::locked),
+        trial("judges::a_backup_is_handed_over_only_where_it_would_be_restored", judges::hand_over),
         trial("judges::files_of_other_page_sizes", judges::page_sizes),
         trial("others::a_bucket_with_object_lock", others::object_lock),
         trial("others::a_bucket_with_versions", others::versions),

@@ -1,8 +1,10 @@
 //! The compression formats of etcd-backup-restore (docs/design/backup.md).
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Write};
 
+use flate2::Compression;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use flate2::write::GzEncoder;
 use weezl::decode::Decoder;
 use weezl::{BitOrder, LzwStatus};
 
@@ -39,6 +41,13 @@ impl Codec {
             Self::Lzw => Box::new(Lzw { reader, decoder: Decoder::new(BitOrder::Lsb, 8) }),
         }
     }
+}
+
+/// Writes all of `from` in gzip, and returns the writer.
+pub fn gzip<W: Write>(mut from: impl Read, to: W) -> io::Result<W> {
+    let mut encoder = GzEncoder::new(to, Compression::fast());
+    io::copy(&mut from, &mut encoder)?;
+    encoder.finish()
 }
 
 struct Lzw<R> {

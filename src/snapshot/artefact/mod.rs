@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::thread;
 
-pub use codec::Codec;
+pub use codec::{Codec, gzip};
 pub use name::Name;
 
 use crate::Error;

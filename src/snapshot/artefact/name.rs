@@ -20,6 +20,11 @@ pub struct Name {
 }
 
 impl Name {
+    /// The name of a full snapshot in gzip. A final one has the last write of its etcd.
+    pub fn of_full(last: u64, created: u64, is_final: bool) -> String {
+        format!("Full-00000000-{last:08}-{created}.gz{}", if is_final { ".final" } else { "" })
+    }
+
     /// Parses a name; `None` for other files in such a bucket.
     pub fn parse(text: &str) -> Option<Self> {
         let name = text.strip_suffix(".final").unwrap_or(text);
@@ -53,6 +58,7 @@ mod tests {
         assert_eq!((name.full, name.first, name.last, name.created), (false, 12, 123_456_789, 1_796_085_439));
         assert_eq!(name.codec, Codec::Gzip);
         assert!(Name::parse("Full-00000000-00000006-1796085517").is_some_and(|name| name.full));
+        assert_eq!(Name::of_full(6, 1_796_085_427, true), "Full-00000000-00000006-1796085427.gz.final");
         for bad in [
             "",
             "Full",

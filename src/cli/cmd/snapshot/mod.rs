@@ -5,6 +5,7 @@ mod drill;
 mod etcd;
 mod export;
 mod follow;
+mod hand_over;
 mod hash;
 mod import;
 mod inspect;
@@ -25,7 +26,7 @@ use super::Outcome;
 #[command(after_help = "\
 SOURCE and PLACE are a file, a folder or a URL: s3://bucket/path, gs://bucket/path, az://container/path, file:///path.
 Credentials come from the environment variables that the provider's own tools use. Backups of etcd-backup-restore can be
-read directly; they are never changed.")]
+read directly; their files are never changed.")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Sub,
@@ -44,6 +45,7 @@ enum Sub {
     Compact(compact::Args),
     Export(export::Args),
     Import(import::Args),
+    HandOver(hand_over::Args),
     Prune(prune::Args),
 }
 
@@ -60,6 +62,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         Sub::Compact(args) => compact::run(args).await,
         Sub::Export(args) => export::run(args).await,
         Sub::Import(args) => import::run(args).await,
+        Sub::HandOver(args) => hand_over::run(args).await,
         Sub::Prune(args) => prune::run(args).await,
     };
     quorate_link::store::settled().await;

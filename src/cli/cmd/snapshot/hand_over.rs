@@ -1,0 +1,83 @@
+//! `quorate snapshot hand-over`: a full snapshot that etcd-backup-restore restores.
+
+use std::io::{self, Seek as _};
+use std::process::ExitCode;
+
+use quorate_link::backup::remote::Writer;
+use quorate_link::backup::{Error, work};
+use quorate_link::clock::Clock;
+use quorate_link::store::{Object, Store};
+use quorate_snapshot::artefact::{Name, gzip};
+use quorate_snapshot::chain::Chain;
+use quorate_snapshot::inspect::inspect;
+use quorate_snapshot::restore::Refused;
+use quorate_snapshot::seal;
+
+use super::etcd::failed;
+use super::source::Source;
+use crate::cmd::Outcome;
+use crate::failure::{Exit, Failure};
+use crate::output::print;
+use crate::output::progress::Bar;
+
+/// Write a backup as one full snapshot of etcd-backup-restore, from which etcd-druid can start
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate snapshot hand-over s3://seed/shoot/quorate-main s3://seed/shoot/etcd-main --revision 4711 --final")]
+pub(super) struct Args {
+    #[command(flatten)]
+    source: Source,
+    /// Folder or URL that etcd-backup-restore has as its store prefix, without `v2`
+    #[arg(value_name = "PLACE")]
+    target: String,
+    /// Mark the snapshot as final: its etcd has stopped for good, and has no later write
+    #[arg(long = "final")]
+    is_final: bool,
+}
+
+/// Why etcd-backup-restore would not restore a new snapshot at this revision.
+fn obstacle(objects: &[Object], revision: u64) -> Option<(String, &'static str)> {
+    objects.iter().find_map(|Object { key, .. }| {
+        if key.split('/').any(|folder| folder == "q1") {
+            let hint = "etcd-backup-restore needs a folder of its own";
+            return Some((format!("{key} is a backup of quorate"), hint));
+        }
+        let last = Name::parse(key.rsplit('/').next()?)?.last;
+        let hint = "use a newer backup; or, if that file is of another etcd, move it away";
+        let text = format!("{key} ends at revision {last}, and would be restored instead of {revision}");
+        (last > revision).then_some((text, hint))
+    })
+}
+
+pub(super) async fn run(args: Args) -> Outcome {
+    let store = Store::open(&args.target).map_err(|error| failed(error.into()))?;
+    let until = args.source.wish().until();
+    let build = move |chain: &Chain| {
+        let folder = std::env::temp_dir();
+        let file = tempfile::tempfile().map_err(Refused::folder(&folder))?;
+        chain.whole(&file, until).map_err(Refused::into(&folder))?;
+        seal::append(&file).map_err(Refused::folder(&folder))?;
+        Ok((inspect(&file)?, file))
+    };
+    let (facts, mut file) = args.source.with(Bar::start("reading"), build).await?;
+    let objects = store.list("").await.map_err(|error| failed(error.into()))?;
+    if let Some((text, hint)) = obstacle(&objects, facts.revision) {
+        let text = format!("{}: {text}: nothing was written", args.target);
+        return Err(Failure::message(Exit::Unsafe, text).hint(hint));
+    }
+    if let Some(version) = &facts.storage_version {
+        eprintln!("warning: these data need etcd {version} or newer; for an older etcd, downgrade first");
+    }
+    let key = format!("v2/{}", Name::of_full(facts.revision, Clock::unix_seconds(), args.is_final));
+    let upload = async {
+        let out = Writer::new(store.upload(&key).await?);
+        let written = work(move || file.rewind().and_then(|()| gzip(file, out))).await;
+        let out = written.map_err(|source: io::Error| Error::Io { name: key.clone(), source })?;
+        Ok(out.into_inner().finish().await?)
+    };
+    upload.await.map_err(failed)?;
+    let place = args.target.trim_end_matches('/');
+    print(&format!("{place}/{key}: everything up to revision {}\n", facts.revision));
+    Ok(ExitCode::SUCCESS)
+}
