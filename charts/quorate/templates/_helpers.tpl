@@ -311,6 +311,9 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get, list, watch]
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [create, patch]
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]

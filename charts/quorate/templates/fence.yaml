@@ -2,8 +2,8 @@
 {{- $name := printf "%s-fence" (include "quorate.clusterwide" .) }}
 {{- $agent := printf "system:serviceaccount:%s:%s" .Release.Namespace (include "quorate.serviceAccount" .) }}
 {{- $annotations := merge (dict "helm.sh/resource-policy" "keep") .Values.commonAnnotations }}
-# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. Like the
-# members, the policy outlives the release.
+# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. It
+# also keeps members from being deleted during a move. Like the members, the policy outlives the release.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -31,6 +31,14 @@ spec:
         apiVersions: [v1]
         resources: [statefulsets]
         operations: [UPDATE]
+      - apiGroups: [druid.gardener.cloud]
+        apiVersions: [v1alpha1]
+        resources: [etcds]
+        operations: [DELETE]
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [namespaces]
+        operations: [DELETE]
   matchConditions:
     # With a dry run the agent tests that the policy is effective.
     - name: not-the-agent
@@ -56,8 +64,26 @@ spec:
     - name: replaced
       expression: >-
         has(oldObject.metadata.annotations) && "quorate.dev/replaced" in oldObject.metadata.annotations
+    - name: deletesMovingEtcd
+      expression: >-
+        request.operation == "DELETE" && request.resource.resource == "etcds" && "quorate.dev/etcd" in variables.finalizers
+        && has(namespaceObject.metadata.annotations) && "quorate.dev/move" in namespaceObject.metadata.annotations
   validations:
-    - expression: request.resource.resource != "etcds" || !variables.fenced
+    - expression: >-
+        !variables.deletesMovingEtcd || (has(oldObject.status) && has(oldObject.status.conditions)
+        && oldObject.status.conditions.exists(c, c.type == "MovedAway" && c.status == "True"))
+      message: >-
+        quorate runs this etcd, which moves and may have voters in this seed; wait for its condition MovedAway, or, if the
+        move is over, remove the annotation quorate.dev/move of the namespace
+      reason: Forbidden
+    - expression: >-
+        request.resource.resource != "namespaces" || !has(oldObject.metadata.annotations)
+        || !("quorate.dev/move" in oldObject.metadata.annotations)
+      message: >-
+        quorate runs this etcd, which moves; delete the Etcds of the seed that has no member left, and then remove the
+        annotation quorate.dev/move
+      reason: Forbidden
+    - expression: request.operation != "UPDATE" || request.resource.resource != "etcds" || !variables.fenced
       message: quorate runs this etcd, and only its agent writes the status
       reason: Forbidden
     # etcd-druid would report success without quorate's backups.

@@ -151,6 +151,7 @@ impl Pass<'_> {
             return Err(refuse(obstacle));
         }
         self.translated(None).await?;
+        self.open_ports().await?;
         self.survey().await.map(|_| true)
     }
 

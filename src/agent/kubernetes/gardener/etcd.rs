@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::{ByteString, NamespaceResourceScope};
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;
@@ -20,7 +21,9 @@ use super::druid::Adopted;
 use super::entry::Entry;
 use super::origin::CONFIRM;
 use super::translate::{self, translate};
-use super::{AGAIN, MANAGER, OPERATION, RESYNC, Refusal, Seed, Stop, fence, report, resource, seeds};
+use super::{
+    AGAIN, MANAGER, OPERATION, RESYNC, Refusal, Seed, Stop, fence, network, report, resource, seeds,
+};
 use crate::kubernetes::records::RECORD_KEY;
 use crate::kubernetes::status::now;
 use crate::kubernetes::{cluster, folder, names};
@@ -166,12 +169,23 @@ impl Pass<'_> {
             .map(drop)
     }
 
+    /// Lets the agent and the pods of the `Etcd` reach those pods.
+    pub(super) async fn open_ports(&self) -> kube::Result<()> {
+        let Some(policy) = network::policy(self.etcd, self.namespace, &self.seed.namespace) else {
+            return Ok(());
+        };
+        let (name, parameters) =
+            (policy["metadata"]["name"].as_str().unwrap_or_default(), PatchParams::apply(MANAGER).force());
+        self.api::<NetworkPolicy>().patch(name, &parameters, &Patch::Apply(&policy)).await.map(drop)
+    }
+
     pub(super) async fn write(
         &self,
         federation: Value,
         bucket: Option<&Store>,
     ) -> Result<DynamicObject, Stop> {
         let name = self.etcd.name_any();
+        self.open_ports().await?;
         if let Some((variables, _)) = bucket {
             let files =
                 variables.iter().map(|(name, value)| (name.clone(), ByteString(value.clone().into())));

@@ -1,6 +1,6 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
 //! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
-//! [`seeds`] and [`report`] are pure.
+//! [`seeds`], [`network`] and [`report`] are pure.
 
 mod adoption;
 mod bucket;
@@ -8,6 +8,7 @@ mod druid;
 mod entry;
 mod etcd;
 mod fence;
+mod network;
 mod origin;
 mod report;
 mod seeds;
@@ -118,6 +119,8 @@ struct Seed {
     site: SiteName,
     /// The label of the namespaces that have opted in; empty = all.
     label: String,
+    /// The namespace of the agent.
+    namespace: String,
     /// A folder in memory.
     scratch: PathBuf,
 }
@@ -135,6 +138,7 @@ pub(super) async fn run(client: &Client, section: &Kubernetes, config: &SiteConf
         client: client.clone(),
         site: config.site.clone(),
         label: gardener.namespace_label.clone(),
+        namespace: section.namespace.to_string(),
         scratch: config.state_dir.join("gardener"),
     };
     let seed = Arc::new(seed);

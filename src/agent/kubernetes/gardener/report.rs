@@ -138,6 +138,12 @@ pub(super) fn of_etcd(
         let was_there = before.iter().any(|old| old["type"] == "BackupReady");
         verdicts.extend(backup(federation, was_there).filter(|_| adopting.is_none()));
     }
+    // During a move the policy of the chart admits the deletion of the `Etcd` only with this condition.
+    if let Some(reason) = status.and_then(|status| status.federation.reason.as_ref())
+        && reason.code == Code::Retired
+    {
+        verdicts.push(verdict("MovedAway", true, reason.code.name(), reason.to_string()));
+    }
     if let Some(other) = other_writer(etcd, federation.as_ref()) {
         let text = format!("{other} writes this status too; only one controller may run an Etcd");
         verdicts.push(verdict("SingleController", false, "OtherWriter", text));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Phase, Refusal, report};
 
 /// On the namespace in both seeds: the [`Phase`], and the names of the two in the mesh.
-const MOVE: &str = "quorate.dev/move";
+pub(super) const MOVE: &str = "quorate.dev/move";
 const ENDS: [&str; 2] = ["quorate.dev/move-from", "quorate.dev/move-to"];
 
 /// Whether all members are at this site, and stay there.

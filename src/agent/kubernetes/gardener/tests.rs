@@ -344,3 +344,25 @@ fn a_move_never_bootstraps_an_etcd() {
     assert!(moved("Join", "north", None).unwrap_err().contains("one of them north"));
     assert!(moved("Finish", "west", None).unwrap_err().contains("not Join, Complete or Abort"));
 }
+
+#[test]
+fn only_a_seed_that_was_removed_reports_that_its_etcd_has_moved_away() {
+    let mut federation = running(&etcd(3));
+    assert_eq!(condition(&status(&etcd(3), &federation), "MovedAway"), None);
+    federation.data["status"]["reason"] = json!(Reason::new(Code::Retired));
+    assert_eq!(condition(&status(&etcd(3), &federation), "MovedAway"), Some("True"));
+}
+
+#[test]
+fn a_policy_opens_a_closed_namespace_and_to_other_seeds_only_during_a_move() {
+    let mut etcd = etcd(3);
+    etcd.data["spec"]["labels"] = json!({"app": "etcd-statefulset", "role": "main"});
+    let from_anywhere = |mut namespace: Namespace| {
+        assert_eq!(network::policy(&etcd, &namespace, "agents"), None);
+        namespace.labels_mut().insert("gardener.cloud/role".to_owned(), "shoot".to_owned());
+        let rules = network::policy(&etcd, &namespace, "agents").unwrap()["spec"]["ingress"].take();
+        rules.as_array().unwrap().iter().any(|rule| rule["from"].is_null())
+    };
+    assert!(!from_anywhere(Namespace::default()));
+    assert!(from_anywhere(annotated(&[("quorate.dev/move", "Join")])));
+}

@@ -10,7 +10,7 @@ use quorate_core::id::SiteName;
 use serde_json::{Value, json};
 
 use super::bucket::Bucket;
-use super::{GROUP, Refusal, VERSION};
+use super::{GROUP, Refusal, VERSION, network};
 use crate::kubernetes::{names, volume};
 
 /// [`names::KIND`] of the objects that belong to an `Etcd`.
@@ -109,7 +109,7 @@ fn workload(etcd: &DynamicObject, namespace: &Namespace) -> Value {
     // Gardener's ServiceMonitor selects by these.
     let mut labels = service["labels"].as_object().cloned().unwrap_or_default();
     labels.insert("app.kubernetes.io/name".to_owned(), format!("{name}-client").into());
-    labels.insert("app.kubernetes.io/part-of".to_owned(), name.into());
+    labels.insert("app.kubernetes.io/part-of".to_owned(), name.as_str().into());
     let given = &placed["topologySpreadConstraints"];
     json!({
         "storage": {"class": spec["storageClass"], "size": quantity(&spec["storageCapacity"])},
@@ -121,7 +121,7 @@ fn workload(etcd: &DynamicObject, namespace: &Namespace) -> Value {
             "topologySpreadConstraints": if given.is_null() { spread(namespace) } else { given.clone() },
         },
         "clientService": {
-            "labels": labels, "annotations": service["annotations"],
+            "labels": labels, "annotations": network::annotations(&name, &service["annotations"]),
             "trafficDistribution": service["trafficDistribution"],
             "tls": {"secretName": tls["serverTLSSecretRef"]["name"], "serverCA": roots, "clientCA": roots},
             "backupPort": {"name": "backuprestore", "anonymous": true},

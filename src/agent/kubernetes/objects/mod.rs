@@ -58,7 +58,7 @@ pub(super) mod port {
     /// The port for backup requests of clients, if the site offers it.
     pub(in super::super) const BACKUPS: u16 = 8445;
     /// The same in the client Service: the port of etcd-backup-restore.
-    pub(super) const SNAPSHOTS: u16 = 8080;
+    pub(in super::super) const SNAPSHOTS: u16 = 8080;
 }
 
 #[cfg(test)]
