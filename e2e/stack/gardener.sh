@@ -86,13 +86,23 @@ IMAGES
   fi
 } >&2
 
-code=0
+try() { QUORATE=$(target_dir)/debug/quorate "${inside[@]}" "$gardener/$1" "$2" >>"$work/results"; } # MINOR SUITE
+code=0 with_druid=() running=()
 for suite in "$@"; do
   case $suite in
-    current | previous) program=("$gardener/$suite" quorate) ;;
-    *) program=("$gardener/current" "$suite") ;;
+    current | previous) try "$suite" quorate || code=1 ;;
+    contract) try current contract || code=1 ;;
+    druid) with_druid+=(druid) ;;
+    adoption) with_druid+=(adoption way-back) ;;
   esac
-  "${inside[@]}" "${program[@]}" >>"$work/results" || code=1
+done
+# These mostly wait for etcd-druid, so they run at the same time.
+for suite in "${with_druid[@]}"; do
+  try current "$suite" &
+  running+=("$!")
+done
+for pid in "${running[@]}"; do
+  wait "$pid" || code=1
 done
 if [[ $code -ne 0 ]]; then
   for seed in "${seeds[@]}"; do

@@ -120,7 +120,7 @@ func (s *shoot) deployThree(ctx context.Context) error {
 
 func (s *shoot) join(ctx context.Context) error {
 	s.druid = false
-	return s.underLoad(ctx, s.annotate("adopt", "Join"), s.voters(map[string]int{druids: 3, "seed": 2}))
+	return s.underLoad(ctx, s.annotate("adopt", "Join"), s.voters(map[string]int{druids: 3, "seed": 2}), s.amongMembers)
 }
 
 // fence: gardenlet removes all annotations and asks for a reconcile, and an old pod is restarted.

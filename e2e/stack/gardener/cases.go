@@ -9,6 +9,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -80,8 +81,16 @@ func (s *shoot) monitoring(ctx context.Context) error {
 			return err
 		}
 	}
-	if s.druid {
-		return nil
+	if err := until(ctx, "the time of the full snapshot", func() error {
+		text, err := request(ctx, http.MethodGet, urls["backuprestore"], "", identity)
+		found := regexp.MustCompile(`etcdbr_snapshot_latest_timestamp\{kind="Full"\} (\S+)`).FindStringSubmatch(text)
+		if found == nil || !strings.Contains(text, `etcdbr_snapshot_required{kind="Full"}`) {
+			return errors.Join(err, errors.New("no metrics of full snapshots"))
+		}
+		seconds, err := strconv.ParseFloat(found[1], 64)
+		return errors.Join(err, expect(time.Since(time.Unix(int64(seconds), 0)).Abs() < time.Hour, "%s", found[0]))
+	}); err != nil || s.druid {
+		return err
 	}
 	_, err = request(ctx, http.MethodGet, urls["backuprestore"], "", &tls.Config{RootCAs: identity.RootCAs})
 	return expect(err != nil && strings.Contains(err.Error(), "401"), "metrics without a certificate: %v", err)
@@ -100,6 +109,7 @@ func (s *shoot) backups(ctx context.Context) ([]string, error) {
 
 func (s *shoot) backedUp(ctx context.Context) error {
 	return until(ctx, "the first backup", func() error {
+		s.hurry(ctx)
 		object, err := s.main.Get(ctx)
 		files, unlisted := s.backups(ctx)
 		if err != nil || unlisted != nil {

@@ -28,7 +28,7 @@ const (
 
 // admit applies the change to the writes of the agent, and leaves those of gardenlet alone.
 func (r row) admit(_ context.Context, asked admission.Request) admission.Response {
-	if !strings.HasPrefix(asked.UserInfo.Username, "system:serviceaccount:quorate-system:") {
+	if !strings.HasPrefix(asked.UserInfo.Username, "system:serviceaccount:"+agents+":") {
 		return admission.Allowed("")
 	}
 	var object, old fields

@@ -1,6 +1,6 @@
 // gardener SUITE: drives gardenlet's own component packages, unchanged, against the context "seed" of KUBECONFIG. It has
 // to run where the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second";
-// the working directory is the root of the project. The last line is JSON.
+// QUORATE is the path of that program; the working directory is the root of the project. The last line is JSON.
 package main
 
 import (
@@ -8,9 +8,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/gardener/gardener/pkg/component/etcd/etcd"
@@ -30,6 +32,7 @@ type report struct {
 	Lost         int    `json:"lost"`
 	FailedWrites int    `json:"failed_writes"`
 	Gardener     string `json:"gardener"`
+	suite        string
 }
 
 type test struct {
@@ -51,18 +54,30 @@ var life = []test{
 
 var end = []test{{"migrate", (*shoot).migrate}, {"destroy", (*shoot).destroy}}
 
-var suites = map[string][]test{
+type suite struct {
+	cases []test
+	// Whether etcd-druid runs the etcds at first.
+	druid bool
+	run   func(*shoot, []test, *report) error
+}
+
+var suites = map[string]suite{
 	// Installs only the CRDs, without which etcd-druid does not start.
-	"definitions": nil,
-	"quorate": slices.Concat(life, []test{
+	"definitions": {run: (*shoot).inTurn},
+	"quorate": {run: (*shoot).inTurn, cases: slices.Concat(life, []test{
+		{"policies", (*shoot).policies},
 		{"refusals", (*shoot).refusals},
 		{"provided_certificates", (*shoot).provided},
 		{"backups_of_druid", (*shoot).fromDruid},
-	}, end),
-	"druid": slices.Concat(life, end),
+	}, end)},
+	"druid": {run: (*shoot).inTurn, druid: true, cases: slices.Concat(life, []test{{"policies", (*shoot).policies}}, end)},
 	// What the rows are tried with.
-	"contract": slices.Concat(life, []test{{"backups_of_druid", (*shoot).fromDruid}, {"destroy", (*shoot).destroy}}),
-	"adoption": {
+	"contract": {run: (*shoot).contract, cases: slices.Concat(life, []test{
+		{"policies", (*shoot).policies},
+		{"backups_of_druid", (*shoot).fromDruid},
+		{"destroy", (*shoot).destroy},
+	})},
+	"adoption": {run: (*shoot).chained, druid: true, cases: []test{
 		{"deploy_with_druid", (*shoot).deployThree},
 		{"join", (*shoot).join},
 		{"fence", (*shoot).fence},
@@ -70,7 +85,12 @@ var suites = map[string][]test{
 		{"complete", (*shoot).complete},
 		{"move_and_abort", (*shoot).moveAndAbort},
 		{"move", (*shoot).move},
-	},
+	}},
+	"way-back": {run: (*shoot).chained, druid: true, cases: []test{
+		{"deploy_with_druid", (*shoot).deployThree},
+		{"complete_at_once", (*shoot).completeAtOnce},
+		{"way_back", (*shoot).wayBack},
+	}},
 }
 
 func version() string {
@@ -130,11 +150,31 @@ func (s *shoot) try(c test, result *report) error {
 	defer cancel()
 	begun := time.Now()
 	if err := c.run(s, ctx); err != nil {
-		fmt.Fprintf(os.Stderr, "FAIL  %s %s: %v\n", result.Gardener, c.name, err)
+		fmt.Fprintf(os.Stderr, "FAIL  %s %s %s: %v\n", result.Gardener, result.suite, c.name, err)
 		return err
 	}
 	result.Passed++
-	fmt.Fprintf(os.Stderr, "ok    %s %s, %.0f s\n", result.Gardener, c.name, time.Since(begun).Seconds())
+	fmt.Fprintf(os.Stderr, "ok    %s %s %s, %.0f s\n", result.Gardener, result.suite, c.name, time.Since(begun).Seconds())
+	return nil
+}
+
+// inTurn runs every case, as long as there is an etcd.
+func (s *shoot) inTurn(cases []test, result *report) error {
+	for _, c := range cases {
+		if errors.Is(s.try(c, result), errNoEtcd) {
+			break
+		}
+	}
+	return nil
+}
+
+// chained runs cases of which each needs the one before it.
+func (s *shoot) chained(cases []test, result *report) error {
+	for _, c := range cases {
+		if s.try(c, result) != nil {
+			break
+		}
+	}
 	return nil
 }
 
@@ -142,33 +182,24 @@ func main() {
 	// More often than gardenlet, so that a status that is good for a moment only would end a wait too early.
 	etcd.DefaultInterval = 250 * time.Millisecond
 	etcd.DefaultSevereThreshold = 30 * time.Second
-	suite := os.Args[len(os.Args)-1]
-	cases, known := suites[suite]
+	name := os.Args[len(os.Args)-1]
+	suite, known := suites[name]
 	if !known {
-		fmt.Fprintln(os.Stderr, "usage: gardener definitions|quorate|druid|adoption|contract")
+		fmt.Fprintln(os.Stderr, "usage: gardener", strings.Join(slices.Sorted(maps.Keys(suites)), "|"))
 		os.Exit(2)
 	}
+	result := report{Tests: len(suite.cases), Gardener: version(), suite: name}
 	s, err := newShoot(context.Background(), "seed")
-	if err == nil && len(cases) > 0 {
-		s.druid = suite == "druid" || suite == "adoption"
+	if err == nil && len(suite.cases) > 0 {
+		s.druid = suite.druid
 		err = s.begin(context.Background(), !s.druid)
 	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "cannot prepare the seed:", err)
-		os.Exit(1)
+	if err == nil {
+		err = suite.run(s, suite.cases, &result)
 	}
-	result := report{Tests: len(cases), Gardener: version()}
-	if suite == "contract" {
-		if err := s.contract(cases, &result); err != nil {
-			fmt.Fprintln(os.Stderr, "cannot add or remove the webhooks:", err)
-			os.Exit(1)
-		}
-	} else {
-		for _, c := range cases {
-			if err := s.try(c, &result); errors.Is(err, errNoEtcd) || err != nil && suite == "adoption" {
-				break
-			}
-		}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "cannot prepare the seed, or clean it up:", err)
+		os.Exit(1)
 	}
 	result.Failed = result.Tests - result.Passed
 	result.Acknowledged, result.Lost, result.FailedWrites = s.keys.acknowledged, s.keys.lost, s.keys.failed

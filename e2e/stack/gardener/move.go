@@ -7,7 +7,6 @@ import (
 	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
@@ -56,10 +55,7 @@ func (s *shoot) moveAndAbort(ctx context.Context) error {
 	next.main = next.etcd(constants.ETCDRoleMain, 3)
 	// The adoption has added this field at the source.
 	version := func(ctx context.Context) error {
-		federation := &unstructured.Unstructured{Object: map[string]any{
-			"apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd",
-			"metadata": map[string]any{"name": "etcd-main", "namespace": s.namespace},
-		}}
+		federation := s.federation()
 		return until(ctx, "the FederatedEtcd", func() error { return next.patch(federation, `{"spec": {"version": "3.5"}}`)(ctx) })
 	}
 	if err := s.underLoad(ctx, s.both("move-from", "seed"), s.both("move-to", "second"), s.both("move", "Join"),
@@ -73,12 +69,22 @@ func (s *shoot) moveAndAbort(ctx context.Context) error {
 // move ends with a shoot that has only its second seed. Its API server is there from the second phase on.
 func (s *shoot) move(ctx context.Context) error {
 	next := s.next
-	if err := s.underLoad(ctx, s.both("move", "Join"), s.voters(joined), next.deployMain(3)); err != nil {
+	destroy := func(ctx context.Context) error {
+		return until(ctx, "the permission to delete", func() error { return s.main.Destroy(ctx) })
+	}
+	if err := s.underLoad(ctx, s.both("move", "Join"), s.voters(joined), next.deployMain(3),
+		denied(s.main.Destroy), denied(next.main.Destroy), denied(s.end)); err != nil {
 		return err
 	}
 	if err := next.underLoad(ctx, s.both("move", "Complete"), next.voters(map[string]int{"second": 3}), s.running(0),
-		s.main.Destroy, s.end, next.deployMain(3), next.backedUp); err != nil {
+		destroy, s.arrived, s.end, denied(next.main.Destroy), next.arrived, next.deployMain(3), next.backedUp); err != nil {
 		return err
 	}
 	return steps(ctx, next.main.Destroy, next.end)
+}
+
+// arrived ends the move in one seed.
+func (s *shoot) arrived(ctx context.Context) error {
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	return s.patch(namespace, `{"metadata": {"annotations": {"quorate.dev/move": null}}}`)(ctx)
 }

@@ -24,6 +24,8 @@ const (
 	status     = "etcds/status"
 	federation = "federatedetcds"
 	workload   = "spec kubernetes "
+
+	toBackupPort = "networking.resources.gardener.cloud/from-etcd-main-client-tcp-8080-allowed-ports"
 )
 
 // Those that take longest come first.
@@ -49,6 +51,8 @@ var rows = []row{
 	{"priority", federation, drop(workload + "pods priorityClassName"), "deploy settings", "the priority"},
 	{"pod annotations", federation, drop(workload + "pods annotations"), "deploy settings", "annotations of the pod"},
 	{"pod labels for NetworkPolicies", federation, drop(workload + "pods labels networking.gardener.cloud/to-dns"), "deploy settings", "labels of the pod"},
+	{"NetworkPolicies: agent and peers", "networkpolicies", drop("spec ingress"), "deploy policies", "agent does not reach"},
+	{"NetworkPolicies: backup port", federation, drop(workload + "clientService annotations " + toBackupPort), "deploy policies", "gardenlet does not reach"},
 	{"quota", federation, drop("spec etcd quotaBytes"), "deploy settings", "the quota"},
 	{"defragmentation", federation, drop("spec maintenance"), "deploy settings", "no maintenance window"},
 	{"zones", federation, drop(workload + "pods topologySpreadConstraints"), "deploy settings", "not spread"},

@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"time"
 
@@ -21,6 +23,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/discovery"
 	"k8s.io/utils/clock"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -29,6 +32,8 @@ import (
 )
 
 const (
+	// The namespace of the agent.
+	agents     = "quorate-system"
 	optInLabel = constants.LabelExtensionPrefix + "quorate"
 	priority   = constants.PriorityClassNameShootControlPlane500
 )
@@ -106,6 +111,7 @@ func (s *shoot) begin(ctx context.Context, optIn bool) error {
 
 // create creates a namespace with the credentials of its bucket.
 func (s *shoot) create(ctx context.Context, namespace *corev1.Namespace) error {
+	metav1.SetMetaDataLabel(&namespace.ObjectMeta, constants.GardenRole, constants.GardenRoleShoot)
 	if err := s.client.Create(ctx, namespace); err != nil {
 		return err
 	}
@@ -152,11 +158,19 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 	return s.component(values)
 }
 
-// healthy is the health check of a shoot. etcd-druid passes it only a while after gardenlet's wait: its BackupReady is
-// Unknown for the first five minutes.
+// hurry requests an incremental backup from etcd-druid, whose BackupReady is Unknown until the first one. That would
+// take five minutes. Whoever waits for the condition tries again, so a failure is of no interest.
+func (s *shoot) hurry(ctx context.Context) {
+	if identity, err := s.identity(ctx); s.druid && err == nil {
+		_, _ = request(ctx, http.MethodGet, fmt.Sprintf("https://etcd-main-client.%s:8080/snapshot/delta", s.namespace), "", identity)
+	}
+}
+
+// healthy is the health check of a shoot. etcd-druid passes it only a while after gardenlet's wait.
 func (s *shoot) healthy(e etcd.Interface) func(context.Context) error {
 	return func(ctx context.Context) error {
 		check := func() error {
+			s.hurry(ctx)
 			object, err := e.Get(ctx)
 			if err != nil {
 				return err
@@ -176,6 +190,14 @@ func (s *shoot) deployMain(replicas int32) func(context.Context) error {
 		s.main = s.etcd(constants.ETCDRoleMain, replicas)
 		return steps(ctx, s.main.Deploy, s.main.Wait)
 	}
+}
+
+// federation names the FederatedEtcd of etcd-main.
+func (s *shoot) federation() *unstructured.Unstructured {
+	return &unstructured.Unstructured{Object: fields{
+		"apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd",
+		"metadata": fields{"name": "etcd-main", "namespace": s.namespace},
+	}}
 }
 
 // pods are those of a role, by the labels that gardenlet has asked for.
