@@ -84,7 +84,7 @@ pub(crate) fn hand_over() {
         (ended.status.success(), String::from_utf8(ended.stderr).unwrap())
     };
     let files = || fs::read_dir(place.join("v2")).unwrap().map(|file| file.unwrap().path());
-    assert!(hand_over(&["--final"]).0);
+    assert!(hand_over(&["--final", "--revision", "803"]).0);
     let file = files().next().unwrap();
     let name = text(&file).rsplit_once("/v2/").unwrap().1;
     assert!(name.starts_with("Full-00000000-00000803-") && name.ends_with(".gz.final"), "{name}");
@@ -96,8 +96,10 @@ pub(crate) fn hand_over() {
     let hash = |path: &Path| json(&mut quorate(&["inspect", text(path)]))["hashKV"].clone();
     assert_eq!(hash(&place), hash(&source));
 
-    let (written, said) = hand_over(&["--revision", "804"]);
-    assert!(!written && said.contains("804"), "{said}");
+    for other in ["802", "804"] {
+        let (written, said) = hand_over(&["--final", "--revision", other]);
+        assert!(!written && said.contains(&format!("ends at revision 803, not at {other}")), "{said}");
+    }
     for (other, words) in
         [("Incr-00000804-00000900-1.gz", "ends at revision 900"), ("q1/a/data/b", "a backup of quorate")]
     {

@@ -31,8 +31,8 @@ pub(super) struct Args {
     /// Folder or URL that etcd-backup-restore has as its store prefix, without `v2`
     #[arg(value_name = "PLACE")]
     target: String,
-    /// Mark the snapshot as final: its etcd has stopped for good, and has no later write
-    #[arg(long = "final")]
+    /// Mark the snapshot as final: its etcd has stopped for good. The backup must be undamaged, and end at --revision
+    #[arg(long = "final", requires = "revision", conflicts_with = "at")]
     is_final: bool,
 }
 
@@ -50,8 +50,11 @@ fn obstacle(objects: &[Object], revision: u64) -> Option<(String, &'static str)>
     })
 }
 
-pub(super) async fn run(args: Args) -> Outcome {
+pub(super) async fn run(mut args: Args) -> Outcome {
     let store = Store::open(&args.target).map_err(|error| failed(error.into()))?;
+    // A final snapshot is restored without a question, so it must not be cut short.
+    let end = if args.is_final { args.source.revision.take() } else { None };
+    let bar = if args.is_final { Bar::strict("reading") } else { Bar::start("reading") };
     let until = args.source.wish().until();
     let build = move |chain: &Chain| {
         let folder = std::env::temp_dir();
@@ -60,7 +63,13 @@ pub(super) async fn run(args: Args) -> Outcome {
         seal::append(&file).map_err(Refused::folder(&folder))?;
         Ok((inspect(&file)?, file))
     };
-    let (facts, mut file) = args.source.with(Bar::start("reading"), build).await?;
+    let (facts, mut file) = args.source.with(bar, build).await?;
+    if let Some(end) = end.filter(|end| *end != facts.revision) {
+        let (place, last) = (args.source.name(), facts.revision);
+        let text = format!("{place} ends at revision {last}, not at {end}: nothing was written");
+        let hint = "stop the etcd, wait for its last backup, and give the revision at which it has stopped";
+        return Err(Failure::message(Exit::Unsafe, text).hint(hint));
+    }
     let objects = store.list("").await.map_err(|error| failed(error.into()))?;
     if let Some((text, hint)) = obstacle(&objects, facts.revision) {
         let text = format!("{}: {text}: nothing was written", args.target);

@@ -34,7 +34,7 @@ pub(in super::super) struct Source {
     of: Option<String>,
     /// Use the data up to this revision [default: all]
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
-    revision: Option<u64>,
+    pub(super) revision: Option<u64>,
     /// Use the data up to this time, as exactly as the files allow: 2026-12-01T08:00:00Z
     #[arg(long, value_name = "TIME")]
     at: Option<Timestamp>,
