@@ -74,7 +74,7 @@ spec:
         && oldObject.status.conditions.exists(c, c.type == "MovedAway" && c.status == "True"))
       message: >-
         quorate runs this etcd, which moves and may have voters in this seed; wait for its condition MovedAway, or, if the
-        move is over, remove the annotation quorate.dev/move of the namespace
+        move has ended in this seed, remove the annotation quorate.dev/move of the namespace
       reason: Forbidden
     - expression: >-
         request.resource.resource != "namespaces" || !has(oldObject.metadata.annotations)

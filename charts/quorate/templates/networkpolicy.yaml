@@ -77,6 +77,13 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/managed-by: quorate
+        {{- if .Values.gardener.enabled }}
+        # Those that are adopted
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/managed-by: etcd-druid
+        {{- end }}
     # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh

@@ -3,13 +3,13 @@
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use quorate_api::crd::{self, ClientTlsStatus, FederatedEtcd};
-use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
+use quorate_core::condition::{Condition, ConditionStatus, ConditionType, Status};
 use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use serde_json::{Value, json};
 
 use super::origin::Found;
-use super::{MANAGER, Refusal};
+use super::{MANAGER, Refusal, seeds};
 use crate::kubernetes::names;
 
 type Verdict = Condition<&'static str>;
@@ -103,6 +103,20 @@ fn dated(verdict: &Verdict, before: &[Value], now: &str) -> Value {
     new
 }
 
+/// During a move the policy of the chart admits the deletion of the `Etcd` only with this condition. One that has never
+/// joined needs it too: without the annotations it would start an empty etcd.
+fn moved_away(status: Option<&Status>, refusals: &[Refusal]) -> Option<Verdict> {
+    const KIND: &str = "MovedAway";
+    if let Some(reason) = status.and_then(|status| status.reason.as_ref())
+        && reason.code == Code::Retired
+    {
+        return Some(verdict(KIND, true, reason.code.name(), reason.to_string()));
+    }
+    let refused = refusals.iter().any(|refusal| refusal.code == seeds::REFUSED);
+    (refused && status.is_none_or(|status| status.cluster_id.is_none()))
+        .then(|| verdict(KIND, true, "NeverJoined", "no member has run in this seed"))
+}
+
 /// The status of an `Etcd`, after its `FederatedEtcd` was applied or refused. `adopting`: what an adoption waits for.
 pub(super) fn of_etcd(
     etcd: &DynamicObject,
@@ -138,12 +152,7 @@ pub(super) fn of_etcd(
         let was_there = before.iter().any(|old| old["type"] == "BackupReady");
         verdicts.extend(backup(federation, was_there).filter(|_| adopting.is_none()));
     }
-    // During a move the policy of the chart admits the deletion of the `Etcd` only with this condition.
-    if let Some(reason) = status.and_then(|status| status.federation.reason.as_ref())
-        && reason.code == Code::Retired
-    {
-        verdicts.push(verdict("MovedAway", true, reason.code.name(), reason.to_string()));
-    }
+    verdicts.extend(moved_away(status.map(|status| &status.federation), refusals));
     if let Some(other) = other_writer(etcd, federation.as_ref()) {
         let text = format!("{other} writes this status too; only one controller may run an Etcd");
         verdicts.push(verdict("SingleController", false, "OtherWriter", text));

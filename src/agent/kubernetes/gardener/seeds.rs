@@ -12,6 +12,8 @@ use super::{Phase, Refusal, report};
 /// On the namespace in both seeds: the [`Phase`], and the names of the two in the mesh.
 pub(super) const MOVE: &str = "quorate.dev/move";
 const ENDS: [&str; 2] = ["quorate.dev/move-from", "quorate.dev/move-to"];
+/// The code of all refusals of a move.
+pub(super) const REFUSED: &str = "ERR_MOVE";
 
 /// Whether all members are at this site, and stay there.
 fn arrived(before: &DynamicObject, site: &SiteName) -> bool {
@@ -31,7 +33,7 @@ pub(super) fn moving(
     site: &SiteName,
 ) -> Result<bool, Refusal> {
     let Some(phase) = Phase::of(namespace, MOVE)? else { return Ok(false) };
-    let refuse = |text: String| Err(Refusal::new("ERR_MOVE", text));
+    let refuse = |text: String| Err(Refusal::new(REFUSED, text));
     let [from, to] = ENDS.map(|end| namespace.annotations().get(end).map_or("", String::as_str));
     if from.is_empty() || to.is_empty() || from == to || ![from, to].contains(&site.as_str()) {
         return refuse(format!("{} must name two seeds, one of them {site}", ENDS.join(" and ")));

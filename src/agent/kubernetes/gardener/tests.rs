@@ -354,6 +354,19 @@ fn only_a_seed_that_was_removed_reports_that_its_etcd_has_moved_away() {
 }
 
 #[test]
+fn a_refused_move_permits_the_deletion_only_where_no_member_has_run() {
+    let moved_away = |federation: Option<&DynamicObject>| {
+        let refusals = [Refusal::new(seeds::REFUSED, "")];
+        condition(&report::of_etcd(&etcd(3), federation, &refusals, None, &site(), NOW), "MovedAway")
+            .is_some()
+    };
+    let mut federation = running(&etcd(3));
+    federation.data["status"]["clusterId"] = json!("78601b952368f36d");
+    assert!(moved_away(None));
+    assert!(!moved_away(Some(&federation)));
+}
+
+#[test]
 fn a_policy_opens_a_closed_namespace_and_to_other_seeds_only_during_a_move() {
     let mut etcd = etcd(3);
     etcd.data["spec"]["labels"] = json!({"app": "etcd-statefulset", "role": "main"});
