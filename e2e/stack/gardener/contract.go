@@ -75,8 +75,22 @@ type yardstick struct {
 	took func() time.Duration
 }
 
-// lacking runs the cases of a row in a new shoot, and returns the error of the last. That case is stopped when it has
-// had twice the time that it needs with the whole contract, and a bit: gardenlet would wait for minutes.
+var errStopped = errors.New("stopped")
+
+// limited stops the case when it has had twice that time, and a bit: gardenlet would wait for minutes.
+func (y yardstick) limited(ctx context.Context, s *shoot) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	begun := time.Now()
+	go func() { time.AfterFunc(time.Until(begun.Add(2*y.took()+20*time.Second)), cancel) }()
+	err := y.run(s, ctx)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w; %w", err, errStopped)
+	}
+	return err
+}
+
+// lacking runs the cases of a row in a new shoot, and returns the error of the last.
 func (s *shoot) lacking(index int, cases map[string]yardstick) (noticed, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
@@ -95,10 +109,13 @@ func (s *shoot) lacking(index int, cases map[string]yardstick) (noticed, err err
 			return nil, fmt.Errorf("%s failed, which does not need it: %w", name, err)
 		}
 	}
-	last, begun := cases[names[len(names)-1]], time.Now()
-	go func() { time.AfterFunc(time.Until(begun.Add(2*last.took()+20*time.Second)), cancel) }()
-	noticed = last.run(s, ctx)
-	return noticed, expect(noticed != nil && strings.Contains(noticed.Error(), rows[index].words), "%s ended with: %v", last.name, noticed)
+	last := cases[names[len(names)-1]]
+	named := func() bool { return noticed != nil && strings.Contains(noticed.Error(), rows[index].words) }
+	// Beside other shoots, a case may be stopped before it has come to the row.
+	if noticed = last.limited(ctx, s); errors.Is(noticed, errStopped) && !named() {
+		noticed = last.limited(ctx, s)
+	}
+	return noticed, expect(named(), "%s ended with: %v", last.name, noticed)
 }
 
 // contract takes each row away from a shoot of its own, while this shoot goes through the same cases with all of them.
