@@ -27,8 +27,10 @@ pub(crate) const CASES: &[Case] = &[
     ("birth::one_voter_in_one_cluster", one),
     ("birth::the_same_file_in_three_clusters", three),
     ("birth::three_zones_of_one_cluster", zones),
-    ("birth::twenty_at_once", many),
 ];
+
+/// It leaves sixty volumes behind.
+pub(crate) const CROWD: &[Case] = &[("birth::twenty_at_once", many)];
 
 fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {

@@ -101,6 +101,9 @@ fn main() -> ExitCode {
     let totals: Arc<Mutex<Totals>> = Arc::default();
     let cases = [
         birth::CASES,
+        // Early: their limits are for an otherwise idle machine, with clusters that hold nothing else.
+        applications::CASES,
+        birth::CROWD,
         how_to::CASES,
         bounds::CASES,
         losses::CASES,
@@ -110,7 +113,6 @@ fn main() -> ExitCode {
         connect::CASES,
         platform::CASES,
         backups::CASES,
-        applications::CASES,
         endings::CASES,
         rights::cases(),
         endings::LAST,
