@@ -56,8 +56,10 @@ pub(super) fn obstacle(etcd: &DynamicObject, old: &Old) -> Option<&'static str> 
     if spec["replicas"] != REPLICAS || spec["etcd"]["peerUrlTls"].is_null() {
         return Some("only an etcd with three replicas and TLS between them can be adopted");
     }
+    // With an outdated cache etcd-druid begins a finished operation again, and leaves it at `Requeue`: it does not go on
+    // without the annotation.
     let idle = status["observedGeneration"].as_i64() == etcd.metadata.generation
-        && status["lastOperation"]["state"] == "Succeeded"
+        && matches!(status["lastOperation"]["state"].as_str(), Some("Succeeded" | "Requeue"))
         && !etcd.annotations().contains_key(OPERATION);
     if !idle {
         return Some("etcd-druid has not finished its last operation");

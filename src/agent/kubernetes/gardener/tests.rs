@@ -379,3 +379,17 @@ fn a_policy_opens_a_closed_namespace_and_to_other_seeds_only_during_a_move() {
     assert!(!from_anywhere(Namespace::default()));
     assert!(from_anywhere(annotated(&[("quorate.dev/move", "Join")])));
 }
+
+#[test]
+fn an_operation_that_etcd_druid_has_given_up_is_no_obstacle_to_an_adoption() {
+    let obstacle = |state: &str, asked: bool| {
+        let mut etcd = etcd(3);
+        etcd.data["spec"]["etcd"]["peerUrlTls"] = json!({});
+        etcd.data["status"] =
+            json!({"observedGeneration": etcd.metadata.generation, "lastOperation": {"state": state}});
+        etcd.metadata.annotations = asked.then(|| [(OPERATION.to_owned(), "reconcile".to_owned())].into());
+        adoption::obstacle(&etcd, &Old { replicas: 3, ready: 3, ..Old::default() })
+    };
+    assert_eq!([obstacle("Succeeded", false), obstacle("Requeue", false)], [None, None]);
+    assert!(obstacle("Requeue", true).is_some() && obstacle("Processing", false).is_some());
+}
