@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # image.sh NAME:TAG OUT.tar [--user UID[:GID]] ENTRYPOINT FILE=/PATH...: writes an OCI image archive with one layer:
 # static programs and the files that they expect (passwd, group, nsswitch.conf, /tmp, the roots of public certificates).
+# Without a FILE, PATH is a folder that every user may write to.
 # It needs no engine, daemon or registry. The same input gives the same bytes, so a digest identifies the content.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/../stack/lib.sh"
@@ -41,6 +42,10 @@ layer=$work/layer
 "$root/e2e/kubernetes/rootfs.sh" "$layer"
 for file in "$@"; do
   from=${file%%=*} to=${file#*=}
+  if [[ $file == =/* ]]; then
+    install -d -m 1777 "$layer$to"
+    continue
+  fi
   [[ $file == *=/* && -f $from ]] || die "$file: expected FILE=/PATH, with a FILE that exists"
   # A dynamic program would fail with "no such file or directory" in a container without a loader.
   ! LC_ALL=C grep -qa '/lib[0-9]*/ld-' <(head -c 4096 "$from") ||

@@ -8,16 +8,16 @@
 source "$(dirname "$0")/../kubernetes/lib.sh"
 
 [[ $# -gt 0 ]] || set -- current previous
-seeds=(seed) druid=
+seeds=(seed) with_druid=()
 for suite in "$@"; do
   case $suite in
     current | previous | contract) ;;
-    druid) druid=1 ;;
-    adoption) druid=1 seeds=(seed second) ;;
+    druid) with_druid+=(druid) ;;
+    adoption) with_druid+=(adoption way-back) seeds=(seed second) ;;
     *) die "usage: gardener.sh [current|previous|contract|druid|adoption]..." ;;
   esac
 done
-[[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
+[[ -z ${with_druid[*]} || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
   die "gardener: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
 [[ $(id -u) -eq 0 ]] || die "gardener: network namespaces need root"
 "$stack/setup.sh" build cluster >/dev/null
@@ -30,12 +30,13 @@ trap 'rm -rf "$work"' EXIT
 export QUORATE_PROFILE=${QUORATE_PROFILE:-dev} QUORATE_IMAGES=$work/images
 mkdir "$QUORATE_IMAGES"
 e2e/kubernetes/images.sh pause coredns gofakes3 etcd-3.5 etcd-3.6 quorate | xargs -d '\n' ln -s -t "$QUORATE_IMAGES"
-if [[ -n $druid ]]; then
-  # Both write a file into their home folder.
-  echo 'nonroot:x:65532:65532::/tmp:' >"$work/passwd"
+if [[ -n ${with_druid[*]} ]]; then
+  # Both write into their home folder.
+  echo 'nonroot:x:65532:65532::/home/nonroot:' >"$work/passwd"
   for program in "$QUORATE_DRUID/etcd-wrapper" "$("$stack/build.sh" etcdbrctl)/etcdbrctl"; do
     name=$(basename "$program")
-    e2e/kubernetes/image.sh "quorate.test/$name:1" "$QUORATE_IMAGES/$name.tar" "/$name" "$program=/$name" "$work/passwd=/etc/passwd"
+    e2e/kubernetes/image.sh "quorate.test/$name:1" "$QUORATE_IMAGES/$name.tar" "/$name" "$program=/$name" \
+      "$work/passwd=/etc/passwd" =/home/nonroot
   done
 fi
 trap 'rm -rf "$work"; [[ -n ${QUORATE_KEEP:-} ]] || e2e/kubernetes/down.sh >&2' EXIT
@@ -74,7 +75,7 @@ inside=(nsenter --net=/run/netns/quorate-seed-1 unshare --mount
     install second seed
     within 120 "the roots of both seeds" "$(target_dir)/debug/quorate" mesh connect -n quorate-system --context seed --context second
   fi
-  if [[ -n $druid ]]; then
+  if [[ -n ${with_druid[*]} ]]; then
     "${inside[@]}" "$gardener/current" definitions
     cat >"$run/seed/images.yaml" <<IMAGES
 images:
@@ -87,19 +88,17 @@ IMAGES
 } >&2
 
 try() { QUORATE=$(target_dir)/debug/quorate "${inside[@]}" "$gardener/$1" "$2" >>"$work/results"; } # MINOR SUITE
-code=0 with_druid=() running=()
+code=0 running=()
+# These mostly wait for etcd-druid, so they run beside all others.
+for suite in "${with_druid[@]}"; do
+  try current "$suite" &
+  running+=("$!")
+done
 for suite in "$@"; do
   case $suite in
     current | previous) try "$suite" quorate || code=1 ;;
     contract) try current contract || code=1 ;;
-    druid) with_druid+=(druid) ;;
-    adoption) with_druid+=(adoption way-back) ;;
   esac
-done
-# These mostly wait for etcd-druid, so they run at the same time.
-for suite in "${with_druid[@]}"; do
-  try current "$suite" &
-  running+=("$!")
 done
 for pid in "${running[@]}"; do
   wait "$pid" || code=1
@@ -115,5 +114,5 @@ printf '{'
 for figure in tests passed failed acknowledged lost failed_writes; do
   printf '"%s":%d,' "$figure" "$(sum "$figure")"
 done
-printf '"gardener_versions":[%s]}\n' "$(sed 's/.*"gardener":\("[^"]*"\).*/\1/' "$work/results" | uniq | paste -sd ,)"
+printf '"gardener_versions":[%s]}\n' "$(sed 's/.*"gardener":\("[^"]*"\).*/\1/' "$work/results" | sort -ru | paste -sd ,)"
 exit "$code"

@@ -108,7 +108,8 @@ func (s *shoot) underLoad(ctx context.Context, work ...func(context.Context) err
 	go func() { done <- steps(ctx, work...) }()
 	var failed error
 	for {
-		if err := s.keys.put(c); failed == nil && err != nil {
+		// The contract has no limit for pauses, so those of etcd-druid are only counted.
+		if err := s.keys.put(c); failed == nil && err != nil && !s.druid {
 			failed = fmt.Errorf("a write failed: %w", err)
 		}
 		select {

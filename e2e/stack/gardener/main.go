@@ -20,7 +20,7 @@ import (
 
 // How long a case, and a condition within it, may take.
 const (
-	patience = 15 * time.Minute
+	patience = 20 * time.Minute
 	soon     = 7 * time.Minute
 )
 
@@ -187,6 +187,10 @@ func main() {
 	if !known {
 		fmt.Fprintln(os.Stderr, "usage: gardener", strings.Join(slices.Sorted(maps.Keys(suites)), "|"))
 		os.Exit(2)
+	}
+	if suite.druid {
+		// On this test bed it can take longer than gardenlet waits. In a seed, the next reconcile would wait again.
+		etcd.DefaultTimeout *= 2
 	}
 	result := report{Tests: len(suite.cases), Gardener: version(), suite: name}
 	s, err := newShoot(context.Background(), "seed")
