@@ -1,23 +1,24 @@
 #!/usr/bin/env bash
-# gardener.sh [current|previous|contract|druid|adoption]...: gardenlet's own code in a real cluster, which it starts and stops.
+# gardener.sh [current|previous|contract|druid|adoption|way-back]...: gardenlet's own code in a real cluster, which it starts and stops.
 # current, previous (default: both): that minor of Gardener against quorate. contract: the cases must fail without any one
 # thing that gardenlet needs. druid: the same cases against etcd-druid.
-# adoption: from etcd-druid to quorate, back, and to a second seed. The last two need QUORATE_DRUID, a folder with the
-# static programs etcd-druid and etcd-wrapper. The last line on stdout is one JSON object. QUORATE_KEEP=1 leaves the cluster.
+# adoption: from etcd-druid to quorate, back, and to a second seed. way-back: to etcd-druid from a backup. The last three
+# need QUORATE_DRUID, a folder with the static programs etcd-druid and etcd-wrapper.
+# The last line on stdout is one JSON object. QUORATE_KEEP=1 leaves the cluster.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
 
 [[ $# -gt 0 ]] || set -- current previous
-seeds=(seed) with_druid=()
+seeds=(seed) druid=
 for suite in "$@"; do
   case $suite in
     current | previous | contract) ;;
-    druid) with_druid+=(druid) ;;
-    adoption) with_druid+=(adoption way-back) seeds=(seed second) ;;
-    *) die "usage: gardener.sh [current|previous|contract|druid|adoption]..." ;;
+    druid | way-back) druid=1 ;;
+    adoption) druid=1 seeds=(seed second) ;;
+    *) die "usage: gardener.sh [current|previous|contract|druid|adoption|way-back]..." ;;
   esac
 done
-[[ -z ${with_druid[*]} || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
+[[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
   die "gardener: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
 [[ $(id -u) -eq 0 ]] || die "gardener: network namespaces need root"
 "$stack/setup.sh" build cluster >/dev/null
@@ -30,7 +31,7 @@ trap 'rm -rf "$work"' EXIT
 export QUORATE_PROFILE=${QUORATE_PROFILE:-dev} QUORATE_IMAGES=$work/images
 mkdir "$QUORATE_IMAGES"
 e2e/kubernetes/images.sh pause coredns gofakes3 etcd-3.5 etcd-3.6 quorate | xargs -d '\n' ln -s -t "$QUORATE_IMAGES"
-if [[ -n ${with_druid[*]} ]]; then
+if [[ -n $druid ]]; then
   # Both write into their home folder.
   echo 'nonroot:x:65532:65532::/home/nonroot:' >"$work/passwd"
   for program in "$QUORATE_DRUID/etcd-wrapper" "$("$stack/build.sh" etcdbrctl)/etcdbrctl"; do
@@ -75,7 +76,7 @@ inside=(nsenter --net=/run/netns/quorate-seed-1 unshare --mount
     install second seed
     within 120 "the roots of both seeds" "$(target_dir)/debug/quorate" mesh connect -n quorate-system --context seed --context second
   fi
-  if [[ -n ${with_druid[*]} ]]; then
+  if [[ -n $druid ]]; then
     "${inside[@]}" "$gardener/current" definitions
     cat >"$run/seed/images.yaml" <<IMAGES
 images:
@@ -88,20 +89,13 @@ IMAGES
 } >&2
 
 try() { QUORATE=$(target_dir)/debug/quorate "${inside[@]}" "$gardener/$1" "$2" >>"$work/results"; } # MINOR SUITE
-code=0 running=()
-# These mostly wait for etcd-druid, so they run beside all others.
-for suite in "${with_druid[@]}"; do
-  try current "$suite" &
-  running+=("$!")
-done
+code=0
+# One after the other: on two cores, the members of several suites make the agents miss the renewal of their Lease.
 for suite in "$@"; do
   case $suite in
     current | previous) try "$suite" quorate || code=1 ;;
-    contract) try current contract || code=1 ;;
+    *) try current "$suite" || code=1 ;;
   esac
-done
-for pid in "${running[@]}"; do
-  wait "$pid" || code=1
 done
 if [[ $code -ne 0 ]]; then
   for seed in "${seeds[@]}"; do
