@@ -36,8 +36,10 @@ fn specs(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             for entry in std::fs::read_dir(clusters[0].testdata().join(folder))? {
                 let path = entry?.path();
                 let file = path.display().to_string();
-                let args = ["apply", "--server-side", "--dry-run=server", "--validate=strict", "-f", &file];
-                let verdict = clusters[0].kubectl(&args).await;
+                // After `kubectl scale`, a field of `main` has another manager.
+                let apply = ["apply", "--server-side", "--force-conflicts", "--dry-run=server"];
+                let verdict =
+                    clusters[0].kubectl(&[&apply[..], &["--validate=strict", "-f", &file]].concat()).await;
                 if verdict.is_ok() != good && !OTHERS.iter().any(|other| file.ends_with(other)) {
                     other.push(format!("{file}: {verdict:?}"));
                 }
