@@ -69,6 +69,11 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/managed-by: quorate
+        # Those that are adopted
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/managed-by: etcd-druid
     # The other agents of this cluster, with copies of backups
     - ports:
         - port: mesh
@@ -1053,6 +1058,9 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get, list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [create, patch]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1700,8 +1708,8 @@ spec:
       reason: Forbidden
 ---
 # Source: quorate/templates/fence.yaml
-# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. Like the
-# members, the policy outlives the release.
+# Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. It
+# also keeps members from being deleted during a move. Like the members, the policy outlives the release.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -1729,6 +1737,14 @@ spec:
         apiVersions: [v1]
         resources: [statefulsets]
         operations: [UPDATE]
+      - apiGroups: [druid.gardener.cloud]
+        apiVersions: [v1alpha1]
+        resources: [etcds]
+        operations: [DELETE]
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [namespaces]
+        operations: [DELETE]
   matchConditions:
     # With a dry run the agent tests that the policy is effective.
     - name: not-the-agent
@@ -1750,8 +1766,26 @@ spec:
     - name: replaced
       expression: >-
         has(oldObject.metadata.annotations) && "quorate.dev/replaced" in oldObject.metadata.annotations
+    - name: deletesMovingEtcd
+      expression: >-
+        request.operation == "DELETE" && request.resource.resource == "etcds" && "quorate.dev/etcd" in variables.finalizers
+        && has(namespaceObject.metadata.annotations) && "quorate.dev/move" in namespaceObject.metadata.annotations
   validations:
-    - expression: request.resource.resource != "etcds" || !variables.fenced
+    - expression: >-
+        !variables.deletesMovingEtcd || (has(oldObject.status) && has(oldObject.status.conditions)
+        && oldObject.status.conditions.exists(c, c.type == "MovedAway" && c.status == "True"))
+      message: >-
+        quorate runs this etcd, which moves and may have voters in this seed; wait for its condition MovedAway, or, if the
+        move has ended in this seed, remove the annotation quorate.dev/move of the namespace
+      reason: Forbidden
+    - expression: >-
+        request.resource.resource != "namespaces" || !has(oldObject.metadata.annotations)
+        || !("quorate.dev/move" in oldObject.metadata.annotations)
+      message: >-
+        quorate runs this etcd, which moves; delete the Etcds of the seed that has no member left, and then remove the
+        annotation quorate.dev/move
+      reason: Forbidden
+    - expression: request.operation != "UPDATE" || request.resource.resource != "etcds" || !variables.fenced
       message: quorate runs this etcd, and only its agent writes the status
       reason: Forbidden
     # etcd-druid would report success without quorate's backups.
