@@ -108,8 +108,7 @@ func (s *shoot) underLoad(ctx context.Context, work ...func(context.Context) err
 	go func() { done <- steps(ctx, work...) }()
 	var failed error
 	for {
-		// The contract has no limit for pauses, so those of etcd-druid are only counted.
-		if err := s.keys.put(c); failed == nil && err != nil && !s.druid {
+		if err := s.keys.put(c); failed == nil && err != nil {
 			failed = fmt.Errorf("a write failed: %w", err)
 		}
 		select {
