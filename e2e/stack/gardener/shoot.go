@@ -161,7 +161,10 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 // hurry requests an incremental backup from etcd-druid, whose BackupReady is Unknown until the first one. That would
 // take five minutes. Whoever waits for the condition tries again, so a failure is of no interest.
 func (s *shoot) hurry(ctx context.Context) {
-	if identity, err := s.identity(ctx); s.druid && err == nil {
+	if !s.druid {
+		return
+	}
+	if identity, err := s.identity(ctx); err == nil {
 		_, _ = request(ctx, http.MethodGet, fmt.Sprintf("https://etcd-main-client.%s:8080/snapshot/delta", s.namespace), "", identity)
 	}
 }
