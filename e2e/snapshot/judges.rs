@@ -75,7 +75,7 @@ pub(crate) fn tools(minor: &str) {
     }
 }
 
-/// `make e2e-gardener ARGS=adoption` has etcd-backup-restore itself restore such a file.
+/// `make e2e-gardener ARGS=way-back` has etcd-backup-restore itself restore such a file.
 pub(crate) fn hand_over() {
     let folder = tempfile::tempdir().unwrap();
     let (source, place) = (sample("3.5", folder.path()), folder.path().join("etcd-main"));
