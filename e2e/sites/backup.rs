@@ -196,6 +196,13 @@ fn a_member_that_is_left_brings_back_what_no_backup_has() -> Result<()> {
             .await?;
         let proof = verify(&field.voters().await?, acknowledged).await?;
         ensure!(proof.lost == 0, "{} of {acknowledged} acknowledged writes are lost", proof.lost);
+
+        // The first full backup of the new epoch is at the compact revision, for which etcd has no usable hash.
+        field.until("backups of the new epoch", |now| saved(now, &SITES, 1_000_000_000)).await?;
+        let written = field.voters().await?[0].put("after the restore", "").await?.cast_unsigned();
+        field.until("the backup of a later write", |now| saved(now, &SITES, written - 1)).await?;
+        let found = snapshot(&field, "west", "verify").await?;
+        ensure!(found["provenAt"].is_u64(), "it was not compared with the data of etcd: {found}");
         Ok(Outcome::default())
     })
     .map(drop)

@@ -51,8 +51,10 @@ impl<R: Runtime> Backups<R> {
             ));
         }
         let status = self.etcd.status(&duty.slot).await;
-        let asked = after.is_none_or(|chain| chain.files.len().is_multiple_of(HASH_EACH));
         let small = status.as_ref().is_some_and(|status| is_small(status.db_size));
+        // A full snapshot at the revision of a compaction, as after a restore, has no hash: the next file gets one.
+        let due = |chain: &Chain| chain.files.len().is_multiple_of(HASH_EACH) || (small && !chain.hashed);
+        let asked = after.is_none_or(due);
         let hash = if asked { self.hash(duty, found.revision, small).await } else { None };
         let chain = after.map_or_else(|| id.clone(), |chain| chain.id.clone());
         let segment = found.describe(id.clone(), key(&id), chain, &sha256, hash);

@@ -85,6 +85,8 @@ pub(super) struct Chain {
     pub(super) last_s: u64,
     /// Increases with each change of users and roles.
     pub(super) auth: u64,
+    /// One of its files has a hash of the live etcd, so that a restore can be compared.
+    pub(super) hashed: bool,
     /// Its files, with the numbers of their manifest entries.
     pub(super) files: Vec<(Uuid, u64)>,
 }
@@ -102,6 +104,7 @@ impl Chain {
             last,
             last_s: made_s,
             auth: full.auth_rev,
+            hashed: full.hashkv.is_some(),
             files: Vec::new(),
         }
     }
@@ -146,6 +149,7 @@ impl State {
         if let Some(chain) = self.chains.iter_mut().rfind(|chain| chain.id == segment.chain) {
             chain.last = chain.last.max(last);
             chain.last_s = made_s;
+            chain.hashed |= segment.hashkv.is_some();
             chain.files.extend(Uuid::parse_str(&segment.id).ok().map(|id| (id, entry.seq)));
         }
     }
