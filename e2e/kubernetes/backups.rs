@@ -211,12 +211,14 @@ fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let home = &clusters[2];
         bucket::serve(&clusters, home).await?;
         let spec = json!({"members": 3, "backup": {"store": bucket::PLACE}});
-        let file = mesh::federation(MAIN, &clusters, &spec).to_string();
+        // Not `main`: earlier cases may have made it so large that it has a hash only after a compaction.
+        let name = "drilled";
+        let file = mesh::federation(name, &clusters, &spec).to_string();
         for cluster in &clusters {
             cluster.apply(&file).await?;
         }
-        mesh::until_settled(&clusters, MAIN, 3, RESTORED).await?;
-        let done = Writes::start(&clusters, MAIN).await?.done().await?;
+        mesh::until_settled(&clusters, name, 3, RESTORED).await?;
+        let done = Writes::start(&clusters, name).await?.done().await?;
         bucket::stored(home, bucket::PLACE, done.revision).await?;
         clusters[1].script("stop", &[]).await?;
         let found = bucket::drill(&clusters[0]).await;
@@ -224,8 +226,9 @@ fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let found = found?;
         ensure!(found["revision"].as_i64() >= Some(done.revision), "{found}");
         ensure!(found["provenAt"].as_i64() > Some(0), "it was not compared with the running etcd: {found}");
-        mesh::until_settled(&clusters, MAIN, 3, RESTORED).await?;
-        done.kept().await
+        mesh::until_settled(&clusters, name, 3, RESTORED).await?;
+        let measured = done.kept().await?;
+        mesh::delete(&clusters, name).await.map(|()| measured)
     }
     .boxed_local()
 }
