@@ -80,6 +80,27 @@ fn every_site_holds_a_proven_backup_and_another_one_goes_on_with_it() -> Result<
     .map(drop)
 }
 
+#[test]
+fn a_full_backup_without_a_hash_is_proven_by_the_next_file() -> Result<()> {
+    on_sites(Minor::V3_6, &SITES, &[], |field| async move {
+        field.raise(&field.spec(&SITES, &["backup: {changesIntervalSeconds: 10}"]), 3).await?;
+        let etcd = &field.voters().await?[0];
+        // For the revision of a compaction, etcd has only the hash from before it.
+        etcd.compact_fully(etcd.put("key", "first").await?).await?;
+        let mut now = Command::new(binary().await?);
+        now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(field.site("west")?.state());
+        let output = now.output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let written = etcd.put("key", "second").await?.cast_unsigned();
+        field.until("the next file", |now| saved(now, &SITES, written - 1)).await?;
+        let found = snapshot(&field, "west", "verify").await?;
+        ensure!(found["provenAt"] == written, "it was not compared with the data of etcd: {found}");
+        Ok(Outcome::default())
+    })
+    .map(drop)
+}
+
 /// Waits until the backup in a folder ends at a later revision than `after`, by the content of that folder alone.
 async fn stored(folder: &Path, after: u64) -> Result<u64> {
     let (program, clock) = (binary().await?, Clock::start());
@@ -196,13 +217,6 @@ fn a_member_that_is_left_brings_back_what_no_backup_has() -> Result<()> {
             .await?;
         let proof = verify(&field.voters().await?, acknowledged).await?;
         ensure!(proof.lost == 0, "{} of {acknowledged} acknowledged writes are lost", proof.lost);
-
-        // The first full backup of the new epoch is at the compact revision, for which etcd has no usable hash.
-        field.until("backups of the new epoch", |now| saved(now, &SITES, 1_000_000_000)).await?;
-        let written = field.voters().await?[0].put("after the restore", "").await?.cast_unsigned();
-        field.until("the backup of a later write", |now| saved(now, &SITES, written - 1)).await?;
-        let found = snapshot(&field, "west", "verify").await?;
-        ensure!(found["provenAt"].is_u64(), "it was not compared with the data of etcd: {found}");
         Ok(Outcome::default())
     })
     .map(drop)

@@ -52,7 +52,7 @@ impl<R: Runtime> Backups<R> {
         }
         let status = self.etcd.status(&duty.slot).await;
         let small = status.as_ref().is_some_and(|status| is_small(status.db_size));
-        // A full snapshot at the revision of a compaction, as after a restore, has no hash: the next file gets one.
+        // A full snapshot has no hash if etcd did not answer, or if it is at the revision of a compaction.
         let due = |chain: &Chain| chain.files.len().is_multiple_of(HASH_EACH) || (small && !chain.hashed);
         let asked = after.is_none_or(due);
         let hash = if asked { self.hash(duty, found.revision, small).await } else { None };
