@@ -84,8 +84,10 @@ pub(crate) fn hand_over() {
         (ended.status.success(), String::from_utf8(ended.stderr).unwrap())
     };
     let files = || fs::read_dir(place.join("v2")).unwrap().map(|file| file.unwrap().path());
-    assert!(hand_over(&["--final", "--revision", "803"]).0);
+    let said =
+        json(&mut quorate(&["hand-over", text(&source), text(&place), "--final", "--revision", "803"]));
     let file = files().next().unwrap();
+    assert_eq!(said, serde_json::json!({"file": text(&file), "revision": 803, "final": true}));
     let name = text(&file).rsplit_once("/v2/").unwrap().1;
     assert!(name.starts_with("Full-00000000-00000803-") && name.ends_with(".gz.final"), "{name}");
     let unpacked = folder.path().join("unpacked.db");

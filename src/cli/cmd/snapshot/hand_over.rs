@@ -12,13 +12,14 @@ use quorate_snapshot::chain::Chain;
 use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::restore::Refused;
 use quorate_snapshot::seal;
+use serde_json::json;
 
 use super::etcd::failed;
 use super::source::Source;
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
-use crate::output::print;
 use crate::output::progress::Bar;
+use crate::output::{Plain, json, print};
 
 /// Write a backup as one full snapshot of etcd-backup-restore, from which etcd-druid can start
 #[derive(Debug, clap::Args)]
@@ -34,6 +35,9 @@ pub(super) struct Args {
     /// Mark the snapshot as final: its etcd has stopped for good. The backup must be undamaged, and end at --revision
     #[arg(long = "final", requires = "revision", conflicts_with = "at")]
     is_final: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Plain,
 }
 
 /// Why etcd-backup-restore would not restore a new snapshot at this revision.
@@ -86,7 +90,12 @@ pub(super) async fn run(mut args: Args) -> Outcome {
         Ok(out.into_inner().finish().await?)
     };
     upload.await.map_err(failed)?;
-    let place = args.target.trim_end_matches('/');
-    print(&format!("{place}/{key}: everything up to revision {}\n", facts.revision));
+    let file = format!("{}/{key}", args.target.trim_end_matches('/'));
+    let value = json!({"file": file, "revision": facts.revision, "final": args.is_final});
+    print(&match args.output {
+        Plain::Json => json::json(&value)?,
+        Plain::Yaml => json::yaml(&value)?,
+        Plain::Table => format!("{file}: everything up to revision {}\n", facts.revision),
+    });
     Ok(ExitCode::SUCCESS)
 }
