@@ -85,7 +85,9 @@ fn a_full_backup_without_a_hash_is_proven_by_the_next_file() -> Result<()> {
     on_sites(Minor::V3_6, &SITES, &[], |field| async move {
         field.raise(&field.spec(&SITES, &["backup: {changesIntervalSeconds: 10}"]), 3).await?;
         let etcd = &field.voters().await?[0];
-        // For the revision of a compaction, etcd has only the hash from before it.
+        // The compaction removes a change that has no backup yet, so a full one follows. For the revision of a
+        // compaction, etcd has only the hash from before it.
+        etcd.put("key", "removed").await?;
         etcd.compact_fully(etcd.put("key", "first").await?).await?;
         let mut now = Command::new(binary().await?);
         now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(field.site("west")?.state());
