@@ -11,6 +11,7 @@ use crate::bucket;
 use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
 use crate::losses::lose;
 use crate::mesh::{self, MAIN};
+use crate::planned::Own;
 use crate::writes::Writes;
 use crate::{Case, Measured};
 
@@ -212,13 +213,8 @@ fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         bucket::serve(&clusters, home).await?;
         let spec = json!({"members": 3, "backup": {"store": bucket::PLACE}});
         // Not `main`: earlier cases may have made it so large that it has a hash only after a compaction.
-        let name = "drilled";
-        let file = mesh::federation(name, &clusters, &spec).to_string();
-        for cluster in &clusters {
-            cluster.apply(&file).await?;
-        }
-        mesh::until_settled(&clusters, name, 3, RESTORED).await?;
-        let done = Writes::start(&clusters, name).await?.done().await?;
+        let own = Own { clusters: &clusters, name: "drilled" };
+        let done = own.begin(&spec).await?.done().await?;
         bucket::stored(home, bucket::PLACE, done.revision).await?;
         clusters[1].script("stop", &[]).await?;
         let found = bucket::drill(&clusters[0]).await;
@@ -226,9 +222,9 @@ fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let found = found?;
         ensure!(found["revision"].as_i64() >= Some(done.revision), "{found}");
         ensure!(found["provenAt"].as_i64() > Some(0), "it was not compared with the running etcd: {found}");
-        mesh::until_settled(&clusters, name, 3, RESTORED).await?;
+        own.settled().await?;
         let measured = done.kept().await?;
-        mesh::delete(&clusters, name).await.map(|()| measured)
+        mesh::delete(&clusters, own.name).await.map(|()| measured)
     }
     .boxed_local()
 }

@@ -22,13 +22,13 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 /// A federation of a case's own.
-struct Own<'a> {
-    clusters: &'a [Cluster],
-    name: &'static str,
+pub(crate) struct Own<'a> {
+    pub(crate) clusters: &'a [Cluster],
+    pub(crate) name: &'static str,
 }
 
 impl Own<'_> {
-    async fn begin(&self, spec: &Value) -> Result<Writes> {
+    pub(crate) async fn begin(&self, spec: &Value) -> Result<Writes> {
         mesh::ready(self.clusters).await?;
         self.apply(spec).await?;
         self.settled().await?;
@@ -43,7 +43,7 @@ impl Own<'_> {
         Ok(())
     }
 
-    async fn settled(&self) -> Result<()> {
+    pub(crate) async fn settled(&self) -> Result<()> {
         mesh::until_settled(self.clusters, self.name, 3, CHANGED).await
     }
 
