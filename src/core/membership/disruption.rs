@@ -20,9 +20,9 @@ use crate::reason::{Code, Reason};
 /// How long a token is valid.
 pub const TOKEN_MS: u64 = 30_000;
 
-/// How long after its request the holder may still begin: the rest of the token's validity is for the restart itself,
-/// and for clocks that run at different speeds.
-pub const BEGIN_MS: u64 = 20_000;
+/// How long after its request the holder may still begin. The rest of the token's validity is for a terminating pod,
+/// which looks alive while its clients move, and for clocks that run at different speeds.
+pub const BEGIN_MS: u64 = 15_000;
 
 /// An agent's request to the executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,6 +20,7 @@ use quorate_api::native::Native;
 use quorate_api::workload::Pods;
 use quorate_core::federation::layout::default_zone;
 use quorate_core::id::{ObjectName, Slot};
+use quorate_core::membership::disruption::{BEGIN_MS, TOKEN_MS};
 
 use super::service::members;
 use super::{Owner, Port, port};
@@ -31,11 +32,14 @@ pub(in super::super) const ETCD: &str = "etcd";
 const BRING: &str = "quorate";
 /// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
-/// Five seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
+/// Ten seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
 const GRACE_SECONDS: i64 = 30;
-/// How long a stopping member keeps serving after its pod reports not ready: two failed probes, one second each, and a
-/// margin for the controllers and proxies of the Kubernetes cluster. From then on new connections reach another member.
-const HAND_OVER_SECONDS: u8 = 5;
+/// How long a stopping member keeps serving. New connections reach it until two probes have failed, and kubelet, the
+/// controller of EndpointSlices and each proxy have passed that on: more than six seconds in a busy cluster. A gRPC
+/// client whose connection is refused pauses for a second.
+const HAND_OVER_SECONDS: u8 = 10;
+// It looks alive meanwhile, and for up to 5 s more. Its token must last that long, or a second voter could be stopped.
+const _: () = assert!((HAND_OVER_SECONDS as u64 + 5) * 1_000 <= TOKEN_MS - BEGIN_MS);
 
 /// The volumes of the pod in addition to the member's data volume.
 mod volume {
