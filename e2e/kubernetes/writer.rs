@@ -16,8 +16,9 @@ use tokio::time::MissedTickBehavior;
 
 use crate::cluster::{Cluster, NAMESPACE, until};
 
-/// The pace of one of several writers: fast enough to see short gaps, slow enough to leave the machine to etcd.
-const PACE: Duration = Duration::from_millis(20);
+/// The pace of one of several writers: fast enough to see short gaps. Pods have priority (lib.sh), so five voters under
+/// more load leave the API servers so little of two processors that agents lose their Lease.
+const PACE: Duration = Duration::from_millis(50);
 /// How long a write may take.
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Between a failure and the next attempt.
