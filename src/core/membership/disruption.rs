@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::federation::change::Change::{Remove, UpdateUrl};
-use crate::federation::member::EtcdOptions;
+use crate::federation::member::{EtcdOptions, Process};
 use crate::federation::observed::MemberList;
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::{MemberId, SiteName, Term};
@@ -76,12 +76,22 @@ pub struct Tokens {
     held_at: Option<u64>,
 }
 
+/// The state of its etcd, as its own agent reports it now.
+fn process<'a>(view: &'a View, m: &MemberView) -> Option<&'a Process> {
+    let mut local = m.site().and_then(|site| view.heard(site)).into_iter().flat_map(|told| &told.members);
+    local.find(|local| local.member == Some(m.id)).map(|local| &local.process)
+}
+
 /// Whether its etcd does not answer yet. It may still look alive, by a sample from before its restart.
 fn starts(view: &View, m: &MemberView) -> bool {
-    let mut local = m.site().and_then(|site| view.heard(site)).into_iter().flat_map(|told| &told.members);
-    local.any(|local| {
-        local.member == Some(m.id) && local.process == crate::federation::member::Process::Starting
-    })
+    process(view, m) == Some(&Process::Starting)
+}
+
+/// Whether it provably does not vote. An unknown voter may: a follower is unknown until it has reported the term of a
+/// new leader.
+fn is_down(view: &View, m: &MemberView) -> bool {
+    let ended = matches!(process(view, m), Some(Process::Exited | Process::Stopped | Process::Fenced));
+    m.life.dead() || (ended && !m.life.alive())
 }
 
 impl Tokens {
@@ -178,7 +188,7 @@ impl Tokens {
         }
         nothing_in_flight(view, busy)?;
         // A restart interrupts no member that is down already; and with a single voter a pause is expected.
-        if m.life.alive() && voters > 1 {
+        if !is_down(view, m) && voters > 1 {
             self.margin(view, m, now)?;
         }
         self.out = Some(Token {
@@ -200,6 +210,10 @@ impl Tokens {
             return Err(Reason::new(Code::TokenUnsure).numbers(led, TOKEN_MS));
         }
         let about = |code: Code| Reason::new(code).member(m.id).maybe_site(m.site());
+        // The alive voters are a quorum without it (rule I11).
+        if !m.life.alive() {
+            return Ok(());
+        }
         // A restarted voter has to reach all others again before the next restart, as after a change (rule I13).
         let rested = self.freed_at.map_or(view.settle_ms, |at| now.saturating_sub(at));
         if rested < view.settle_ms {
@@ -433,7 +447,23 @@ mod tests {
         let one = "wish east\nsingle\nmember 1 east leader\n";
         assert_eq!(ask(one, &mut Tokens::default(), 1, 0), Ok(()), "an announced pause");
         let down = THREE.replace("member 2 west", "member 2 west unknown");
-        assert_eq!(ask(&down, &mut settled(), 2, now), Ok(()), "what is down is not interrupted");
+        assert_eq!(ask(&down, &mut settled(), 2, now), Ok(()), "the others are a quorum");
+    }
+
+    #[test]
+    fn an_unknown_voter_may_still_vote() {
+        let one = THREE.replace("member 2 west", "member 2 west unknown");
+        assert_eq!(ask(&one, &mut Tokens::default(), 2, 1_000), Err(Code::TokenUnsure));
+        let both = one.replace("member 3 north", "member 3 north unknown");
+        assert_eq!(ask(&both, &mut settled(), 2, TOKEN_MS), Err(Code::QuorumLost));
+
+        let mut view = Story::read(&one).view();
+        let told = view.sites.iter_mut().filter_map(|site| site.observation.as_mut());
+        let mut local = told.flat_map(|told| &mut std::sync::Arc::make_mut(told).members);
+        local.find(|local| local.member == Some(MemberId(2))).unwrap().process = Process::Exited;
+        let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+        let granted = Tokens::default().grant(&view, request, false, 0);
+        assert!(granted.is_ok(), "what is down is not interrupted: {granted:?}");
     }
 
     #[test]
