@@ -85,6 +85,8 @@ images:
 IMAGES
     IMAGEVECTOR_OVERWRITE=$run/seed/images.yaml launch "$run/seed" druid "${inside[@]}" "$QUORATE_DRUID/etcd-druid" \
       --feature-gates=UpgradeEtcdVersion=true --metrics-bind-address=127.0.0.1
+    # down.sh kills it, which the shell would report after the figures.
+    disown
   fi
 } >&2
 
