@@ -155,7 +155,7 @@ func (s *shoot) hibernate(ctx context.Context) error {
 }
 
 func (s *shoot) oneToThree(ctx context.Context) error {
-	return s.growing(ctx, s.deployMain(3), func(ctx context.Context) error {
+	return s.underLoad(ctx, s.deployMain(3), func(ctx context.Context) error {
 		c, err := s.connect(ctx, "etcd-main")
 		if err != nil {
 			return err

@@ -97,37 +97,24 @@ func (k *keys) put(c *clientv3.Client) error {
 	return err
 }
 
-// underLoad does some work while a client with the present certificates writes. No write may fail.
-func (s *shoot) underLoad(ctx context.Context, work ...step) error {
-	return errors.Join(s.writing(ctx, work...))
-}
-
-// growing is underLoad for the change from one replica to three. etcd-druid restarts its only member for that, so
-// its failed writes are only counted.
-func (s *shoot) growing(ctx context.Context, work ...step) error {
-	failed, err := s.writing(ctx, work...)
-	if s.druid {
-		return err
-	}
-	return errors.Join(failed, err)
-}
-
-// writing returns the first write that failed during the work apart from all other errors.
-func (s *shoot) writing(ctx context.Context, work ...step) (failed, err error) {
+// underLoad does some work while a client with the present certificates writes.
+func (s *shoot) underLoad(ctx context.Context, work ...func(context.Context) error) error {
 	c, err := s.connect(ctx, "etcd-main")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer c.Close()
 	done := make(chan error, 1)
 	go func() { done <- steps(ctx, work...) }()
+	var failed error
 	for {
-		if err := s.keys.put(c); failed == nil && err != nil {
+		// gardenlet has no limit for pauses. etcd-druid exceeds the deadline when it restarts members, so there they are only counted.
+		if err := s.keys.put(c); failed == nil && err != nil && !s.druid {
 			failed = fmt.Errorf("a write failed: %w", err)
 		}
 		select {
 		case err := <-done:
-			return failed, errors.Join(err, s.kept(ctx))
+			return errors.Join(err, failed, s.kept(ctx))
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

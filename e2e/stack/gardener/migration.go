@@ -58,7 +58,7 @@ func (s *shoot) migrate(ctx context.Context) error {
 	if err := steps(ctx, s.deployBoth, s.kept); err != nil {
 		return err
 	}
-	return errors.Join(expect(s.druid || s.keys.cluster != cluster, "the cluster id is the old one"), s.growing(ctx, s.deployMain(3)))
+	return errors.Join(expect(s.druid || s.keys.cluster != cluster, "the cluster id is the old one"), s.underLoad(ctx, s.deployMain(3)))
 }
 
 // fromDruid: the former seed had etcd-druid, and was lost before a final snapshot.
