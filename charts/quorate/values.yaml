@@ -238,6 +238,9 @@ logLevel: info
 # -- How long other etcd timers must have been a better fit before they are activated, and another voter nearer to a majority
 # before it becomes leader; empty = 10m.
 placementAfter: ""
+# -- How long the backups of a deleted FederatedEtcd stay on the volumes of the agents, such as 720h; empty = until a living
+# one needs the room.
+keepDeletedBackups: ""
 
 serviceAccount:
   # -- Whether the chart creates the ServiceAccount.

@@ -79,6 +79,13 @@ struct HashKv {
     hash_revision: i64,
 }
 
+/// A range without keys, or authentication that is off.
+#[derive(Clone, PartialEq, Message)]
+struct Empty {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+}
+
 /// Answers a call. An unknown one gets the code for unimplemented methods, as from etcd.
 pub(crate) fn answer(place: &Place, path: &str) -> Response<BoxBody<Bytes, Infallible>> {
     let federation = place.federation();
@@ -114,6 +121,7 @@ pub(crate) fn answer(place: &Place, path: &str) -> Response<BoxBody<Bytes, Infal
         "/etcdserverpb.Maintenance/HashKV" => {
             Some(message(&HashKv { header, hash: *HASH, compact_revision: 0, hash_revision: REVISION.0 }))
         }
+        "/etcdserverpb.KV/Range" | "/etcdserverpb.Auth/AuthStatus" => Some(message(&Empty { header })),
         _ => None,
     };
     let mut trailers = HeaderMap::new();

@@ -18,6 +18,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::{IntervalStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::fleet::Federation;
 use crate::fleet::REVISION;
 use crate::member::Place;
 
@@ -59,8 +60,14 @@ pub(crate) static HASH: LazyLock<u32> = LazyLock::new(|| {
 });
 
 /// The database as a backup file.
-fn backup(epoch: u32) -> anyhow::Result<Vec<u8>> {
-    let header = Header { kind: Kind::Full, federation: [0; 16], epoch, cluster_id: 1, page_size: 4_096 };
+fn backup(of: &Federation, epoch: u32) -> anyhow::Result<Vec<u8>> {
+    let header = Header {
+        kind: Kind::Full,
+        federation: of.uid.0.to_be_bytes(),
+        epoch,
+        cluster_id: of.cluster.0,
+        page_size: 4_096,
+    };
     Ok(FullWriter::new(Vec::new(), &header)?.database(&database()?)?.1)
 }
 
@@ -77,8 +84,11 @@ impl Member for Supervisor {
     /// The data never change, so there is nothing to back up after the first file.
     async fn segment(&self, call: Request<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
         let SegmentRequest { epoch, after, .. } = call.into_inner();
-        let all =
-            || backup(epoch).map(|data| SegmentPart { data }).map_err(|e| Status::internal(e.to_string()));
+        let all = || {
+            backup(self.0.federation(), epoch)
+                .map(|data| SegmentPart { data })
+                .map_err(|e| Status::internal(e.to_string()))
+        };
         Ok(Response::new(tokio_stream::iter(after.is_none().then(all))))
     }
 

@@ -134,7 +134,7 @@ impl EtcdPorts {
         }
     }
 
-    async fn client(&self, slot: &Slot) -> Option<EtcdClient> {
+    pub(crate) async fn client(&self, slot: &Slot) -> Option<EtcdClient> {
         if slot.is_external() {
             return self.foreign.lock().get(slot).cloned(); // none: it has not answered on any declared URL yet
         }

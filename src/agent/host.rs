@@ -68,8 +68,8 @@ pub struct Opened {
 pub trait Host: Send + Sync + 'static {
     /// Reserves ports for a federation that is declared here, before it is opened.
     fn reserve<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, ()>;
-    /// Reads its record and creates its adapters.
-    fn open<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, Opened>;
+    /// Reads its record and creates its adapters, which work until `drain` is signalled.
+    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened>;
 }
 
 impl Site {
@@ -132,15 +132,14 @@ impl Site {
         let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.clone());
         let (task, handle) = Federation::open(names.clone(), settings, ports, Arc::clone(metrics)).await;
         let task = Box::new(task).run(drain.clone());
-        let (of, clock, federation) = (Arc::clone(&runtime), *clock, handle.clone());
         let members = Arc::new(Local {
             site: config.site.clone(),
             runtime: Arc::clone(&runtime),
             etcd: Arc::clone(&etcd),
             handle: handle.clone(),
-            clock,
+            clock: *clock,
         });
-        drain.spawn_until(Backups { names, runtime: of, etcd, peers, vault, clock, federation }.run());
+        drain.spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, vault }.run());
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })

@@ -12,6 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberStatus, Status};
+use quorate_core::id::FederationKey;
 use quorate_core::reason::Code;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -91,6 +92,8 @@ const GAUGES: [Derived; 13] = [
         s.hibernated.is_some().into()
     }),
 ];
+
+const ALARMS: [&str; 2] = ["NOSPACE", "CORRUPT"];
 
 fn whole(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
@@ -245,7 +248,7 @@ impl Metrics {
         for (gauge, (.., value)) in self.gauges.iter().zip(GAUGES) {
             gauge.get_or_create(&named).set(value(status));
         }
-        for alarm in ["NOSPACE", "CORRUPT"] {
+        for alarm in ALARMS {
             let active = status.alarms.iter().any(|active| active == alarm);
             self.alarms
                 .get_or_create(&Alarm { federation: named.federation.clone(), alarm })
@@ -255,6 +258,19 @@ impl Metrics {
             self.leaders.lock().insert(named.clone(), now.clone()).is_some_and(|before| before != *now)
         });
         self.leader_changes.get_or_create(&named).inc_by(changed.into());
+    }
+
+    /// A federation has left this site.
+    pub fn forget(&self, federation: &FederationKey) {
+        let named = Named { federation: federation.to_string() };
+        for gauge in &self.gauges {
+            gauge.remove(&named);
+        }
+        for alarm in ALARMS {
+            self.alarms.remove(&Alarm { federation: named.federation.clone(), alarm });
+        }
+        self.leader_changes.remove(&named);
+        self.leaders.lock().remove(&named);
     }
 
     /// All metrics in the Prometheus text format.

@@ -58,6 +58,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn autoscaled(&self) -> bool {
         false
     }
+    /// Whether the first member starts with data that the owner of the federation names, although the spec has no restore.
+    fn supplies_data(&self) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
     /// The subfolder of a slot's folder with its certificates.
     fn certificates(&self) -> &'static str {
         "pki"
@@ -114,6 +118,10 @@ pub trait Records: Send + Sync + 'static {
     /// Whether the record that this agent knows was deleted by another client.
     fn gone(&self) -> bool {
         false
+    }
+    /// Whether the stored record is not the one that was read or written last: it has appeared, is gone, or was replaced.
+    fn changed(&self) -> bool {
+        self.gone()
     }
     /// Writes a deleted record again: `Found`. `Missing` if another agent may have written a newer one. With `forgets`
     /// nothing is written if there is no volume either: `Fresh`.

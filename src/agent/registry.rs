@@ -1,15 +1,20 @@
-//! The federations of this site: one task each, started when a manifest or a record names the federation.
+//! The federations of this site: one task each, started when a manifest or a record names the federation, until nothing
+//! is left of it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_api::config::SiteConfig;
 use quorate_api::manifest::Manifest;
 use quorate_core::backup::Work;
 use quorate_core::controller::Declared;
-use quorate_core::id::{FederationKey, Revision};
-use quorate_core::report::{CertificateReport, PeerReport, SiteReport};
+use quorate_core::id::FederationKey;
+use quorate_core::report::{CertificateReport, PeerReport, SaveReport, SiteReport};
+use quorate_link::drain::Drain;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
@@ -20,16 +25,21 @@ use crate::peers::Mesh;
 
 struct Running {
     handle: Handle,
-    stop: Arc<dyn Fn() -> futures::future::BoxFuture<'static, ()> + Send + Sync>,
+    stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
+    /// Ends all that works for the federation.
+    drain: Drain,
 }
 
 /// See the module.
 pub struct Registry {
+    this: Weak<Self>,
     site: Site,
     host: Arc<dyn Host>,
     /// The last lines of this agent's log.
     log: Recent,
     running: Mutex<BTreeMap<FederationKey, Running>>,
+    /// The spec of each federation, for its next task. Locked while a task is told of a change, or replaced.
+    declared: tokio::sync::Mutex<BTreeMap<FederationKey, Declared>>,
     /// The parts of the start-up that are not complete.
     awaited: Mutex<Vec<String>>,
     problems: Mutex<Vec<String>>,
@@ -41,11 +51,13 @@ impl Registry {
     /// Starts no task yet.
     pub fn new(site: Site, host: Arc<dyn Host>, log: Recent) -> Arc<Self> {
         let awaited = vec!["manifests are read".to_owned(), "records are read".to_owned()];
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             site,
             host,
             log,
             running: Mutex::default(),
+            declared: tokio::sync::Mutex::default(),
             awaited: Mutex::new(awaited),
             problems: Mutex::default(),
             files: Mutex::default(),
@@ -57,19 +69,27 @@ impl Registry {
         if manifest.spec.has_site(&self.site.config.site) {
             self.host.reserve(&manifest.key).await;
         }
-        let handle = self.federation(&manifest.key).await;
-        let Manifest { spec, digest, paused, .. } = Arc::unwrap_or_clone(manifest);
-        handle.tell(Input::Spec(Some(Declared { spec: Arc::new(spec), digest, paused }))).await;
+        let Manifest { key, spec, digest, paused, .. } = Arc::unwrap_or_clone(manifest);
+        let (spec, mut declared) =
+            (Declared { spec: Arc::new(spec), digest, paused }, self.declared.lock().await);
+        declared.insert(key.clone(), spec.clone());
+        self.federation(&key).await.tell(Input::Spec(Some(spec))).await;
     }
 
     /// The manifest of a federation was deleted here. Without a task there is nothing to stop.
     pub async fn deleted(&self, key: &FederationKey) {
-        self.tell(key, Input::Deleted).await;
+        self.withdraw(key, Input::Deleted).await;
     }
 
     /// No manifest describes the federation here any more; it keeps running unchanged.
     pub async fn undeclared(&self, key: &FederationKey) {
-        self.tell(key, Input::Spec(None)).await;
+        self.withdraw(key, Input::Spec(None)).await;
+    }
+
+    async fn withdraw(&self, key: &FederationKey, input: Input) {
+        let mut declared = self.declared.lock().await;
+        declared.remove(key);
+        self.tell(key, input).await;
     }
 
     /// Reconciles a federation now, at an operator's request.
@@ -77,8 +97,8 @@ impl Registry {
         self.tell(key, Input::Reconcile).await;
     }
 
-    /// Backs a federation up now, at an operator's request, up to the returned revision; none without backups here.
-    pub async fn save(&self, key: &FederationKey) -> Option<Revision> {
+    /// Backs a federation up now, at an operator's request; none without backups here.
+    pub async fn save(&self, key: &FederationKey) -> Option<SaveReport> {
         self.handle(key)?.save(Work::Changes).await
     }
 
@@ -107,19 +127,53 @@ impl Registry {
         if let Some(handle) = self.handle(key) {
             return handle;
         }
-        let Opened { task, handle, members, stop } = self.host.open(key).await;
+        let drain = self.site.drain.child();
+        let Opened { task, handle, members, stop } = self.host.open(key, drain.clone()).await;
         {
             let mut running = self.running.lock();
             // One task per federation: a concurrent call may have been faster.
             if let Some(other) = running.get(key) {
+                drain.start();
                 return other.handle.clone();
             }
-            running.insert(key.clone(), Running { handle: handle.clone(), stop });
+            running.insert(key.clone(), Running { handle: handle.clone(), stop, drain });
         }
         self.site.rotator.enter(key, members);
-        self.site.drain.spawn(task);
+        let (this, name) = (self.this.clone(), key.clone());
+        self.site.drain.spawn(async move {
+            task.await;
+            if let Some(this) = this.upgrade() {
+                this.successor(&name).await;
+            }
+        });
         self.site.mesh.enter(key, handle.clone()).await;
         handle
+    }
+
+    /// Forgets a federation whose task has ended, and starts another task if it is declared. Returns the one that runs.
+    pub fn successor<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Option<Handle>> {
+        async move {
+            let declared = self.declared.lock().await;
+            let (handle, drain) =
+                self.running.lock().get(key).map(|task| (task.handle.clone(), task.drain.clone()))?;
+            if !handle.ended() {
+                return Some(handle);
+            }
+            // The agent stops, and may still have to stop the members.
+            if drain.started() {
+                return None;
+            }
+            drain.start();
+            self.site.mesh.leave(key);
+            self.site.rotator.leave(key);
+            self.site.metrics.forget(key);
+            self.running.lock().remove(key);
+            let spec = declared.get(key)?.clone();
+            let handle = self.federation(key).await;
+            handle.tell(Input::Spec(Some(spec))).await;
+            Some(handle)
+        }
+        .boxed()
     }
 
     /// Stops all supervisors and their etcds, unless they are pods.
@@ -166,6 +220,11 @@ impl Registry {
     /// The last snapshots of all federations.
     pub fn snapshots(&self) -> Vec<Arc<Snapshot>> {
         self.running.lock().values().map(|running| running.handle.snapshot()).collect()
+    }
+
+    /// The configuration of the site.
+    pub fn config(&self) -> &SiteConfig {
+        &self.site.config
     }
 
     /// The mesh.

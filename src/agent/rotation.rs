@@ -127,6 +127,11 @@ impl Rotator {
         self.members.lock().insert(key.clone(), members);
     }
 
+    /// Removes them.
+    pub(crate) fn leave(&self, key: &FederationKey) {
+        self.members.lock().remove(key);
+    }
+
     fn all(&self) -> Vec<Arc<dyn Members>> {
         self.members.lock().values().cloned().collect()
     }

@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use crate::backup::keeper::Keeper;
+use crate::backup::{leftovers, vault};
 use crate::etcd::RESTING;
 use crate::host::{self, Host, Site};
 use crate::http;
@@ -176,6 +177,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     mesh.opening(false);
     registry.done("records are read");
     drain.spawn_until(rotator.run());
+    expire_backups(&config, &drain);
     if let Some(active) = active {
         drain.spawn(active.work(Arc::clone(&registry), pki, drain.clone()));
     } else {
@@ -211,10 +213,18 @@ pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Dr
     let mesh = mesh(config, &[], (&pki, &tls), Clock::start(), &metrics)?;
     let listener = listen(SocketAddr::new(config.address, config.ports.agent)).await?;
     stay_current(&pki, &tls, &metrics, drain);
+    expire_backups(config, drain);
     let keeper = Keeper::new(Arc::clone(config), executable.to_owned(), drain.clone());
     let router = peers::router(mesh, Some(keeper), drain.clone());
     hear(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, drain);
     Ok(())
+}
+
+/// Lets the backups of deleted federations expire, if that is configured.
+fn expire_backups(config: &SiteConfig, drain: &Drain) {
+    if let Some(keep) = config.keep_deleted_backups {
+        drain.spawn_until(leftovers::expire(vault::root(config), keep));
+    }
 }
 
 /// The identity of this agent, and the roots that it trusts.

@@ -1,6 +1,7 @@
 //! The state folder: the permanent identity of this site, the records, and the marks outside the member volumes.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -134,16 +135,25 @@ pub struct FileRecords {
     folder: PathBuf,
     name: ObjectName,
     version: Arc<Mutex<u64>>,
+    /// The file that was read or written last.
+    known: parking_lot::Mutex<Option<Stamp>>,
 }
+
+/// Tells one file from another at the same path: device, inode, size and time of the last change.
+type Stamp = (u64, u64, u64, i64);
 
 impl FileRecords {
     /// The record of one federation in `folder`.
     pub fn new(folder: PathBuf, key: &FederationKey) -> Self {
-        Self { folder, name: key.name.clone(), version: Arc::default() }
+        Self { folder, name: key.name.clone(), version: Arc::default(), known: parking_lot::Mutex::default() }
     }
 
     fn record(&self) -> PathBuf {
         self.folder.join("record.json")
+    }
+
+    fn stamp(&self) -> Option<Stamp> {
+        fs::metadata(self.record()).ok().map(|file| (file.dev(), file.ino(), file.len(), file.mtime()))
     }
 
     /// Copies an unreadable record aside before it is rebuilt, so that the operator can still inspect it.
@@ -177,6 +187,7 @@ impl Records for FileRecords {
         let path = self.record();
         let volumes = self.folder.join("members");
         let version = *self.version.lock().await;
+        *self.known.lock() = self.stamp();
         match blocking(move || durable::read::<Record>(&path, RECORD)).await {
             Ok(Some(record)) => Loaded::Found(Box::new(record), version),
             Err(fault) => {
@@ -195,11 +206,21 @@ impl Records for FileRecords {
         if *current != version {
             return Err(Fault::new("the record was changed concurrently; it is read again"));
         }
+        // Or its disk was mounted meanwhile.
+        if self.known.lock().is_none() && self.stamp().is_some() {
+            return Err(Fault::new("a record has appeared; it is read first"));
+        }
         let (path, record) = (self.record(), record.clone());
         // A write that failed half-way left the old record, or a new one that was reported to no peer: both are safe.
-        blocking(move || durable::write(&path, RECORD, &record)).await?;
+        let written = blocking(move || durable::write(&path, RECORD, &record)).await;
+        *self.known.lock() = self.stamp();
+        written?;
         *current += 1;
         Ok(*current)
+    }
+
+    fn changed(&self) -> bool {
+        *self.known.lock() != self.stamp()
     }
 
     async fn mark(&self, slot: &Slot, mark: &OutsideMark) -> Result<(), Fault> {

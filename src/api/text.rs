@@ -19,6 +19,21 @@ pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
     }
 }
 
+/// Encodes a text like the file that it replaces, with a byte-order mark if that has one.
+pub fn encode_like(file: &[u8], text: &str) -> Vec<u8> {
+    let units = |mark: &[u8], bytes: fn(u16) -> [u8; 2]| {
+        mark.iter().copied().chain(text.encode_utf16().flat_map(bytes)).collect()
+    };
+    match *file {
+        [0xef, 0xbb, 0xbf, ..] => [b"\xef\xbb\xbf", text.as_bytes()].concat(),
+        [0xff, 0xfe, ..] => units(&[0xff, 0xfe], u16::to_le_bytes),
+        [0xfe, 0xff, ..] => units(&[0xfe, 0xff], u16::to_be_bytes),
+        [1..=0xff, 0, 1..=0xff, 0, ..] => units(&[], u16::to_le_bytes),
+        [0, 1..=0xff, 0, 1..=0xff, ..] => units(&[], u16::to_be_bytes),
+        _ => text.as_bytes().to_vec(),
+    }
+}
+
 fn utf8(bytes: &[u8]) -> Result<String, Problem> {
     let wrong = match std::str::from_utf8(bytes) {
         Ok(text) => return Ok(text.to_owned()),

@@ -9,7 +9,9 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
+use quorate_core::backup::earlier::Leftover;
 use quorate_core::condition::Status;
+use quorate_core::id::Uid;
 use quorate_core::report::{FederationReport, SaveReport, SiteReport};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
@@ -99,6 +101,17 @@ impl Client {
         self.answer(&format!("/v1/federations/{namespace}/{name}/save"), true).await
     }
 
+    /// The backups at the agent's site of federations that do not run there.
+    pub async fn leftovers(&self) -> Result<Vec<Leftover>, Failure> {
+        self.get("/v1/backups").await?.ok_or_else(|| self.other_version())
+    }
+
+    /// Removes those of one uid, and returns them.
+    pub async fn remove_leftovers(&self, uid: Uid) -> Result<Vec<Leftover>, Failure> {
+        let client = Self { deadline: self.deadline.max(REACH), ..self.clone() };
+        client.answer(&format!("/v1/backups/{uid}/delete"), true).await?.ok_or_else(|| self.other_version())
+    }
+
     /// Has all sites of a federation check a version of etcd.
     pub async fn check(&self, namespace: &str, name: &str, version: &str) -> Result<(), Failure> {
         let answer = self.fetch(&format!("/v1/federations/{namespace}/{name}/check/{version}"), true).await?;
@@ -120,12 +133,7 @@ impl Client {
     pub async fn rotate(&self, action: &str) -> Result<(), Failure> {
         match self.exchange(&format!("/v1/roots/{action}"), true).await? {
             (200, _) => Ok(()),
-            (409, body) => {
-                let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-                let failure =
-                    Failure::message(Exit::Unsafe, problem["error"].as_str().unwrap_or_default().to_owned());
-                Err(failure.hint("`quorate certs status` shows the state"))
-            }
+            (409, body) => Err(refused(&body).hint("`quorate certs status` shows the state")),
             _ => Err(self.other_version()),
         }
     }
@@ -179,6 +187,7 @@ impl Client {
             200 => Ok(Some(body)),
             // 400: no federation can have such a name.
             400 | 404 => Ok(None),
+            409 => Err(refused(&body)),
             code => {
                 let text = String::from_utf8_lossy(&body).trim().to_owned();
                 Err(Failure::message(Exit::Bug, format!("the agent answered {code} to {path}: {text}")))
@@ -244,6 +253,12 @@ impl Client {
         };
         Failure::new(Exit::Unreachable, anyhow::Error::new(error).context(what)).hint(hint)
     }
+}
+
+/// The reason why the agent has refused a request.
+fn refused(body: &[u8]) -> Failure {
+    let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    Failure::message(Exit::Unsafe, problem["error"].as_str().unwrap_or_default().to_owned())
 }
 
 /// The socket in a state folder.

@@ -5,6 +5,9 @@ use std::fmt;
 use std::process::{ExitCode, Stdio};
 
 use hyper::body::Bytes;
+use quorate_core::federation::spec::RestoreSpec;
+use quorate_core::id::FederationKey;
+use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -14,6 +17,8 @@ use crate::failure::{Exit, Failure};
 const PROGRAM: &str = "/quorate";
 /// Path at which the chart mounts the configuration of the agent.
 const CONFIG: &str = "/etc/quorate/quorate.yaml";
+/// The owner of `spec.restore`: tools that apply the rest of the object leave that field alone.
+const RECOVER: &str = "--field-manager=quorate-recover";
 
 /// The agents of one Kubernetes cluster; only the active one answers queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +69,40 @@ impl Pod {
     /// Runs `kubectl apply` on an object, which contains its namespace.
     pub(crate) async fn apply(&self, object: &str) -> Result<(), Failure> {
         self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await.map(drop)
+    }
+
+    /// Sets or removes `spec.restore` of a `FederatedEtcd`, and changes nothing else of it.
+    pub(crate) async fn set_restore(
+        &self,
+        key: &FederationKey,
+        restore: Option<&RestoreSpec>,
+        dry_run: bool,
+    ) -> Result<(), Failure> {
+        // A merge would keep the `lostSites` of an earlier restore.
+        let (kind, patch) = match restore {
+            Some(restore) => {
+                ("--type=json", json!([{"op": "add", "path": "/spec/restore", "value": restore}]))
+            }
+            None => ("--type=merge", json!({"spec": {"restore": null}})),
+        };
+        let (object, patch) = (format!("federatedetcds.quorate.dev/{}", key.name), patch.to_string());
+        let dry_run = if dry_run { "--dry-run=server" } else { "--dry-run=none" };
+        let args = [
+            "patch",
+            &object,
+            "--namespace",
+            key.namespace.as_str(),
+            kind,
+            "--patch",
+            &patch,
+            RECOVER,
+            dry_run,
+        ];
+        self.kubectl(&args, b"").await.map(drop).map_err(|failure| {
+            let hint =
+                format!("apply the FederatedEtcd {key} in {self} first, the one of the other clusters");
+            if failure.to_string().contains("NotFound") { failure.hint(hint) } else { failure }
+        })
     }
 
     async fn active(&self) -> Result<String, Failure> {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::backup::earlier;
 pub use crate::federation::ballot::{Ballot, Source};
 use crate::federation::distance;
 use crate::federation::layout::{Layout, default_zone};
@@ -133,8 +134,14 @@ pub fn next(s: Situation<'_>) -> BallotMove {
     }
     match &s.record.vote {
         Some(ballot) if current(s, ballot, &sites) => voted(s, ballot),
-        Some(_) | None => fresh(s, &sites),
+        Some(_) | None => beside_backups(s, &sites).map_or_else(BallotMove::Wait, |()| fresh(s, &sites)),
     }
+}
+
+/// Rule I20, unless a site still has the etcd that the backups belong to: that says more.
+fn beside_backups(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reason> {
+    let runs = sites.iter().any(|site| s.observation(site).is_some_and(|o| o.record.seeded.is_some()));
+    if runs { Ok(()) } else { earlier::permits_empty(s, sites) }
 }
 
 /// The bootstrap of the local epoch, as reported by a site that is bound to the same uid.

@@ -357,7 +357,8 @@ fn conditions(status: &Status) -> Vec<Finding> {
             T::QuorumAtRisk | T::Frozen | T::SlowFailover => (ConditionStatus::True, Severity::Warning),
             T::AllMembersReady | T::TrustReady => (ConditionStatus::False, Severity::Warning),
             // A new federation has no backup for a minute.
-            T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld") => {
+            T::BackupReady if reason == Code::BackupDiverged.name() => (ConditionStatus::False, Severity::Error),
+            T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld" | "BackupDamaged" | "BackupUnverified") => {
                 (ConditionStatus::False, Severity::Warning)
             }
             T::BackupReady

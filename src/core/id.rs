@@ -194,6 +194,10 @@ uuid!(
     IncarnationId
 );
 uuid!(
+    /// One backup file.
+    FileId
+);
+uuid!(
     /// One start of one agent process.
     BootId
 );

@@ -4,6 +4,7 @@
 use crate::federation::member::{
     DirFacts, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark,
 };
+use crate::id::IncarnationId;
 use crate::reason::{Code, Reason};
 
 /// What the guard permits.
@@ -17,7 +18,7 @@ pub enum Start {
     Resume,
     /// Do not start; wait for a grant or a mark.
     Await(Reason),
-    /// Do not start, ever: the slot is `Lost`.
+    /// Do not start: the slot is `Lost`. Only its agent can take that back.
     Refuse(Reason),
     /// The directory of an interrupted first start may be cleared and started again: nothing was served yet.
     ClearAndStart,
@@ -38,6 +39,16 @@ pub struct Evidence<'a> {
     pub seen: Mark,
     /// The incarnation was fenced.
     pub fenced: bool,
+}
+
+impl Evidence<'_> {
+    /// The highest mark that any source has for an incarnation.
+    pub fn known(&self, id: IncarnationId) -> Mark {
+        let noted = self.incarnation.filter(|i| i.id == id).map(|i| i.mark);
+        let outside = self.outside.filter(|mark| mark.incarnation == id).map(|outside| outside.mark);
+        let granted = self.grant.filter(|grant| grant.incarnation == id).map(|grant| grant.mark);
+        [noted, outside, granted].into_iter().flatten().fold(self.seen, Mark::max)
+    }
 }
 
 /// Decides whether etcd may start (rule I5).
@@ -72,8 +83,7 @@ pub fn decide(e: Evidence<'_>) -> Start {
         return Start::Refuse(reason(Code::DataLost));
     }
     // Whatever the states are: a mark above zero, from any source, proves that this incarnation has run.
-    let noted = record.map(|i| i.mark).unwrap_or_default();
-    let known = noted.max(outside.map(|o| o.mark).unwrap_or_default()).max(grant.mark).max(e.seen);
+    let known = e.known(grant.incarnation);
     if known != Mark::default() && !matches!(e.dir, DirFacts::Present { .. }) && !seeding(record, outside) {
         return Start::Refuse(reason(Code::DataLost).numbers(0, known.index.0));
     }

@@ -29,6 +29,7 @@ pub mod progress;
 pub mod reason;
 pub mod recovery;
 pub mod report;
+pub mod returned;
 pub mod rotation;
 #[cfg(feature = "sim")]
 pub mod sim;

@@ -13,6 +13,7 @@ use crate::federation::spec::Spec;
 use crate::id::{ClusterId, Digest, FederationKey, IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::record::Record;
 use crate::reason::Code;
+use crate::returned;
 use crate::timing::{self, Timing};
 
 /// One action for a member of the local site.
@@ -24,6 +25,8 @@ pub enum LocalAction {
     Bind(IncarnationId, MemberId, ClusterId),
     /// Persist a new state of an incarnation.
     Mark(IncarnationId, IncarnationState),
+    /// Persist that a lost incarnation has its directory again.
+    Revive(IncarnationId),
     /// Make certificates and start a supervisor for this slot, or adopt the running one.
     Supervise(Slot),
     /// Give this grant to the supervisor of its slot; then persist `granted`.
@@ -59,6 +62,8 @@ pub struct Local<'a> {
     pub may_seed: bool,
     /// Reports of the running supervisors, by slot.
     pub reports: &'a [MemberReport],
+    /// The incarnations that may go on although they were found lost; see [`crate::returned`].
+    pub returned: &'a [IncarnationId],
     /// Peer URLs of the local slots, from the site's configuration.
     pub urls: &'a [(Slot, PeerUrl)],
 }
@@ -112,8 +117,9 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
     // Supervisors of slots that are no longer needed are stopped once no member is left there.
     for report in l.reports {
         let wanted = own_slots().any(|slot| *slot == report.slot);
-        let lives = current(l.record, &report.slot).is_some_and(|i| i.state > IncarnationState::Planned);
-        if !wanted && !lives {
+        let left =
+            |i: &Incarnation| i.slot == report.slot && i.state > IncarnationState::Planned && !i.archived;
+        if !wanted && !l.record.incarnations.iter().any(left) {
             return Some(LocalAction::Retire(report.slot.clone()));
         }
     }
@@ -133,7 +139,15 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
     let here = report.and_then(|r| r.incarnation.as_ref()).is_some_and(|there| there.id == i.id);
     match i.state {
         IncarnationState::Removed if here => Some(LocalAction::Archive(i.id, "removed")),
-        IncarnationState::Lost if here => Some(LocalAction::Archive(i.id, "lost")),
+        IncarnationState::Lost if l.returned.contains(&i.id) && may_return(l, i) => {
+            Some(LocalAction::Revive(i.id))
+        }
+        IncarnationState::Lost if here => {
+            // Without a leader nothing replaces the member, and its own directory may still come.
+            let unread = report.is_some_and(|r| r.process == Process::Unknown && r.dir.is_none());
+            let waits = may_return(l, i) && (l.list.is_none() || unread);
+            (!waits).then_some(LocalAction::Archive(i.id, "lost"))
+        }
         IncarnationState::Removed | IncarnationState::Lost => {
             (report.is_some() && !i.archived).then_some(LocalAction::Archived(i.id))
         }
@@ -156,6 +170,10 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
                 | Process::Exited
                 | Process::Stopped => false,
             });
+            if refused && i.state.may_have_run() && l.returned.contains(&i.id) {
+                let (_, url) = l.urls.iter().find(|(slot, _)| *slot == i.slot)?;
+                return grant(l, i, url, GrantKind::Resume).map(|g| LocalAction::Grant(Box::new(g)));
+            }
             if refused && i.state >= IncarnationState::Started {
                 return Some(LocalAction::Mark(i.id, IncarnationState::Lost));
             }
@@ -168,6 +186,12 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
                 .then_some(LocalAction::Mark(i.id, IncarnationState::Voter))
         }
     }
+}
+
+/// Whether a lost incarnation would resume with its own directory.
+fn may_return(l: Local<'_>, i: &Incarnation) -> bool {
+    let replaced = current(l.record, &i.slot).is_some_and(|next| next.state > IncarnationState::Planned);
+    i.granted && !replaced && !returned::rests_on_loss(l.record, i) && !removed(l, i)
 }
 
 /// The volume is lost together with the files beside the data directory (rule I5). This includes slots that are no
@@ -498,6 +522,7 @@ mod tests {
             settled: l.map(|(l, _)| l.digest()),
             may_seed: false,
             reports,
+            returned: &[],
             urls: &urls,
         })
     }
@@ -526,6 +551,7 @@ mod tests {
             settled: None,
             may_seed: false,
             reports: &reports,
+            returned: &[],
             urls: &urls,
         };
         let grant = &super::grant(local, &i, &url(&slot("west")), GrantKind::Join).unwrap();

@@ -35,11 +35,13 @@ pub enum Rule {
     I16,
     I17,
     I18,
+    I19,
+    I20,
 }
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -58,6 +60,8 @@ impl Rule {
         Self::I16,
         Self::I17,
         Self::I18,
+        Self::I19,
+        Self::I20,
     ];
 
     /// The rule in a few words.
@@ -83,6 +87,8 @@ impl Rule {
             Self::I16 => "a peer URL changes only for a voter, one at a time, after a successful probe",
             Self::I17 => "a recent verified backup before a voter is removed",
             Self::I18 => "an agent never accepts a lower number than it has seen",
+            Self::I19 => "backups belong to one history, and count only while their files are whole",
+            Self::I20 => "no empty etcd starts beside the backups of an earlier one",
         }
     }
 }
@@ -162,7 +168,7 @@ codes! {
         "spread the voters over more sites or zones";
     /// The data directory is empty, outdated or of another member, although this incarnation had started before.
     DataLost, Some(Rule::I5), "the data directory of member {member} at site {site} is not the one that belongs to it",
-        "none needed: the member is replaced; the old directory is kept in the archive folder";
+        "none needed while etcd has a quorum: the member is replaced; without one, mount the right volume and the member resumes, or run quorate recover";
     /// Only the agent knows how recent the data directory has to be; without its high-water mark etcd is not started.
     HighWaterMissing, Some(Rule::I5), "member at site {site} waits: no high-water mark from outside its volume",
         "start the agent of that site";
@@ -321,6 +327,27 @@ codes! {
     /// A site has no copy of the newest backups.
     BackupNotCopied, None, "site {site} does not hold the newest backups: {place}",
         "check the agent of that site and its disk; missing files are sent as soon as it accepts them";
+    /// A file of the newest backup is missing at a site, or does not have its size or checksum.
+    BackupDamaged, Some(Rule::I19), "the newest backup at site {site} is not whole: {place}",
+        "none needed if it passes: the file is copied again, or a full snapshot follows; find out what has deleted or changed it";
+    /// A trial restore of the newest full snapshot has failed.
+    BackupUnverified, Some(Rule::I19), "the newest backup has failed its verification at site {site}: {place}",
+        "repair what the message names; the verification is repeated, and a new full snapshot is made";
+    /// etcd lacks writes that its own backups contain, probably because it was started on old copies of its volumes.
+    BackupDiverged, Some(Rule::I19), "etcd does not hold the state of its own backups, as site {site} has found: {place}",
+        "decide which data to keep: quorate recover --from snapshot goes back to the backups, --from survivors keeps what etcd has now";
+    /// A step waits until a site has looked at its backup files.
+    BackupAuditing, Some(Rule::I19), "site {site} is checking backup files: {place}",
+        "wait; large backups take some minutes";
+    /// There are backups of an etcd of this name that was not deleted on purpose. Its disks may only be unmounted.
+    BackupsExist, Some(Rule::I20), "no empty etcd is bootstrapped, because site {site} has found backups of an earlier etcd: {place}",
+        "to continue the earlier etcd, mount its disks or run quorate recover; to start empty, add its uid to spec.bootstrap.abandon in every cluster";
+    /// `spec.restore` confirms an epoch that has existed before. The lines are probably left from an earlier recovery.
+    RestoreUsed, Some(Rule::I20), "not restored: spec.restore confirms epoch {need}, and site {site} has found backups of epoch {have} in {place}",
+        "remove spec.restore from the file to start a new etcd, or run quorate recover to restore these backups";
+    /// Before a bootstrap the store is searched for backups of an earlier etcd, and it cannot be read.
+    StoreUnreadable, Some(Rule::I20), "site {site} cannot look for earlier backups: {place}",
+        "repair the store or its credentials; the bootstrap goes on without it within a minute, so delete the FederatedEtcd now if that store has backups that you need";
     /// A restore is requested while etcd still has a leader.
     StillQuorate, Some(Rule::I11), "not restored: a member at site {site} is leader, and etcd accepts writes",
         "remove spec.restore from the file; to go back to older data on purpose, first delete the federation everywhere";

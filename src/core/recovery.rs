@@ -4,13 +4,13 @@
 //! epoch. One seed starts with the newest reachable backup, with the most recent log of a member, or empty; all others
 //! join it as learners.
 
-use crate::backup::Copies;
+use crate::backup::{Copies, earlier};
 use crate::ballot::{Ballot, BallotMove, HEARD_MS, Joining, Situation, Source, agrees, joinable};
 use crate::federation::member::{Incarnation, IncarnationState, Left, MemberReport, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::federation::view::{SiteView, View};
-use crate::id::{Confirmed, MemberId, SiteName, Slot};
+use crate::id::{Confirmed, Epoch, MemberId, SiteName, Slot};
 use crate::intent::record::Record;
 use crate::membership::quorum::quorum;
 use crate::reason::{Code, Reason};
@@ -45,18 +45,28 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
             .site(site)
             .numbers(heard.observation.record.epoch.0, epoch.0));
     }
-    if let Some((site, _)) = heard().find(|(_, heard)| heard.observation.leader.is_some()) {
+    earlier::epoch_is_new(s, restore)?;
+    // Without any record only the backups show which epochs have existed.
+    if heard().all(|(_, heard)| heard.observation.record.uid.is_none()) {
+        earlier::surveyed(s, &sites)?;
+    }
+    // An etcd that lacks the state of its own backups has lost writes already, however well it runs.
+    let diverged = heard().any(|(_, heard)| heard.observation.backup.as_ref().is_some_and(Copies::diverged));
+    if let Some((site, _)) = heard().find(|(_, heard)| heard.observation.leader.is_some() && !diverged) {
         return Err(Reason::new(Code::StillQuorate).site(site));
     }
     // Nothing is lost if a majority of the members can simply be started. A site without data cannot judge that, and
     // needs the votes of those that can.
-    if !fenced(s.record) {
+    if !fenced(s.record) && !diverged {
         let have: usize = heard().map(|(_, heard)| survivors(&heard.observation)).sum();
         let before = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
         let need = quorum(before.map_or(s.layout.slots.len(), |layout| layout.slots.len()));
         if have >= need {
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
+    }
+    if restore.mode == RestoreMode::Snapshot {
+        gathered(s, &sites, epoch)?;
     }
     // What members have left is known once they are fenced. Fencing deletes nothing: their data are kept.
     let awaited = restore.mode == RestoreMode::Survivors && !fenced(s.record);
@@ -70,6 +80,16 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
         Some(coordinator) if coordinator == s.me => Ok(BallotMove::Mint { uid: Some(uid), epoch }),
         coordinator => Err(Reason::new(Code::WaitingForClusters).maybe_site(coordinator)),
     }
+}
+
+/// Waits until each site has read its backup files and passed them on. An older agent does not.
+fn gathered(s: Situation<'_>, sites: &[SiteName], epoch: Epoch) -> Result<(), Reason> {
+    let behind = |copies: &Copies| copies.audited.is_some() && copies.gathered < epoch;
+    let site =
+        sites.iter().find(|site| s.observation(site).and_then(|o| o.backup.as_ref()).is_some_and(behind));
+    site.map_or(Ok(()), |site| {
+        Err(Reason::new(Code::BackupAuditing).site(site).place("a restore takes the best copy"))
+    })
 }
 
 /// Two etcd clusters of one federation that both serve, because a site that was declared lost was not, or because two
@@ -156,9 +176,13 @@ pub(crate) fn source(s: Situation<'_>, mode: RestoreMode) -> Result<(Slot, Sourc
 fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
     let held = s.layout.slots.iter().filter_map(|slot| {
         let heard = s.heard.iter().find(|(site, heard)| *site == slot.site && heard.age_ms < HEARD_MS);
-        let Copies { epoch, chain, last, .. } = heard?.1.observation.backup.as_ref()?;
+        let Copies { uid, epoch, chain, last, rejected, .. } = heard?.1.observation.backup.as_ref()?;
+        let confirmed = s.spec.restore.as_ref().map(|restore| restore.confirm.uid);
+        if uid.is_some() && *uid != confirmed {
+            return None;
+        }
         let source = Source::Snapshot { chain: chain.clone()?, revision: *last };
-        Some(((*epoch, *last), slot, source))
+        Some(((*epoch, *last, !rejected), slot, source))
     });
     // Of several equal ones the first is used.
     let newest = held.reduce(|best, next| if next.0 > best.0 { next } else { best });

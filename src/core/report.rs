@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup::Earlier;
 use crate::condition::Status;
 use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
@@ -16,6 +17,9 @@ use crate::id::{Digest, Revision};
 pub struct SaveReport {
     /// Everything up to this revision will be backed up.
     pub revision: Revision,
+    /// The number of the request; 0 from an older agent.
+    #[serde(default)]
+    pub request: u64,
 }
 
 /// What an agent reports about itself and the mesh: `/v1/site`.
@@ -119,4 +123,7 @@ pub struct FederationReport {
     pub own: Option<Arc<Spec>>,
     /// The local file.
     pub file: Option<PathBuf>,
+    /// The backups of this name that a restore can use, as far as the sites have looked for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Earlier>,
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Why the folder could not be locked.
@@ -75,6 +75,14 @@ impl Lock {
             Err(Error::Held { holder, .. }) => holder.strip_prefix("process ")?.parse().ok(),
             Ok(_) | Err(Error::Io { .. }) => None,
         }
+    }
+
+    /// Whether its path still leads to the locked file.
+    pub fn is_in_place(&self) -> bool {
+        let identity = |file: std::fs::Metadata| (file.dev(), file.ino());
+        self.path
+            .metadata()
+            .is_ok_and(|there| self.file.metadata().is_ok_and(|own| identity(own) == identity(there)))
     }
 
     /// The lock file.

@@ -200,13 +200,42 @@ impl Store {
         Ok(objects)
     }
 
+    /// The names of the folders in a folder.
+    pub async fn folders(&self, folder: &str) -> Result<Vec<String>, Error> {
+        if let Some(path) = self.folder().map(|root| root.join(folder)) {
+            // People keep other things in a folder too, such as `lost+found`, which `object_store` fails at.
+            let read = move || {
+                let entries = path.read_dir()?.collect::<Result<Vec<_>, _>>()?;
+                Ok(entries
+                    .iter()
+                    .filter(|entry| entry.path().is_dir())
+                    .filter_map(|entry| entry.file_name().into_string().ok())
+                    .collect())
+            };
+            return match gently::blocking(read).await {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+                read => read.map_err(|source| Error::Unreadable { name: self.url.clone(), source }),
+            };
+        }
+        let listed = self
+            .inner
+            .list_with_delimiter(Some(&self.path(folder)))
+            .await
+            .map_err(self.failed("list", folder))?;
+        Ok(listed.common_prefixes.iter().filter_map(|prefix| prefix.filename().map(str::to_owned)).collect())
+    }
+
+    /// The path of the store, if it is a folder.
+    pub fn folder(&self) -> Option<PathBuf> {
+        self.disk.as_ref().map(|_| PathBuf::from("/").join(self.prefix.as_ref()))
+    }
+
     /// All objects of the store. Unlike [`Store::list`] it continues past what cannot be read, and needs the folder to
     /// exist.
     pub async fn survey(&self) -> Result<Survey, Error> {
-        if self.disk.is_none() {
+        let Some(root) = self.folder() else {
             return Ok(Survey { objects: self.list("").await?, unreadable: Vec::new() });
-        }
-        let root = PathBuf::from("/").join(self.prefix.as_ref());
+        };
         let survey = gently::blocking(move || survey::folder(&root)).await;
         survey.map_err(|source| Error::Unreadable { name: self.url.clone(), source })
     }

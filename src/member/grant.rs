@@ -75,7 +75,7 @@ pub struct Present<'a> {
 /// The files to write, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accepted {
-    /// The record, if it is a new one.
+    /// The record, if it changes.
     pub incarnation: Option<Incarnation>,
     /// The grant.
     pub grant: Grant,
@@ -102,7 +102,10 @@ pub fn accept(options: &Options, present: Present<'_>, grant: Grant) -> Result<A
 
 /// Checks a grant for the incarnation that uses this volume.
 fn again(here: &Incarnation, old: Option<&Grant>, grant: Grant) -> Result<Accepted, Refusal> {
-    if here.state >= IncarnationState::Removing {
+    // The agent takes a loss back (rule I5). The guard still decides about the directory.
+    let returns =
+        here.state == IncarnationState::Lost && grant.kind == GrantKind::Resume && here.cluster.is_some();
+    if here.state >= IncarnationState::Removing && !returns {
         return Err(Refusal::Over(here.id, here.state));
     }
     let started = here.state >= IncarnationState::Started;
@@ -116,7 +119,9 @@ fn again(here: &Incarnation, old: Option<&Grant>, grant: Grant) -> Result<Accept
             {
                 return Err(Refusal::Contradiction("it names another cluster or member id than the record"));
             }
-            Ok(Accepted { incarnation: None, grant: resumed(old, grant) })
+            let incarnation =
+                returns.then(|| Incarnation { state: IncarnationState::Started, ..here.clone() });
+            Ok(Accepted { incarnation, grant: resumed(old, grant) })
         }
         GrantKind::Seed if here.cluster.is_some() => Err(Refusal::Seeded(here.id)),
         GrantKind::Seed | GrantKind::Join if !started => {

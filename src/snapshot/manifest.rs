@@ -149,6 +149,26 @@ pub struct Segment {
     pub auth_rev: u64,
     /// HashKV of the live etcd for these data.
     pub hashkv: Option<Hash>,
+    /// Whether a full snapshot has authentication enabled, which does not raise the auth revision.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub auth_enabled: bool,
+    /// The member that an agent has made it from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served: Option<Served>,
+}
+
+/// How far the log of a member was when it was backed up. It must never start on a shorter one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Served {
+    /// The member.
+    #[serde(with = "hex")]
+    pub member: u64,
+    /// Its raft term.
+    #[serde(with = "decimal")]
+    pub term: u64,
+    /// An index that it had applied.
+    #[serde(with = "decimal")]
+    pub index: u64,
 }
 
 /// HashKV of a live etcd.

@@ -132,6 +132,8 @@ mod tests {
             rows: 0,
             compact_rev: -1,
             auth_rev: 0,
+            auth_enabled: false,
+            served: None,
             hashkv: None,
         };
         Entry { segment: Some(segment), ..entry(kind, at) }

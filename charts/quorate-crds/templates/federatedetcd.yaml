@@ -202,6 +202,18 @@ spec:
                 description: The first start (bootstrap) of the federation.
                 nullable: true
                 properties:
+                  abandon:
+                    description: |-
+                      The uids of earlier federations of this name that you give up. No empty etcd is bootstrapped beside the backups of
+                      one that was not deleted on purpose, unless it is listed here. The reason `BackupsExist` names the uid. The
+                      backups are not removed.
+                    items:
+                      maxLength: 36
+                      type: string
+                    maxItems: 32
+                    nullable: true
+                    type: array
+                    x-kubernetes-list-type: set
                   skipClusters:
                     description: |-
                       Clusters that need not agree to the bootstrap. They cannot vote on it afterwards either, but join later. List a
@@ -1172,9 +1184,32 @@ spec:
                     nullable: true
                     type: integer
                   sites:
-                    description: The sites that hold it.
+                    description: The reachable sites that hold it.
                     items:
                       type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  unreachable:
+                    description: >-
+                      The sites that have reported a backup and are unreachable now. They are not
+                      counted.
+                    items:
+                      description: What an unreachable site has reported last about its backups.
+                      properties:
+                        reportAgeSeconds:
+                          description: The age of that report in seconds, rounded down to whole minutes.
+                          format: int64
+                          minimum: 0.0
+                          type: integer
+                        revision:
+                          description: It had a backup up to this revision.
+                          format: int64
+                          minimum: 0.0
+                          type: integer
+                        site:
+                          description: The site.
+                          type: string
+                      type: object
                     type: array
                     x-kubernetes-list-type: atomic
                 type: object

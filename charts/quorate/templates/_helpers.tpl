@@ -145,6 +145,9 @@ peers:
 peerCIDRs: {{ . | toJson }}
 {{- end }}
 logLevel: {{ .Values.logLevel | quote }}
+{{- with .Values.keepDeletedBackups }}
+keepDeletedBackups: {{ . | quote }}
+{{- end }}
 {{- with .Values.placementAfter }}
 placementAfter: {{ . | quote }}
 {{- end }}

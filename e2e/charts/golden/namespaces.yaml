@@ -57,6 +57,7 @@ data:
     trustDomain: "quorate.test"
     mesh: "6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6"
     logLevel: "info,quorate_agent=debug"
+    keepDeletedBackups: "720h"
     placementAfter: "30s"
     kubernetes:
       namespace: "quorate-system"

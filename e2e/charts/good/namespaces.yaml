@@ -22,4 +22,5 @@ backups:
 protection:
   enabled: true
 placementAfter: 30s
+keepDeletedBackups: 720h
 logLevel: info,quorate_agent=debug

@@ -1,84 +1,175 @@
-//! Copies backups to other sites and to a store, while the local member is leader.
+//! Copies backups to other sites and to standby replicas.
 
 use std::time::Duration;
 
-use quorate_core::id::SiteName;
+use futures::{FutureExt as _, future};
+use quorate_core::backup::{Assignment, Depth, Duty, File, needs_keepers};
+use quorate_core::id::{Epoch, FileId, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
+use quorate_link::clock::Clock;
 use quorate_link::transport::Channel;
 
-use super::store::Stock;
-use super::{Backups, Duty};
+use super::{Backups, sender};
 use crate::peers::Offer;
 use crate::ports::{Fault, Runtime};
 
-/// All files are offered again at this interval: a site may have lost its copies.
+/// All files are offered again at this interval: an older agent does not report that it has lost some.
 const OFFER: Duration = Duration::from_mins(5);
-/// After an error; doubled each time.
+/// After an error, and while a site lacks something; doubled each time.
 const AGAIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_mins(1);
-/// A site that accepts nothing for so long is reported: an agent that is being updated is back by then.
-const PATIENCE_MS: u64 = 120_000;
+/// A place that accepts nothing for so long is reported: an agent that is being updated is back by then.
+const PATIENCE: Duration = Duration::from_mins(2);
 
-/// A receiver of copies.
-pub(super) enum Holder<'a> {
-    /// The agent of another site.
-    Site(&'a SiteName),
-    /// A standby replica of this site, by its pod.
-    Keeper(&'a str, &'a Channel),
-    /// The store that the spec names, and what it is known to contain.
-    Store(&'a str, Option<Box<Stock>>),
+/// The attempts to supply one place.
+pub(super) struct Attempts<'a> {
+    site: &'a SiteName,
+    place: &'a str,
+    good: Clock,
+    wait: Backoff,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(site: &'a SiteName, place: &'a str) -> Self {
+        Self { site, place, good: Clock::start(), wait: Backoff::new(AGAIN, AGAIN_MAX) }
+    }
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Keeps a receiver supplied with the newest backup set. Never returns.
-    pub(super) async fn copy(&self, duty: &Duty, mut holder: Holder<'_>) {
-        let (site, to) = match holder {
-            Holder::Site(site) => (site, site.as_str()),
-            Holder::Keeper(pod, _) => (&self.names.site, pod),
-            Holder::Store(url, _) => (&self.names.site, url),
-        };
-        let (mut news, mut good, mut wait) =
-            (self.vault.news(), self.clock.now_ms(), Backoff::new(AGAIN, AGAIN_MAX));
+    pub(super) fn succeeded(&self, attempts: &mut Attempts<'_>) {
+        *attempts = Attempts::new(attempts.site, attempts.place);
+        self.vault.trouble(attempts.place, None);
+    }
+
+    /// Reports a failure that lasts, or `at_once`, and waits for the next attempt.
+    pub(super) async fn failed(&self, attempts: &mut Attempts<'_>, fault: &Fault, at_once: bool) {
+        let Attempts { site, place, good, wait } = attempts;
+        tracing::debug!(federation = %self.names.federation, to = place, %fault, "backup not copied yet");
+        if at_once || good.elapsed() > PATIENCE {
+            let trouble = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
+            self.vault.trouble(place, Some(trouble));
+        }
+        tokio::time::sleep(wait.pause()).await;
+    }
+
+    /// Keeps another site supplied with the newest backup set. Never returns.
+    pub(super) async fn copy(&self, assignment: &Assignment, site: &SiteName) {
+        let (mut files, mut duty) = (self.vault.0.files.subscribe(), self.vault.0.duty.subscribe());
+        let (mut attempts, mut pace) = (Attempts::new(site, site.as_str()), Backoff::new(AGAIN, AGAIN_MAX));
+        let lacks = |duty: &Duty| duty.lacking.contains(site);
         loop {
-            news.mark_unchanged();
+            files.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
-            let brought = Box::pin(async {
-                match &mut holder {
-                    Holder::Site(site) => self.bring(duty, self.peers.way(site)?).await,
-                    Holder::Keeper(pod, way) => self.bring(duty, way).await.map(|()| self.vault.kept_by(pod)),
-                    Holder::Store(url, known) => self.stow(duty, url, known).await,
-                }
-            });
-            match brought.await {
-                Ok(()) => {
-                    good = self.clock.now_ms();
-                    wait.reset();
-                    self.vault.trouble(to, None);
-                    // Both lead to the next offer.
-                    let _ = tokio::time::timeout(OFFER, news.changed()).await;
-                }
-                Err(fault) => {
-                    tracing::debug!(federation = %self.names.federation, to, %fault, "backup not copied yet");
-                    if self.clock.now_ms().saturating_sub(good) > PATIENCE_MS {
-                        let why = format!("{to}: {fault}");
-                        let trouble = Reason::new(Code::BackupNotCopied).site(site).place(why);
-                        self.vault.trouble(to, Some(trouble));
+            match Box::pin(async {
+                self.bring(assignment, self.peers.way(site)?, &self.offered(), None).await
+            })
+            .await
+            {
+                Ok(copied) => {
+                    self.succeeded(&mut attempts);
+                    let (in_vain, now_ms) = (!copied && lacks(&duty.borrow()), self.vault.0.clock.now_ms());
+                    self.vault.local(|local| local.offered(site, in_vain, now_ms));
+                    if !in_vain {
+                        pace.reset();
                     }
-                    tokio::time::sleep(wait.pause()).await;
+                    // Its report of what it has just got takes a moment.
+                    let lacking = tokio::time::sleep(pace.pause()).then(|()| duty.wait_for(lacks).map(drop));
+                    tokio::select! {
+                        _ = files.changed() => {}
+                        _ = tokio::time::timeout(OFFER, lacking) => {}
+                    }
                 }
+                Err(fault) => self.failed(&mut attempts, &fault, false).await,
             }
         }
     }
 
-    async fn bring(&self, duty: &Duty, to: &Channel) -> Result<(), Fault> {
-        let Some(chain) = self.vault.chain(duty.epoch).await else { return Ok(()) };
-        let offer = Offer { files: chain.files.iter().map(|(id, _)| *id).collect(), most: self.vault.most() };
-        let lacking = self.peers.lacks(to, duty.sender(), &offer).await?;
-        for file in chain.files.into_iter().filter(|(id, _)| lacking.contains(id)) {
-            let entry = self.vault.entry(file).await?;
-            self.peers.keep(to, duty.sender(), &entry, self.vault.store()?).await?;
+    /// Copies to the standby replicas of this site, where there are not enough other sites.
+    pub(super) async fn copy_here(&self, assignment: &Assignment) {
+        let mut keepers = self.peers.keepers();
+        while needs_keepers(assignment.others.len()) {
+            let here = keepers.borrow_and_update().clone();
+            let copies = here.iter().map(|(pod, way)| self.copy_to_keeper(assignment, pod, way));
+            // They never return; without any there is nothing to do.
+            let copies = future::join_all(copies).then(|_| future::pending());
+            tokio::select! {
+                () = copies => {}
+                changed = keepers.changed() => if changed.is_err() { return },
+            }
+            self.vault.with(|local| {
+                local.keepers.clear();
+                for pod in here.keys() {
+                    local.trouble(pod, None);
+                }
+            });
         }
-        Ok(())
+    }
+
+    /// A standby replica publishes nothing. It lists its files for each offer, and counts while it accepts them.
+    async fn copy_to_keeper(&self, assignment: &Assignment, pod: &str, way: &Channel) {
+        let (mut files, mut attempts) =
+            (self.vault.0.files.subscribe(), Attempts::new(&self.names.site, pod));
+        loop {
+            files.mark_unchanged();
+            let offered = self.offered();
+            let brought = Box::pin(self.bring(assignment, way, &offered, None)).await;
+            let holds = brought.is_ok() && !offered.is_empty();
+            self.vault.with(|local| {
+                if holds { local.keepers.insert(pod.to_owned()) } else { local.keepers.remove(pod) }
+            });
+            match brought {
+                Ok(_) => {
+                    self.succeeded(&mut attempts);
+                    let audit = Duration::from_millis(assignment.schedule().remote_audit_ms());
+                    let _ = tokio::time::timeout(audit, files.changed()).await;
+                }
+                Err(fault) => self.failed(&mut attempts, &fault, false).await,
+            }
+        }
+    }
+
+    /// The files that other places get.
+    pub(super) fn offered(&self) -> Vec<File> {
+        self.vault.sets().map(|sets| sets.offered().to_vec()).unwrap_or_default()
+    }
+
+    pub(super) fn offer(&self, files: Vec<FileId>) -> Offer {
+        Offer { files, most: self.vault.most(), ..Offer::default() }
+    }
+
+    /// Sends those of some files that another agent lacks. Returns whether there were any.
+    pub(super) async fn bring(
+        &self,
+        assignment: &Assignment,
+        to: &Channel,
+        files: &[File],
+        restore: Option<Epoch>,
+    ) -> Result<bool, Fault> {
+        if files.is_empty() {
+            return Ok(false);
+        }
+        let offer = Offer { restore, ..self.offer(files.iter().map(|file| file.id).collect()) };
+        let lacking = self.peers.lacks(to, sender(assignment), &offer).await?;
+        let files: Vec<File> = files.iter().filter(|file| lacking.contains(&file.id)).copied().collect();
+        let repository = self.vault.repository()?;
+        let sent = async {
+            for entry in repository.entries(&files).await? {
+                self.peers.keep(to, sender(assignment), &entry, repository.store.clone()).await?;
+            }
+            Ok(!files.is_empty())
+        };
+        self.suspecting(sent.await).await
+    }
+
+    /// A copy may have failed because the local file is bad.
+    pub(super) async fn suspecting<T>(&self, copied: Result<T, Fault>) -> Result<T, Fault> {
+        if let Err(fault) = &copied {
+            let bad = ["not those that its entry names", "is damaged in"]
+                .iter()
+                .any(|text| fault.to_string().contains(text));
+            drop(self.vault.look(if bad { Depth::Newest } else { Depth::Modified }).await);
+        }
+        copied
     }
 }

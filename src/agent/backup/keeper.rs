@@ -7,17 +7,22 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
-use quorate_core::id::{FederationKey, Uid};
+use quorate_core::backup::{Assignment, Depth, Duty};
+use quorate_core::id::{Epoch, FederationKey, FileId, Uid};
 use quorate_link::drain::Drain;
 
-use super::vault::Vault;
+use super::leftovers;
+use super::vault::{self, Vault};
+use crate::peers::Offer;
+use crate::ports::Fault;
 
 /// The local backup stores of all federations with copies here. Only the active agent may call it: a standby replica
 /// has no record to judge others by.
 pub struct Keeper {
     config: Arc<SiteConfig>,
     program: PathBuf,
-    vaults: Mutex<BTreeMap<(FederationKey, Uid), Vault>>,
+    /// Each with the signal that ends its audits.
+    vaults: Mutex<BTreeMap<FederationKey, (Vault, Drain)>>,
     drain: Drain,
 }
 
@@ -27,20 +32,45 @@ impl Keeper {
         Self { config, program, vaults: Mutex::default(), drain }
     }
 
-    /// The backup store of a federation.
-    pub(crate) async fn vault(&self, federation: &FederationKey, uid: Uid) -> Vault {
-        let vault = {
-            let mut vaults = self.vaults.lock();
-            let new = || {
-                let vault = Vault::of(&self.config, federation, self.program.clone());
-                let tended = vault.clone();
-                self.drain.spawn_until(async move { tended.tend().await });
-                vault
-            };
-            vaults.entry((federation.clone(), uid)).or_insert_with(new).clone()
+    /// The backup store of a federation, for the uid that the active agent sends for.
+    pub(crate) fn vault(&self, federation: &FederationKey, uid: Uid, epoch: Epoch) -> Vault {
+        let new = || {
+            let (vault, drain) =
+                (Vault::of(&self.config, federation, self.program.clone()), self.drain.child());
+            let tended = vault.clone();
+            drain.spawn_until(async move { tended.tend().await });
+            (vault, drain)
         };
-        vault.open(uid).await;
+        let vault = self.vaults.lock().entry(federation.clone()).or_insert_with(new).0.clone();
+        let assignment = Assignment { uid: Some(uid), bound: true, epoch, ..Assignment::default() };
+        vault.assign(Duty { assignment, ..Duty::default() });
         vault
+    }
+
+    /// Answers an offer of the active agent with the files that are missing here now.
+    pub(crate) async fn offered(
+        &self,
+        federation: &FederationKey,
+        uid: Uid,
+        epoch: Epoch,
+        offer: &Offer,
+    ) -> Result<Vec<FileId>, Fault> {
+        let root = vault::root(&self.config);
+        if offer.remove {
+            return leftovers::remove(&root, federation, uid).await.map(|()| Vec::new());
+        }
+        if offer.deleted {
+            self.vaults.lock().remove(federation).iter().for_each(|(_, drain)| drain.start());
+            return leftovers::label_all(&vault::folder(&root, federation)).await.map(|_| Vec::new());
+        }
+        let vault = self.vault(federation, uid, epoch);
+        vault.limit(offer.most);
+        vault.look(Depth::Modified).await?;
+        vault
+            .evictions()
+            .iter()
+            .for_each(|text| tracing::info!(event = crate::federation::EVICTED, "{text}"));
+        vault.lacks(&offer.files, None)
     }
 }
 
@@ -50,7 +80,7 @@ mod tests {
     use std::time::Duration;
 
     use quorate_api::config::parse;
-    use quorate_core::id::{BootId, Epoch, ObjectName, Revision};
+    use quorate_core::id::{BootId, ObjectName, Revision};
     use quorate_link::backup::journal::folder;
     use quorate_link::clock::Clock;
     use quorate_link::identity::Identity;
@@ -58,12 +88,11 @@ mod tests {
     use quorate_link::store::Store;
     use quorate_link::tls::{Source, TlsStore, Trust};
     use quorate_link::transport::dial;
-    use uuid::Uuid;
 
-    use super::super::vault::tests::{UID, copy};
+    use super::super::vault::tests::{UID, copy, open};
     use super::*;
     use crate::metrics::Metrics;
-    use crate::peers::{FederationPeers, Mesh, Offer, Setup};
+    use crate::peers::{FederationPeers, Mesh, Setup};
     use crate::ports::Sender;
 
     /// A replica of a site, with its own state folder and address.
@@ -122,20 +151,28 @@ mod tests {
         std::fs::create_dir_all(place.parent().unwrap()).unwrap();
         std::fs::write(place, bytes).unwrap();
 
-        let offer = Offer { files: vec![Uuid::from_u128(1)], most: 1 << 20 };
+        let offer = Offer { files: vec![FileId(1)], most: 1 << 20, ..Offer::default() };
         let from = Sender { uid: Some(UID), epoch: Epoch(1) };
         let (stranger, way) = call(&west.1);
         let refused = stranger.lacks(&way, from, &offer).await.unwrap_err().to_string();
         assert!(refused.contains("CertificateUnknown"), "{refused}");
         let (active, way) = call(&east.1);
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
+        active.keep(&way, from, &entry, saved.clone()).await.unwrap();
+        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), []);
+        // A file that is deleted there is asked for again.
+        let root = vault::root(&config);
+        std::fs::remove_file(vault::folder(&root, &key).join(folder(&entry.federation)).join(&segment.key))
+            .unwrap();
+        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
         active.keep(&way, from, &entry, saved).await.unwrap();
-        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), Vec::<Uuid>::new());
+        active.lacks(&way, from, &Offer { deleted: true, ..Offer::default() }).await.unwrap();
+        assert!(leftovers::list(&root, true, |_, _| true).await.unwrap()[0].backups.deleted_at.is_some());
         assert_eq!(drain.finish(Duration::from_secs(5)).await, 0);
 
         // It becomes the active agent.
         let vault = Vault::of(&config, &key, "/bin/false".into());
-        vault.open(UID).await;
+        open(&vault, UID).await;
         assert_eq!(vault.held().last, Revision(5));
     }
 }

@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::backup::Moving;
+use quorate_core::backup::{Assignment, Moving};
+use quorate_core::id::{Epoch, Uid};
 use quorate_link::backoff::Backoff;
-use quorate_link::backup::full::Identity;
 use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::durable::sha256_hex;
 use quorate_link::store::{self, Store};
 use quorate_snapshot::manifest::{Checkpoint, Kind, live, retired};
 use serde_json::json;
-use uuid::Uuid;
 
-use super::store::{Stock, copy, open};
-use super::{Backups, Duty, fault};
+use super::repository::{Repository, copy};
+use super::store::{Stock, open};
+use super::{Backups, fault};
 use crate::ports::{Fault, Runtime};
 
 /// Between two attempts; doubled each time.
@@ -36,27 +36,24 @@ async fn keys(store: &Store, federation: &str, prefix: &str) -> Result<BTreeSet<
 }
 
 impl<R: Runtime> Backups<R> {
-    /// Returns when the present store has all backups of the previous one, or there is none.
-    pub(super) async fn move_on(&self, duty: &Duty) {
-        let Some(((from, credentials), to)) = duty.previous.as_ref().zip(duty.store.as_ref()) else { return };
-        let mut moving = Moving { from: from.clone(), to: to.clone(), ..Moving::default() };
+    /// Returns when the present store has all backups of the previous one.
+    pub(super) async fn move_on(&self, assignment: &Assignment, uid: Uid, from: &str) {
+        let Some(to) = &assignment.spec.store else { return };
+        let mut moving = Moving { from: from.to_owned(), to: to.clone(), ..Moving::default() };
         let mut wait = Backoff::new(AGAIN, AGAIN_MAX);
         while !moving.done {
-            let moved = Box::pin(self.moved(duty, credentials.as_ref(), &mut moving)).await;
+            let moved = Box::pin(self.moved(assignment, uid, &mut moving)).await;
             (moving.done, moving.waits_for) = (moved.is_ok(), moved.err().map(|fault| fault.to_string()));
-            self.vault.moving(Some(moving.clone()));
+            self.vault.with(|local| local.moving = Some(moving.clone()));
             tokio::time::sleep(wait.pause()).await;
         }
     }
 
-    async fn moved(
-        &self,
-        duty: &Duty,
-        credentials: Option<&String>,
-        moving: &mut Moving,
-    ) -> Result<(), Fault> {
-        let federation = duty.uid.to_string();
-        let Stock { store: to, journal, excludes, .. } = *self.opened(duty, &moving.to).await?;
+    async fn moved(&self, assignment: &Assignment, uid: Uid, moving: &mut Moving) -> Result<(), Fault> {
+        let federation = uid.to_string();
+        let Stock { repository, excludes, .. } = self.opened(assignment, uid, &moving.to).await?;
+        let to = repository.store.clone();
+        let journal = Journal::read(&to, &federation).await.map_err(|error| fault(&error))?;
         if !excludes {
             return Err(Fault::new(
                 "the new store does not support conditional writes; keep the previous one",
@@ -65,7 +62,10 @@ impl<R: Runtime> Backups<R> {
         // It outlives the manifest's entries, and the previous store.
         let receipt = format!("moved/{:.16}", sha256_hex(moving.from.as_bytes()));
         let receipts = keys(&to, &federation, &receipt).await?;
-        let from = open(&moving.from, self.credentials(credentials).await?.as_ref())?;
+        let from = open(
+            &moving.from,
+            self.credentials(assignment.spec.previous_credentials.as_ref()).await?.as_ref(),
+        )?;
         let previous = Journal::read(&from, &federation).await.map_err(|error| fault(&error))?;
         let Some(last) = previous.last() else {
             let text = "it has no backups of this etcd; if it has a folder for each site, name one of them";
@@ -80,7 +80,7 @@ impl<R: Runtime> Backups<R> {
             moving.copied = moving.of;
             return Ok(());
         }
-        self.after_the_newest(duty, &journal, &old).await?;
+        self.after_the_newest(&journal, &old)?;
         let there = keys(&to, &federation, "data").await?;
         let missing: Vec<_> =
             old.live.iter().rev().filter(|kept| !there.contains(&kept.segment.key)).collect();
@@ -88,24 +88,23 @@ impl<R: Runtime> Backups<R> {
         // One bad file does not hold up the others.
         let mut bad = None;
         for kept in missing {
-            self.vault.moving(Some(moving.clone()));
+            self.vault.with(|local| local.moving = Some(moving.clone()));
             match copy(&from, &to, &federation, &kept.segment).await {
                 Ok(()) => moving.copied += 1,
                 Err(fault) => moving.waits_for = Some(bad.get_or_insert(fault).to_string()),
             }
         }
-        self.list(duty, &to, old).await?;
+        self.list(&repository, assignment.epoch, old).await?;
         bad.map_or(Ok(()), Err)?;
         let text = json!({"store": moving.from, "last": last}).to_string();
         to.create(&format!("{}/{receipt}", folder(&federation)), text.into()).await.map(drop).map_err(failed)
     }
 
     /// Fails until the present store has the newest backup set. That comes from the local copies, and goes first.
-    async fn after_the_newest(&self, duty: &Duty, present: &Journal, old: &Checkpoint) -> Result<(), Fault> {
+    fn after_the_newest(&self, present: &Journal, old: &Checkpoint) -> Result<(), Fault> {
         let there: BTreeSet<_> = live(&present.entries).into_iter().map(|(_, segment)| &segment.id).collect();
-        let newest = self.vault.chain(duty.epoch).await.map(|chain| chain.files).unwrap_or_default();
-        let comes =
-            |id: &String| !there.contains(id) && newest.iter().any(|(file, _)| file.to_string() == *id);
+        let newest = self.offered();
+        let comes = |id: &String| !there.contains(id) && newest.iter().any(|file| file.id.to_string() == *id);
         if there.is_empty() || old.live.iter().any(|kept| comes(&kept.segment.id)) {
             return Err(Fault::new("the newest backups are written to the new store first"));
         }
@@ -114,8 +113,8 @@ impl<R: Runtime> Backups<R> {
 
     /// Adds copied files to the manifest. One that retention has deleted meanwhile stays out, and so does one without
     /// its full snapshot.
-    async fn list(&self, duty: &Duty, store: &Store, mut old: Checkpoint) -> Result<(), Fault> {
-        let federation = duty.uid.to_string();
+    async fn list(&self, repository: &Repository, epoch: Epoch, mut old: Checkpoint) -> Result<(), Fault> {
+        let (store, federation) = (&repository.store, repository.uid.to_string());
         let mut journal = Journal::read(store, &federation).await.map_err(|error| fault(&error))?;
         let there = keys(store, &federation, "data").await?;
         let retired = retired(&journal.entries);
@@ -127,9 +126,7 @@ impl<R: Runtime> Backups<R> {
         if both.live.len() == present.live.len() {
             return Ok(());
         }
-        let (epoch, site) = (duty.epoch.0.try_into().unwrap_or(u32::MAX), self.names.site.to_string());
-        let identity = Identity { federation: Uuid::from_u128(duty.uid.0), epoch, ..Identity::of(0, site) };
-        let written = journal.restate(identity.entry(Kind::Checkpoint, None), both).await;
+        let written = journal.restate(repository.blank(Kind::Checkpoint, epoch), both).await;
         let interrupted = || Fault::new("a backup was written meanwhile");
         written.map_err(|error| fault(&error))?.then_some(()).ok_or_else(interrupted)
     }

@@ -1,167 +1,176 @@
-//! Backs up the local member, while it is leader.
+//! Backs up the local member while it is leader: carries out the rounds that `quorate-core` decides.
 
 use std::time::Duration;
 
 use futures::{FutureExt as _, future};
-use quorate_core::backup::{self, Past, Work, due};
-use quorate_core::reason::{Code, Reason};
-use quorate_link::backoff::Backoff;
+use quorate_core::backup::{FileState, Now, Outcome, Plan, Reading, Round, Sets, Work};
+use quorate_core::id::{FileId, Slot};
 use quorate_link::clock::Clock;
-use quorate_snapshot::manifest::{Break, Entry, Kind};
 use tokio::sync::Notify;
 
-use super::vault::Chain;
-use super::{Backups, Duty, leading};
-use crate::ports::{Interrupted, Runtime};
+use super::Backups;
+use super::file::{Made, Order};
+use super::repository::listed;
+use crate::ports::{Fault, Interrupted, Runtime};
 
 /// How often it is checked whether a backup is due.
 const BEAT: Duration = Duration::from_secs(1);
-/// After an error; doubled each time.
+/// Before the second try to bring a full snapshot up to date.
 const AGAIN: Duration = Duration::from_secs(5);
-const AGAIN_MAX: Duration = Duration::from_mins(5);
+/// `ENOSPC`, which the library of the stores passes on as text.
+const NO_SPACE: &str = "(os error 28)";
 
 impl<R: Runtime> Backups<R> {
     /// Makes every backup that is due. Never returns.
-    pub(super) async fn save(&self, duty: &Duty) {
-        // Since when the next changes wait, and since when there are changes without a backup, if that is known.
-        let (mut pace, mut safe, mut wait) = (Clock::start(), None, Backoff::new(AGAIN, AGAIN_MAX));
-        // How long they had waited before: the interval continues through a change of leader, agent or spec.
-        let mut before_ms = None;
-        // Full snapshots because of missing changes become ever less frequent: each reads everything.
-        let mut rest = Backoff::new(AGAIN, AGAIN_MAX);
-        // The changes after the last file are not available, or something else may have changed too.
-        let mut broken = false;
+    pub(super) async fn save(&self, slot: &Slot) {
+        let mut duty = self.vault.0.duty.subscribe();
         loop {
-            self.vault.open(duty.uid).await;
-            let chain = self.vault.chain(duty.epoch).await;
-            let snapshot = self.federation.snapshot();
-            let Some((_, status)) = leading(&snapshot, &self.names.site) else {
-                tokio::time::sleep(BEAT).await;
-                continue;
-            };
-            let (revision, size) = (status.revision, status.db_size);
-            let moved = chain.as_ref().is_none_or(|chain| revision > chain.last);
-            let last_s = chain.as_ref().map_or(u64::MAX, |chain| chain.last_s);
-            let before =
-                *before_ms.get_or_insert_with(|| Clock::unix_seconds().saturating_sub(last_s) * 1_000);
-            if !moved {
-                (pace, before_ms) = (Clock::start(), Some(0));
-                safe = Some(pace);
-            }
-            if let (Some(chain), Some(since)) = (&chain, safe) {
-                self.vault.cover(&chain.id, since).await;
-            }
-            let wanted = snapshot.view.as_deref().map(backup::wanted).unwrap_or_default();
-            let (full, last) = chain.as_ref().map(|chain| (chain.full, chain.last)).unwrap_or_default();
-            let past = Past {
-                full_s: chain.as_ref().filter(|_| !broken).map(|chain| chain.made_s),
-                changes: chain.as_ref().is_some_and(|chain| chain.files.len() > 1),
-                moved,
-                since_ms: pace.now_ms().saturating_add(before),
-                wanted: wanted.left(duty.epoch, full, last),
-            };
-            let Some(work) = due(duty.uid, duty.schedule, Clock::unix_seconds(), past) else {
-                tokio::time::sleep(BEAT).await;
-                continue;
-            };
-            let interval = Duration::from_secs(duty.schedule.changes_s());
-            let next = (work == Work::Full && !broken)
-                .then(|| interval.saturating_sub(Duration::from_millis(past.since_ms)));
-            let begun = Clock::start();
-            let saved = match chain.as_ref().filter(|_| work == Work::Changes) {
-                Some(chain) => self.incremental(duty, chain).await,
-                // Boxed: this waits most of the time, once for each federation.
-                None => Box::pin(self.full(duty, size, next)).await,
-            };
-            match saved {
-                Ok(()) => {
-                    (broken, pace, safe, before_ms) = (false, begun, Some(begun), Some(0));
-                    wait.reset();
-                    if work == Work::Changes {
-                        rest.reset();
-                    }
-                    self.vault.trouble(self.names.site.as_str(), None);
-                }
-                Err(Interrupted::Gone(why)) => {
-                    tracing::info!(federation = %self.names.federation, why, "a full backup follows");
-                    broken = true;
-                    let after_rev = chain.map_or(0, |chain| chain.last.0.cast_unsigned());
-                    let gap = Some(Break { after_rev, reason: "Gap".to_owned() });
-                    // For operators: the gap also shows in the files themselves.
-                    drop(self.vault.keep(Entry { gap, ..self.entry(duty, Kind::Break) }).await);
-                    tokio::time::sleep(rest.pause()).await;
-                }
-                Err(Interrupted::Fault(fault)) => {
-                    let trouble = Reason::new(Code::BackupFailed).site(&self.names.site);
-                    self.vault.trouble(self.names.site.as_str(), Some(trouble.place(fault.to_string())));
-                    Box::pin(self.meanwhile(duty, next, tokio::time::sleep(wait.pause()))).await;
-                }
-            }
-        }
-    }
-
-    /// Adds an incremental backup to a backup set.
-    async fn incremental(&self, duty: &Duty, chain: &Chain) -> Result<(), Interrupted> {
-        self.vault.room_for(false, 0).await?;
-        // Boxed: the callers wait most of the time, once for each federation.
-        if let Some((entry, file)) = Box::pin(self.file(duty, Some(chain))).await? {
-            file.keep();
-            self.vault.keep(entry).await?;
-        }
-        Ok(())
-    }
-
-    /// Begins a new backup set. The previous one grows meanwhile, see [`Self::meanwhile`].
-    async fn full(&self, duty: &Duty, size: u64, next: Option<Duration>) -> Result<(), Interrupted> {
-        self.vault.room_for(true, size).await?;
-        let Some((full, file)) = self.meanwhile(duty, next, Box::pin(self.file(duty, None))).await? else {
-            return Ok(());
-        };
-        let previous = self.vault.chain(duty.epoch).await.filter(|_| next.is_some());
-        let new = full.segment.as_ref().map(|segment| Chain::of(&full, segment));
-        // The new set replaces the previous one, so it has to reach at least as far.
-        let mut rest = None;
-        if let Some(new) = new.filter(|new| previous.is_some_and(|previous| previous.last > new.last)) {
-            let mut made = self.file(duty, Some(&new)).await;
-            // A second try is much cheaper than another full snapshot.
-            if matches!(made, Err(Interrupted::Fault(_))) {
-                tokio::time::sleep(AGAIN).await;
-                made = self.file(duty, Some(&new)).await;
-            }
-            rest = made?;
-        }
-        for (entry, file) in [Some((full, file)), rest].into_iter().flatten() {
-            file.keep();
-            self.vault.keep(entry).await?;
-        }
-        Ok(())
-    }
-
-    /// Continues incremental backups until `work` is done: a full snapshot of gigabytes takes several intervals. The
-    /// first one is due after `next`; none if the backup set cannot be continued.
-    async fn meanwhile<T>(
-        &self,
-        duty: &Duty,
-        mut next: Option<Duration>,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let done = Notify::new();
-        let incremental = async {
-            while let Some(pause) = next
-                && tokio::time::timeout(pause.max(BEAT), done.notified()).await.is_err()
-                && let Some(chain) = self.vault.chain(duty.epoch).await
+            let wanted = duty.borrow_and_update().wanted;
+            // Boxed: this waits most of the time, once for each federation.
+            if let Some(round) = self.due()
+                && let Some((reading, work)) = Box::pin(self.planned(slot, &round)).await
             {
-                let begun = Clock::start();
-                match self.incremental(duty, &chain).await {
-                    Ok(()) => self.vault.cover(&chain.id, begun).await,
-                    Err(Interrupted::Gone(_)) => return,
-                    Err(Interrupted::Fault(fault)) => {
-                        tracing::warn!(federation = %self.names.federation, %fault, "incremental backup failed");
-                    }
+                let made = Box::pin(self.make(slot, &round, &reading, work)).await;
+                // The size of an incremental backup is not known beforehand.
+                if made.as_ref().is_err_and(|failure| failure.to_string().contains(NO_SPACE)) {
+                    Box::pin(self.vault.evict(1)).await;
                 }
-                next = Some(Duration::from_secs(duty.schedule.changes_s()).saturating_sub(begun.elapsed()));
+                self.finish(&round, work, made);
+            }
+            let _ = tokio::time::timeout(BEAT, duty.wait_for(|duty| duty.wanted != wanted)).await;
+        }
+    }
+
+    fn due(&self) -> Option<Box<Round>> {
+        let now = Now { ms: self.vault.0.clock.now_ms(), unix_s: Clock::unix_seconds() };
+        let duty = self.vault.0.duty.borrow().clone();
+        self.vault.local(|local| local.round(&duty, now)).map(Box::new)
+    }
+
+    fn finish(&self, round: &Round, work: Option<Work>, result: Result<Outcome, Interrupted>) {
+        let (federation, now_ms) = (&self.names.federation, self.vault.0.clock.now_ms());
+        let outcome = result.unwrap_or_else(|interrupted| match interrupted {
+            Interrupted::Gone(why) => {
+                tracing::info!(%federation, why, "a full backup follows");
+                Outcome::Gone
+            }
+            Interrupted::Fault(fault) => {
+                tracing::warn!(%federation, %fault, "the backup has failed, and is retried");
+                Outcome::Failed(fault.to_string())
+            }
+        });
+        self.vault.with(|local| local.finish(round, work, outcome, now_ms));
+    }
+
+    /// Reads etcd, and returns the file that the round has to make; none if the round is over.
+    async fn planned(&self, slot: &Slot, round: &Round) -> Option<(Reading, Option<Work>)> {
+        let planned = async {
+            let repository = self.vault.repository()?;
+            let compared = round.set().filter(|_| round.proves).map(|set| (&*repository, set));
+            let Some(reading) = self.reading(slot, &round.leader, compared).await? else { return Ok(None) };
+            let now_ms = self.vault.0.clock.now_ms();
+            match self.vault.local(|local| local.plan(round, &reading, now_ms)) {
+                Plan::Save(work) => return Ok(Some((reading, work))),
+                Plan::Label(diverged) => {
+                    tracing::warn!(federation = %self.names.federation, ?diverged, "etcd was compared with its backups");
+                    repository.diverged(diverged).await?;
+                    self.vault.found(&repository, Ok(()))?;
+                }
+                Plan::Wait => {}
+            }
+            Ok::<_, Fault>(None)
+        };
+        planned.await.unwrap_or_else(|fault| {
+            // The failure of a leader is not that of a backup.
+            if self.vault.0.duty.borrow().leader.is_some_and(|leader| leader.run == round.leader.run) {
+                self.finish(round, None, Err(fault.into()));
+            }
+            None
+        })
+    }
+
+    async fn make(
+        &self,
+        slot: &Slot,
+        round: &Round,
+        reading: &Reading,
+        work: Option<Work>,
+    ) -> Result<Outcome, Interrupted> {
+        match work {
+            Some(Work::Full) => {
+                let made = Box::pin(self.full(slot, round, reading)).await?;
+                self.keep(slot, round, reading, made).await
+            }
+            Some(Work::Changes) | None => self.changes(slot, round, reading, work).await,
+        }
+    }
+
+    /// Adds an incremental backup to the set of a round, if that has planned one.
+    async fn changes(
+        &self,
+        slot: &Slot,
+        round: &Round,
+        reading: &Reading,
+        work: Option<Work>,
+    ) -> Result<Outcome, Interrupted> {
+        let mut made = None;
+        if work.is_some() {
+            self.vault.room_for(false, 0).await?;
+            made = self.file(Order { slot, round, reading, after: round.set() }).await?;
+        }
+        self.keep(slot, round, reading, made.into_iter().collect()).await
+    }
+
+    /// Lists the files of a round.
+    async fn keep(
+        &self,
+        slot: &Slot,
+        round: &Round,
+        reading: &Reading,
+        made: Vec<Made>,
+    ) -> Result<Outcome, Interrupted> {
+        // Another process on another volume may have made them. It is compared with the set first.
+        let Some(applied) = self.applied(slot, &round.leader).await? else { return Ok(Outcome::Void) };
+        let own_entries =
+            u64::from(reading.auth.is_some()) + made.iter().map(|made| made.own_entries).sum::<u64>();
+        let (repository, mut file) = (self.vault.repository()?, None::<FileId>);
+        for Made { entry, arriving, .. } in made {
+            file = Some(arriving.id);
+            repository.keep(entry, arriving).await?;
+        }
+        self.vault.found(&repository, Ok(()))?;
+        Ok(Outcome::Saved { file, reading: *reading, applied, own_entries })
+    }
+
+    /// The files of a new set. The previous one grows meanwhile: a full snapshot of gigabytes takes several intervals.
+    async fn full(&self, slot: &Slot, round: &Round, reading: &Reading) -> Result<Vec<Made>, Interrupted> {
+        self.vault.room_for(true, round.leader.db_size).await?;
+        let (order, done) = (Order { slot, round, reading, after: None }, Notify::new());
+        let meanwhile = async {
+            while tokio::time::timeout(BEAT, done.notified()).await.is_err() {
+                if let Some(round) = self.due()
+                    && let Some((reading, work)) = self.planned(slot, &round).await
+                {
+                    self.finish(&round, work, self.changes(slot, &round, &reading, work).await);
+                }
             }
         };
-        future::join(work.inspect(|_| done.notify_one()), incremental).await.0
+        let (full, ()) =
+            Box::pin(future::join(self.file(order).inspect(|_| done.notify_one()), meanwhile)).await;
+        let full = full?.ok_or_else(|| Fault::new("the full snapshot is empty"))?;
+        // The new set replaces the previous one, so it has to reach at least as far.
+        let mut new = Sets::default();
+        new.add(&listed(&full.entry, FileState::Whole).ok_or_else(|| Fault::new("the entry names no file"))?);
+        let before = self.vault.sets()?.current(round.epoch).map(|set| set.last().last);
+        let Some(set) = new.newest().filter(|set| before > Some(set.last().last)) else {
+            return Ok(vec![full]);
+        };
+        let mut rest = self.file(Order { after: Some(set), ..order }).await;
+        // A second try is much cheaper than another full snapshot.
+        if matches!(rest, Err(Interrupted::Fault(_))) {
+            tokio::time::sleep(AGAIN).await;
+            rest = self.file(Order { after: Some(set), ..order }).await;
+        }
+        Ok([Some(full), rest?].into_iter().flatten().collect())
     }
 }

@@ -1,33 +1,51 @@
 //! Copies the backup files to a bucket or a folder that the spec names, as a complete backup: `quorate snapshot` can
 //! restore it when no site is left.
 
-use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::{self, OptionFuture};
-use quorate_link::backup::incoming::Incoming;
-use quorate_link::backup::journal::{Journal, folder};
+use quorate_core::backup::history::{self, Verdict};
+use quorate_core::backup::{Assignment, Depth, File, Schedule, Sets};
+use quorate_core::id::{FileId, Slot, Uid};
+use quorate_core::reason::{Code, Reason};
+use quorate_link::backoff::Backoff;
+use quorate_link::backup::journal::folder;
+use quorate_link::clock::Clock;
 use quorate_link::store::Store;
-use quorate_snapshot::manifest::{Entry, Kind, Segment, live};
-use quorate_snapshot::seal;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::{Backups, Duty, fault};
+use super::copy::Attempts;
+use super::listing::Label;
+use super::repository::Repository;
+use super::{Backups, fault, tend};
 use crate::host;
 use crate::ports::{Fault, Runtime, Variables};
 
-/// Bytes that are read from a file at once.
-const PART: u64 = 1 << 20;
-
-/// A store and what it is known to contain.
+/// A store that is open.
 pub(super) struct Stock {
-    pub(super) store: Store,
-    pub(super) journal: Journal,
+    pub(super) repository: Arc<Repository>,
     /// Its own credentials, if it has any.
     credentials: Option<Variables>,
     /// Whether it separates two writers. Otherwise nothing is ever deleted (docs/design/backup.md).
     pub(super) excludes: bool,
+    /// It has got files.
+    supplied: Notify,
+    /// It has lost some.
+    damaged: Notify,
+}
+
+/// What the writer of a store remembers when it opens that again.
+struct Writer<'a> {
+    attempts: Attempts<'a>,
+    /// The last file of the store that was compared with etcd, and whether etcd holds its state.
+    compared: Option<(FileId, bool)>,
+    /// When its newest set was read last, in seconds since 1970.
+    read_s: u64,
+    /// It has lost files, and has not got them again.
+    damaged: bool,
 }
 
 /// Opens a store with these credentials, or with those of the agent.
@@ -39,124 +57,186 @@ pub(crate) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, 
     opened.map_err(|error| fault(&error.into()))
 }
 
-/// Copies a backup file. It appears in the other store only if it is the one that its entry describes.
-pub(super) async fn copy(from: &Store, to: &Store, federation: &str, segment: &Segment) -> Result<(), Fault> {
-    let place = format!("{}/{}", folder(federation), segment.key);
-    let mut incoming = Incoming::begin(to, federation, &segment.id).await.map_err(|error| fault(&error))?;
-    let mut at = 0;
-    while at < segment.size {
-        let end = (at + PART).min(segment.size);
-        let part = from.range(&place, at..end).await.map_err(|error| fault(&error.into()))?;
-        incoming.write(&part).await.map_err(|error| fault(&error))?;
-        at = end;
-    }
-    if seal::text(&incoming.sha256()) != segment.sha256 {
-        return Err(Fault::new(format!("{place} is damaged in {}", from.url())));
-    }
-    incoming.finish().await.map(drop).map_err(|error| fault(&error))
-}
-
-impl Stock {
-    async fn open(
-        url: &str,
-        credentials: Option<Variables>,
-        site: &str,
-        federation: &str,
-    ) -> Result<Self, Fault> {
-        let open = |url: &str| open(url, credentials.as_ref());
-        let mut store = open(url)?;
-        let probe = format!("{}/probe/{}", folder(federation), Uuid::from_u128(host::uuid()));
-        let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
-        if !excludes {
-            // During a leader change two sites may write; an overwritten entry would break the whole backup set.
-            store = open(&format!("{}/{site}", store.url()))?.of_one_writer();
-            tracing::warn!(
-                url = store.url(),
-                "this store does not support conditional writes: each site has its own folder, and nothing is ever deleted"
-            );
-        }
-        let journal = Journal::read(&store, federation).await.map_err(|error| fault(&error))?;
-        Ok(Self { store, journal, credentials, excludes })
-    }
-
-    fn holds(&self) -> BTreeSet<String> {
-        live(&self.journal.entries).into_iter().map(|(_, segment)| segment.id.clone()).collect()
-    }
-
-    /// Copies the file of an entry, then adds the entry.
-    async fn take(&mut self, from: &Store, entry: Entry) -> Result<(), Fault> {
-        let segment = entry.segment.as_ref().ok_or_else(|| Fault::new("the entry names no file"))?;
-        copy(from, &self.store, &entry.federation, segment).await?;
-        self.journal.append(entry).await.map(drop).map_err(|error| fault(&error))
-    }
-}
-
 impl<R: Runtime> Backups<R> {
-    /// Copies what a store lacks of the newest backup set. After an error its content is unknown, and read again.
-    pub(super) async fn stow(
-        &self,
-        duty: &Duty,
-        url: &str,
-        known: &mut Option<Box<Stock>>,
-    ) -> Result<(), Fault> {
-        let stock = match known.take() {
-            Some(stock) => stock,
-            None => self.opened(duty, url).await?,
-        };
-        *known = self.stowed(duty, stock).await?;
-        Ok(())
-    }
-
     /// The variables of the credentials with a name.
     pub(super) async fn credentials(&self, name: Option<&String>) -> Result<Option<Variables>, Fault> {
         OptionFuture::from(name.map(|name| self.runtime.credentials(name))).await.transpose()
     }
 
-    pub(super) async fn opened(&self, duty: &Duty, url: &str) -> Result<Box<Stock>, Fault> {
-        let credentials = self.credentials(duty.credentials.as_ref()).await?;
-        let (site, federation) = (self.names.site.as_str(), duty.uid.to_string());
-        Ok(Box::new(Stock::open(url, credentials, site, &federation).await?))
+    pub(super) async fn opened(&self, assignment: &Assignment, uid: Uid, url: &str) -> Result<Stock, Fault> {
+        let credentials = self.credentials(assignment.spec.credentials.as_ref()).await?;
+        let mut store = open(url, credentials.as_ref())?;
+        let probe = format!("{}/probe/{}", folder(&uid.to_string()), Uuid::from_u128(host::uuid()));
+        let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
+        if !excludes {
+            // During a leader change two sites may write; an overwritten entry would break the whole backup set.
+            store =
+                open(&format!("{}/{}", store.url(), self.names.site), credentials.as_ref())?.of_one_writer();
+            tracing::warn!(
+                url = store.url(),
+                "this store does not support conditional writes: each site has its own folder, and nothing is ever deleted"
+            );
+        }
+        let repository = Repository::new(store, uid, self.names.site.clone());
+        Ok(Stock { repository, credentials, excludes, supplied: Notify::new(), damaged: Notify::new() })
     }
 
-    /// Returns what is known, unless everything is to be read again: it must not grow without limit.
-    async fn stowed(&self, duty: &Duty, mut stock: Box<Stock>) -> Result<Option<Box<Stock>>, Fault> {
-        let mut news = self.vault.news();
-        let full = self.supply(duty, &mut stock).await?;
-        let mut unverified = full && stock.excludes;
-        let (url, credentials, uid) =
-            (stock.store.url().to_owned(), stock.credentials.clone(), duty.uid.to_string());
-        let options = ["--of", &uid];
-        while std::mem::take(&mut unverified) {
-            // What stays is the same as with `quorate snapshot prune`.
-            let thinning = self.vault.thin(&url, &options, credentials.as_ref());
-            // That downloads the whole backup set; new files do not wait for it.
-            let done = Notify::new();
-            let supplying = async {
-                loop {
-                    tokio::select! {
-                        () = done.notified() => return Ok::<(), Fault>(()),
-                        _ = news.changed() => unverified |= self.supply(duty, &mut stock).await?,
-                    }
-                }
-            };
-            let (thinned, supplied) = future::join(thinning.inspect(|_| done.notify_one()), supplying).await;
-            if let Err(fault) = thinned {
-                tracing::warn!(store = url, %fault, "backup not verified; nothing was deleted");
+    /// Keeps a store supplied with the newest backup set, and audits it. Never returns.
+    pub(super) async fn stow(&self, assignment: &Assignment, uid: Uid, slot: &Slot, url: &str) {
+        let attempts = Attempts::new(&self.names.site, url);
+        let mut writer = Writer { attempts, compared: None, read_s: Clock::unix_seconds(), damaged: false };
+        loop {
+            let stowed = Box::pin(async {
+                let stock = self.opened(assignment, uid, url).await?;
+                future::try_join(
+                    self.keep_supplied(assignment, slot, &stock, &mut writer),
+                    self.keep_thin(&stock),
+                )
+                .await
+            });
+            let Err(fault) = stowed.await;
+            self.failed(&mut writer.attempts, &fault, writer.damaged).await;
+        }
+    }
+
+    async fn keep_supplied(
+        &self,
+        assignment: &Assignment,
+        slot: &Slot,
+        stock: &Stock,
+        writer: &mut Writer<'_>,
+    ) -> Result<Infallible, Fault> {
+        let (there, mut files) = (&stock.repository, self.vault.0.files.subscribe());
+        let (every, mut listed) =
+            (Duration::from_millis(assignment.schedule().remote_audit_ms()), None::<Clock>);
+        loop {
+            files.mark_unchanged();
+            if listed.is_none_or(|at| at.elapsed() >= every) {
+                let now_s = Clock::unix_seconds();
+                let due = Schedule::read_all_due(there.uid, writer.read_s, now_s);
+                listed = Some(Clock::start());
+                // Older sets are not downloaded: they could not be replaced anyway.
+                Box::pin(there.audit(if due { Depth::Newest } else { Depth::Modified })).await?;
+                writer.read_s = now_s;
+                writer.damaged |= there.sets().newest().is_some_and(|set| !set.is_whole());
             }
-            supplied?;
+            if Box::pin(self.may_continue(assignment, slot, there, writer)).await? {
+                Box::pin(self.supply(stock)).await?;
+                writer.damaged = false;
+                self.succeeded(&mut writer.attempts);
+            }
+            tokio::select! {
+                _ = files.changed() => {}
+                () = stock.damaged.notified() => {}
+                () = tokio::time::sleep(every.saturating_sub(listed.map_or(every, |at| at.elapsed()))) => {}
+            }
         }
-        Ok((!full).then_some(stock))
     }
 
-    /// Copies what is missing. Returns whether a full snapshot was among it.
-    async fn supply(&self, duty: &Duty, stock: &mut Stock) -> Result<bool, Fault> {
-        let Some(chain) = self.vault.chain(duty.epoch).await else { return Ok(false) };
-        let (there, mut full) = (stock.holds(), false);
-        for file in chain.files.into_iter().filter(|(id, _)| !there.contains(&id.to_string())) {
-            let entry = self.vault.entry(file).await?;
-            full |= entry.kind == Kind::Full;
-            stock.take(&self.vault.store()?, entry).await?;
+    /// Rule I19 for the files that only the store has: the whole site may have been put back, with its own backups.
+    async fn may_continue(
+        &self,
+        assignment: &Assignment,
+        slot: &Slot,
+        there: &Repository,
+        writer: &mut Writer<'_>,
+    ) -> Result<bool, Fault> {
+        let (ours, theirs, key) =
+            (self.vault.sets()?, there.sets(), format!("{} compared", there.store.url()));
+        let Some(own) = ours.current(assignment.epoch).filter(|_| ours.divergence().is_none()) else {
+            return Ok(false);
+        };
+        let unknown = theirs.current(assignment.epoch).filter(|set| ours.file(set.last().id).is_none());
+        let Some(set) = unknown else {
+            if theirs.divergence().is_some() {
+                there.diverged(None).await?;
+            }
+            self.vault.trouble(&key, None);
+            return Ok(true);
+        };
+        let (last, leader) = (*set.last(), self.vault.0.duty.borrow().leader);
+        let mut diverged = theirs.divergence();
+        if let Some(leader) = leader.filter(|_| writer.compared.is_none_or(|(id, _)| id != last.id)) {
+            let verdict = history::judge(set, &self.evidence(slot, &leader, Some((there, set))).await?);
+            diverged = match verdict {
+                Verdict::Holds => None,
+                Verdict::Unknown => diverged,
+                Verdict::Diverged => Some(last.last),
+            };
+            if diverged != theirs.divergence() {
+                there.diverged(diverged.map(|at| (assignment.epoch, at))).await?;
+            }
+            // The local backups must not overtake those of the store: a restore takes what gets further.
+            if let Some(at) = diverged.filter(|_| !ours.reaches(set)) {
+                let here = self.vault.repository()?;
+                here.diverged(Some((assignment.epoch, at))).await?;
+                self.vault.found(&here, Ok(()))?;
+                Box::pin(self.fetch(assignment, there)).await?;
+            }
+            writer.compared = Some((last.id, verdict == Verdict::Holds));
         }
-        Ok(full)
+        self.vault.trouble(
+            &key,
+            diverged.map(|at| {
+                history::diverged(&self.names.site, &format!("the backups in {}", there.store.url()), at)
+            }),
+        );
+        // A restore applies all later changes to the newest full snapshot, whichever set they belong to.
+        let safe = writer.compared == Some((last.id, true)) || own.head.file.last >= last.last;
+        if diverged.is_none() && !safe && writer.compared.is_some() {
+            self.vault.local(|local| local.close(own.head.set));
+        }
+        Ok(diverged.is_none() && safe)
+    }
+
+    /// Copies what the store lacks.
+    async fn supply(&self, stock: &Stock) -> Result<(), Fault> {
+        let (here, there, offered) = (self.vault.repository()?, &stock.repository, self.offered());
+        let lacking = there.sets().lacks(&offered.iter().map(|file| file.id).collect::<Vec<_>>());
+        let files: Vec<File> = offered.iter().filter(|file| lacking.contains(&file.id)).copied().collect();
+        if !offered.is_empty() {
+            there.label(Label::name(&self.names.federation)).await?;
+            // A store with a retention period keeps it; then it is void once there are newer data.
+            drop(there.unlabel(|label| matches!(label, Label::Deleted(..))).await);
+        }
+        let copied = async {
+            for entry in here.entries(&files).await? {
+                there.take(&here.store, entry).await?;
+            }
+            Ok(())
+        };
+        self.suspecting(copied.await).await?;
+        stock.supplied.notify_one();
+        Ok(())
+    }
+
+    /// Verifies each new set of the store, and deletes what `quorate snapshot prune` does. That downloads the whole set;
+    /// new files do not wait for it.
+    async fn keep_thin(&self, stock: &Stock) -> Result<Infallible, Fault> {
+        let (there, mut wait) = (&stock.repository, Backoff::new(tend::AGAIN, tend::AGAIN_MAX));
+        let (url, key) = (there.store.url(), format!("{} verified", there.store.url()));
+        let unverified = || there.sets().unverified().filter(|_| stock.excludes);
+        loop {
+            stock.supplied.notified().await;
+            while let Some(set) = unverified() {
+                let thinned =
+                    Box::pin(self.vault.thin(url, there.uid, &[], stock.credentials.as_ref())).await;
+                Box::pin(there.audit(if thinned.is_ok() { Depth::Modified } else { Depth::Newest })).await?;
+                stock.damaged.notify_one();
+                if unverified() != Some(set) {
+                    continue;
+                }
+                if let Err(fault) = thinned {
+                    let trouble = Reason::new(Code::BackupUnverified).site(&self.names.site);
+                    self.vault.trouble(&key, Some(trouble.place(format!("{url}: {fault}"))));
+                }
+                tokio::time::sleep(wait.pause()).await;
+            }
+            wait.reset();
+            self.vault.trouble(&key, None);
+            if stock.excludes {
+                Box::pin(there.unlist(Sets::obsolete)).await?;
+            }
+        }
     }
 }

@@ -42,6 +42,8 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
         };
         let mut addresses = Vec::with_capacity(needs.len());
         addresses.extend(needs.iter().filter_map(address));
+        let (backup_age_s, backups_listed_ms, backups_labelled) =
+            self.vault.map(Vault::facts).unwrap_or_default();
         Facts {
             unix_s: Clock::unix_seconds(),
             reports: runtime.supervisors().reports(),
@@ -57,8 +59,11 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             nodes: runtime.nodes(),
             mesh: peers.mesh().into_iter().map(|site| (site.clone(), peers.round_trip(&site))).collect(),
             record_gone: records.gone(),
+            record_changed: records.changed(),
             backups: self.backups(),
-            backup_age_s: self.vault.and_then(Vault::age_s),
+            backup_age_s,
+            backups_listed_ms,
+            backups_labelled,
         }
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quorate_core::backup::Work;
 use quorate_core::controller::{Input, Question, Reply, Snapshot};
-use quorate_core::id::{Revision, SiteName};
+use quorate_core::id::SiteName;
+use quorate_core::report::SaveReport;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backup::vault::Vault;
@@ -14,8 +15,8 @@ use crate::backup::vault::Vault;
 pub(super) enum Message {
     /// News for the controller.
     Input(Box<Input>),
-    /// An operator requests a backup now; answered with its last revision, or none if this site keeps no backups.
-    Save(Work, oneshot::Sender<Option<Revision>>),
+    /// An operator requests a backup now; not answered if this site keeps no backups.
+    Save(Work, oneshot::Sender<SaveReport>),
     /// A request of a peer.
     Ask {
         /// The peer.
@@ -62,11 +63,16 @@ impl Handle {
         reply.await.ok()
     }
 
-    /// Requests a backup now, up to the returned revision; none if this site keeps no backups.
-    pub async fn save(&self, how: Work) -> Option<Revision> {
-        let (answer, revision) = oneshot::channel();
+    /// Requests a backup now; none if this site keeps no backups.
+    pub async fn save(&self, how: Work) -> Option<SaveReport> {
+        let (answer, report) = oneshot::channel();
         self.inbox.send(Message::Save(how, answer)).await.ok()?;
-        revision.await.ok().flatten()
+        report.await.ok()
+    }
+
+    /// Whether the task has ended.
+    pub fn ended(&self) -> bool {
+        self.inbox.is_closed()
     }
 
     /// The last snapshot.

@@ -18,11 +18,11 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use quorate_core::backup::{Wanted, Work};
+use quorate_core::backup::{Copies, Wanted, Work};
 use quorate_core::controller::births::Births;
-use quorate_core::controller::{Command, Controller, Ids, RequestId, Turn, Write, Written};
+use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, Write, Written};
 pub use quorate_core::controller::{Input, Names, Question, Reply, Snapshot};
-use quorate_core::id::Revision;
+use quorate_core::report::SaveReport;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,6 +43,8 @@ const INBOX: usize = 256;
 const REQUESTS: usize = 32;
 /// How long a stopping agent tries to revoke the permission to evict a member.
 const REVOKE: Duration = Duration::from_secs(3);
+/// The event about backups of a deleted federation that were removed to make room.
+pub(crate) const EVICTED: &str = "BackupsEvicted";
 
 /// What the site provides to each federation.
 pub struct Settings {
@@ -88,6 +90,8 @@ pub struct Federation<T, R> {
     requests: u64,
     /// The news of the supervisors that the controller has.
     seen: Version,
+    /// The controller has ended the task.
+    ended: bool,
 }
 
 impl<T: Runtime, R: Records> Federation<T, R> {
@@ -123,13 +127,15 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             work: FuturesUnordered::new(),
             replies: BTreeMap::new(),
             requests: 0,
+            ended: false,
         };
         (federation, handle)
     }
 
-    /// Runs until `drain` is signalled. Members keep running.
+    /// Runs until `drain` is signalled, or the controller ends the task. Members keep running.
     pub async fn run(mut self: Box<Self>, drain: Drain) {
         let runtime = Arc::clone(&self.ports.runtime);
+        let mut backups = self.vault.as_ref().map(Vault::news);
         loop {
             let began = self.ports.clock.now_ms();
             while let Some(Turn { write, then }) =
@@ -149,6 +155,9 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                     self.perform(command);
                 }
             }
+            if self.ended {
+                break;
+            }
             let pause = Duration::from_millis(self.controller.pause_ms(self.ports.clock.now_ms()));
             let input = tokio::select! {
                 () = drain.signalled() => break,
@@ -158,6 +167,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 },
                 Some(input) = self.work.next(), if !self.work.is_empty() => input,
                 () = runtime.supervisors().changed(self.seen) => self.news(),
+                Some(()) = Self::changed(backups.as_mut()) => Some(self.backups_changed()),
                 () = tokio::time::sleep(pause) => Some(Input::Tick),
             };
             if let Some(input) = input {
@@ -169,6 +179,17 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             // If this fails, the next agent revokes it.
             let _ = Box::pin(tokio::time::timeout(REVOKE, runtime.admit(None))).await;
         }
+    }
+
+    async fn changed(backups: Option<&mut watch::Receiver<Copies>>) -> Option<()> {
+        backups?.changed().await.ok()
+    }
+
+    fn backups_changed(&mut self) -> Input {
+        for text in self.vault.iter().flat_map(Vault::evictions) {
+            self.notes.take(&self.names, Note::Event(EVICTED, text));
+        }
+        Input::Backups
     }
 
     async fn write(records: &R, write: Write) -> Written {
@@ -209,16 +230,18 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     }
 
     /// Requests a backup of everything that etcd holds at this moment, even if the caller no longer waits for it.
-    fn save(&self, how: Work, answer: oneshot::Sender<Option<Revision>>) {
+    fn save(&self, how: Work, answer: oneshot::Sender<SaveReport>) {
         // A caller whose sender is dropped learns that this site keeps no backups.
         let Some(vault) = self.vault.clone() else { return };
         let (slots, heard) = (self.controller.own_slots(), self.controller.newest_revision());
-        let (etcd, epoch) = (Arc::clone(&self.ports.etcd), self.controller.record().epoch);
+        let (etcd, wanted) = (Arc::clone(&self.ports.etcd), self.controller.request_backup(heard, how));
+        // The controller may not have seen the previous request yet.
+        let request = wanted.request.max(vault.held().wanted.request.saturating_add(1));
         self.work.push(Box::pin(async move {
-            let newest = reads::revision(&etcd, &slots).await.unwrap_or_default().max(heard);
-            vault.want(Wanted::until(epoch, newest, how));
-            let _ = answer.send(Some(newest));
-            Some(Input::Tick)
+            let revision = reads::revision(&etcd, &slots).await.unwrap_or_default().max(heard);
+            vault.want(Wanted { request, ..Wanted::until(wanted.epoch, revision, how) });
+            let _ = answer.send(SaveReport { revision, request });
+            None
         }));
     }
 }

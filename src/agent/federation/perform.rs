@@ -4,14 +4,15 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::backup;
 use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
 use quorate_core::executor::{Call, CallResult};
+use quorate_core::federation::member::Origin;
 use quorate_core::federation::observed::Version;
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
+use crate::backup::vault::Vault;
 use crate::ports::{Fault, Records, Runtime};
 use crate::process::Wanted;
 
@@ -82,11 +83,14 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::StepAside(slot, to, ms) => self.spawn(|io| async move {
                 Input::SteppedAside(io.etcd.call(&slot, &Call::MoveLeader(to), ms).await)
             }),
-            Command::Member(action) => self.spawn(|io| async move {
-                let late = |_| Err(Fault::new(format!("no answer within {ACTION:?}")));
-                let result = tokio::time::timeout(ACTION, act(&*io.runtime, action)).await.unwrap_or_else(late);
-                Input::Acted(result.map_err(Into::into))
-            }),
+            Command::Member(action) => {
+                let vault = self.vault.clone();
+                self.spawn(|io| async move {
+                    let late = |_| Err(Fault::new(format!("no answer within {ACTION:?}")));
+                    let acted = tokio::time::timeout(ACTION, act(&*io.runtime, vault, action)).await;
+                    Input::Acted(acted.unwrap_or_else(late).map_err(Into::into))
+                });
+            }
             Command::Vouch(slot, id, mark) => self.spawn(|io| async move {
                 if let Err(error) = io.runtime.supervisors().vouch(&slot, id, mark).await {
                     tracing::debug!(%slot, %error, "the supervisor did not accept the mark for its directory");
@@ -132,10 +136,10 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Publish(publication) => self.ports.peers.publish(*publication),
             Command::Back(revision) => self.vault.iter().for_each(|vault| vault.refresh(revision)),
-            Command::BackFully(epoch, revision) => {
-                let wanted = backup::Wanted::until(epoch, revision, backup::Work::Full);
-                self.vault.iter().for_each(|vault| vault.want(wanted));
-            }
+            Command::Want(wanted) => self.vault.iter().for_each(|vault| vault.want(wanted)),
+            Command::Backups(duty) => self.vault.iter().for_each(|vault| vault.assign(*duty.clone())),
+            Command::AuditBackups => self.vault.iter().for_each(Vault::audit),
+            Command::End => self.ended = true,
             Command::Show => {
                 let snapshot = self.controller.snapshot(self.notes.events.clone(), &self.ports.etcd.endpoints());
                 self.notes.metrics.federation(&snapshot.status);
@@ -160,13 +164,18 @@ async fn inspect(runtime: &impl Runtime, version: &str) -> Result<Version, Reaso
     runtime.supervisors().preflight(found).await.map(|()| found)
 }
 
-async fn act(runtime: &impl Runtime, action: Action) -> Result<(), Fault> {
+async fn act(runtime: &impl Runtime, vault: Option<Vault>, action: Action) -> Result<(), Fault> {
     match action {
         Action::Place(slots) => runtime.place(&slots).await,
         Action::Follow(slot, listed) => runtime.follow(&slot, &listed).await,
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
-        Action::Grant(grant) => runtime.grant(&grant).await,
+        Action::Grant(grant) => {
+            if let (Some(vault), Some(Origin::Backup(_))) = (vault, &grant.restore) {
+                Box::pin(vault.before_restore()).await?;
+            }
+            runtime.grant(&grant).await
+        }
         Action::Restart { slot, id, defragment } => {
             runtime.supervisors().restart(&slot, id, defragment).await
         }

@@ -1,5 +1,5 @@
 //! The JSON API: status, plan and events of each federation. The only actions are a backup, a check, reclaiming space,
-//! and a rotation of the CA roots.
+//! a rotation of the CA roots, and the removal of unused backups.
 
 use std::sync::Arc;
 
@@ -9,9 +9,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use quorate_core::id::{FederationKey, ObjectName};
-use quorate_core::report::{FederationReport, SaveReport};
+use quorate_core::report::FederationReport;
 use serde::Serialize;
 
+use super::leftovers;
 use crate::federation::Snapshot;
 use crate::registry::Registry;
 
@@ -24,6 +25,8 @@ pub fn router(registry: Arc<Registry>) -> Router {
         .route("/v1/roots/{action}", post(rotate))
         .route("/metrics", get(super::metrics))
         .route("/v1/reach/{address}", get(reach))
+        .route("/v1/backups", get(leftovers::list))
+        .route("/v1/backups/{uid}/delete", post(leftovers::delete))
         .route("/v1/federations", get(list))
         .route("/v1/federations/{namespace}/{name}", get(one))
         .route("/v1/federations/{namespace}/{name}/view", get(view))
@@ -40,7 +43,7 @@ struct Problem {
     error: String,
 }
 
-fn problem(status: StatusCode, error: impl Into<String>) -> Response {
+pub(super) fn problem(status: StatusCode, error: impl Into<String>) -> Response {
     (status, axum::Json(Problem { error: error.into() })).into_response()
 }
 
@@ -116,11 +119,12 @@ async fn one(State(registry): State<Arc<Registry>>, Path(path): Path<(String, St
 
 async fn view(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
     about(&registry, &path, |key, snapshot| {
-        let Snapshot { status, view, wish, effective, own, sealing: _, events: _, missing: _, gone: _ } =
+        let Snapshot { status, view, wish, effective, own, earlier, events: _, missing: _, gone: _ } =
             snapshot.clone();
         let (view, (own_digest, own)) = (view.map(Arc::unwrap_or_clone), own.unzip());
         let file = registry.file(key);
-        axum::Json(FederationReport { status, view, wish, effective, own_digest, own, file }).into_response()
+        axum::Json(FederationReport { status, view, wish, effective, own_digest, own, file, earlier })
+            .into_response()
     })
 }
 
@@ -139,7 +143,7 @@ async fn plan(State(registry): State<Arc<Registry>>, Path(path): Path<(String, S
     })
 }
 
-/// Requests a backup now; the answer contains its last revision. It is complete when the status has that revision.
+/// Requests a backup now; the answer contains its last revision. It is complete when enough sites in the view hold it.
 async fn save(
     State(registry): State<Arc<Registry>>,
     Path((namespace, name)): Path<(String, String)>,
@@ -149,7 +153,7 @@ async fn save(
         Err(response) => return *response,
     };
     match registry.save(&key).await {
-        Some(revision) => axum::Json(SaveReport { revision }).into_response(),
+        Some(report) => axum::Json(report).into_response(),
         None => problem(StatusCode::NOT_FOUND, format!("no backups of {key} at this site")),
     }
 }

@@ -1,6 +1,7 @@
 //! The HTTP servers: `/livez`, `/readyz` and `/metrics` on a port, the JSON API on a UNIX socket.
 
 mod api;
+mod leftovers;
 pub(crate) mod snapshots;
 
 use std::io;

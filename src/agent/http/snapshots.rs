@@ -9,6 +9,7 @@ use k8s_openapi::jiff::Timestamp;
 use quorate_core::backup::{self, Copies, Work};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_core::id::Revision;
+use quorate_core::report::SaveReport;
 use quorate_link::backup::journal::Journal;
 use quorate_snapshot::manifest::live;
 use serde::Serialize;
@@ -69,11 +70,11 @@ fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
     }
 }
 
-/// Whether enough sites hold a backup of the requested kind up to a revision.
-fn saved(snapshot: &Snapshot, how: Work, revision: Revision) -> bool {
-    let full =
-        || snapshot.view.as_deref().and_then(backup::newest).is_some_and(|copies| copies.full >= revision);
-    snapshot.status.backed_up(revision) && (how == Work::Changes || full())
+/// Whether enough sites hold the requested backup.
+fn saved(snapshot: &Snapshot, how: Work, SaveReport { revision, request }: SaveReport) -> bool {
+    let Some(view) = snapshot.view.as_deref() else { return false };
+    let full = || backup::newest(view).is_some_and(|copies| copies.full >= revision);
+    backup::fulfilled(view, request, revision).is_some() && (how == Work::Changes || full())
 }
 
 /// Waits until the store, if there is one, has the newest full snapshot, and marks it as final there.
@@ -139,10 +140,10 @@ pub(crate) async fn answer(
     };
     let mut snapshots = federation.watch();
     if let Some(how) = how {
-        let Some(revision) = federation.save(how).await else {
+        let Some(wanted) = federation.save(how).await else {
             return problem(503, "no backups are kept here");
         };
-        let done = snapshots.wait_for(|snapshot| saved(snapshot, how, revision));
+        let done = snapshots.wait_for(|snapshot| saved(snapshot, how, wanted));
         if !matches!(tokio::time::timeout(PATIENCE, done).await, Ok(Ok(_))) {
             return problem(504, &trouble(&federation.snapshot()));
         }

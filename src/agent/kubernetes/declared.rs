@@ -41,7 +41,7 @@ pub(super) struct Declared {
     drain: Drain,
     events: Events,
     /// The last state of each object, and the federations whose status is written.
-    known: Mutex<Known>,
+    known: Arc<Mutex<Known>>,
 }
 
 #[derive(Default)]
@@ -129,7 +129,7 @@ impl Declared {
         drain: Drain,
     ) -> Self {
         let events = Events::new(client.clone());
-        Self { client, cluster, registry, here, policies, drain, events, known: Mutex::default() }
+        Self { client, cluster, registry, here, policies, drain, events, known: Arc::default() }
     }
 
     /// Watches the namespaces of the configuration until dropped.
@@ -198,7 +198,7 @@ impl Declared {
             Wish::Go { orphan: false } => {
                 self.report(&key, object).await;
                 self.registry.deleted(&key).await;
-                let gone = self.registry.snapshot(&key).is_some_and(|snapshot| snapshot.gone);
+                let gone = self.registry.snapshot(&key).is_none_or(|snapshot| snapshot.gone);
                 if gone {
                     self.hold(object, false).await;
                 }
@@ -261,7 +261,7 @@ impl Declared {
         }
     }
 
-    /// Starts writing the status, once for each federation. Returns whether the object has replaced another one, and so
+    /// Starts writing the status, as long as the federation has a task. Returns whether the object has replaced another one, and so
     /// has no status yet.
     async fn report(&self, key: &FederationKey, object: &DynamicObject) -> bool {
         let uid = object.uid();
@@ -273,12 +273,24 @@ impl Declared {
                 another
             });
         }
-        let (sender, object) = watch::channel(uid);
+        let (sender, mut object) = watch::channel(uid);
         known.reporting.insert(key.clone(), sender);
         drop(known);
-        let handle = self.registry.federation(key).await;
+        let mut task = Some(self.registry.federation(key).await);
         let api = Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
-        self.drain.spawn_until(status::write(api, key.clone(), object, handle.watch(), self.events.clone()));
+        let (key, events) = (key.clone(), self.events.clone());
+        let (known, registry) = (Arc::clone(&self.known), Arc::clone(&self.registry));
+        self.drain.spawn_until(async move {
+            while let Some(handle) = task {
+                status::write(&api, &key, &mut object, handle.watch(), &events).await;
+                // Under the lock, so that a new object either finds this writer or starts another.
+                let mut known = known.lock().await;
+                task = registry.successor(&key).await;
+                if task.is_none() {
+                    known.reporting.remove(&key);
+                }
+            }
+        });
         false
     }
 

@@ -1,4 +1,4 @@
-//! The Kubernetes events of a `FederatedEtcd`: one for each change of a condition.
+//! The Kubernetes events of a `FederatedEtcd`: one for each change of a condition, and for each eviction of backups.
 
 use kube::api::DynamicObject;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
@@ -43,6 +43,17 @@ pub(super) fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
             && old.is_some_and(|old| old.status != condition.status || old.reason != condition.reason)
     };
     now.iter().filter(told).map(event).collect()
+}
+
+/// A warning with the reason and the message of an event of the agent.
+pub(super) fn warning(event: &quorate_core::controller::events::Event) -> Event {
+    Event {
+        type_: EventType::Warning,
+        reason: event.kind.to_owned(),
+        note: Some(event.text[..event.text.floor_char_boundary(NOTE)].to_owned()),
+        action: event.kind.to_owned(),
+        secondary: None,
+    }
 }
 
 fn event(condition: &Condition) -> Event {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
+use quorate_link::drain::Drain;
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;
@@ -29,14 +30,21 @@ impl Host for KubernetesHost {
         Box::pin(async {})
     }
 
-    fn open<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, Opened> {
+    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
             let Self { site, section, client, sight, cluster, ledger } = self;
+            let site = &Site { drain, ..site.clone() };
             let runtime = KubernetesRuntime::new(site, section, cluster.clone(), sight.clone(), federation);
             runtime.know().await;
             site.drain.spawn_until(runtime.reaching());
-            let records =
-                SecretRecords::new(client, cluster.clone(), ledger.clone(), federation, site.drain.clone());
+            // A record that another agent has written stops this whole agent.
+            let records = SecretRecords::new(
+                client,
+                cluster.clone(),
+                ledger.clone(),
+                federation,
+                self.site.drain.clone(),
+            );
             let listens = Arc::new(runtime.listen());
             let runtime = Arc::new(runtime);
             // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.

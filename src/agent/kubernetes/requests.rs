@@ -11,6 +11,7 @@ use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::Kubernetes;
 use quorate_api::crd::{self, EtcdSnapshot, EtcdSnapshotStatus};
+use quorate_core::backup;
 use quorate_core::condition::{Condition, ConditionStatus};
 use quorate_core::id::{FederationKey, ObjectName, Revision};
 use quorate_link::drain::Drain;
@@ -83,16 +84,20 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
     };
     let key = FederationKey { namespace: space, name };
     let api: Api<EtcdSnapshot> = Api::namespaced(client, &namespace);
-    let mut revision = object.status.as_ref().and_then(|status| status.revision).map(Revision);
-    let mut told = None;
+    let (mut wanted, mut told) = (None, None);
     loop {
-        if revision.is_none() {
-            revision = registry.save(&key).await;
-        }
+        // A request ends with its etcd, and with the agent.
         let snapshot = registry.snapshot(&key);
-        let status = snapshot.as_ref().map(|snapshot| &snapshot.status);
-        let held = status.filter(|status| revision.is_some_and(|wanted| status.backed_up(wanted)));
-        let next = answered(&key, revision, held.map(|status| status.backup.sites.clone()));
+        let etcd = snapshot.as_ref().map(|snapshot| (snapshot.status.uid, snapshot.status.epoch));
+        if wanted.is_none_or(|(of, _)| of != etcd) {
+            wanted = registry.save(&key).await.map(|report| (etcd, report));
+        }
+        let view = snapshot.as_ref().and_then(|snapshot| snapshot.view.as_deref());
+        let held = view
+            .zip(wanted)
+            .and_then(|(view, (_, report))| backup::fulfilled(view, report.request, report.revision));
+        let revision = wanted.map(|(_, report)| report.revision);
+        let next = answered(&key, revision, held.clone());
         if told.as_ref() != Some(&next) {
             match write(&api, &object, &next).await {
                 Ok(()) if held.is_some() => {

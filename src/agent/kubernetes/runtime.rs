@@ -568,6 +568,11 @@ impl Runtime for KubernetesRuntime {
         true
     }
 
+    async fn supplies_data(&self) -> bool {
+        let described = self.shared.cluster.described(&self.shared.federation).await;
+        described.is_ok_and(|described| described.initial.is_some_and(|initial| initial != names::SPENT))
+    }
+
     async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::declared::finalizer;
 use super::events::{self, Events};
 use super::names;
-use crate::federation::Snapshot;
+use crate::federation::{EVICTED, Snapshot};
 
 /// Changes within this time are combined.
 const GATHER: Duration = Duration::from_millis(200);
@@ -27,18 +27,24 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// Writes the status of a federation's object until its task ends. `object` is the uid: a new object does not have the
 /// status of the previous one.
 pub(super) async fn write(
-    api: Api<DynamicObject>,
-    key: FederationKey,
-    mut object: watch::Receiver<Option<String>>,
+    api: &Api<DynamicObject>,
+    key: &FederationKey,
+    object: &mut watch::Receiver<Option<String>>,
     mut snapshots: watch::Receiver<Arc<Snapshot>>,
-    events: Events,
+    events: &Events,
 ) {
     let mut written: Option<FederatedEtcdStatus> = None;
+    let (mut gone, mut published) = (false, 0);
     loop {
         let begun = Clock::start();
         let snapshot = Arc::clone(&snapshots.borrow_and_update());
+        // The finalizer depends on it, and the status does not show it.
+        if std::mem::replace(&mut gone, snapshot.gone) != gone {
+            written = None;
+        }
+        Box::pin(evictions(api, events, key, &snapshot, &mut published)).await;
         // Boxed: the task waits most of the time, and there may be a thousand of them.
-        match Box::pin(pass(&api, &events, &key, &snapshot, &mut written)).await {
+        match Box::pin(pass(api, events, key, &snapshot, &mut written)).await {
             Ok(()) => {
                 let goes_on = tokio::select! {
                     changed = snapshots.changed() => changed.is_ok(),
@@ -55,8 +61,29 @@ pub(super) async fn write(
             Err(error) => {
                 tracing::debug!(federation = %key, error = crate::chain(&error), "cannot write the status");
                 tokio::time::sleep(AGAIN).await;
+                if snapshots.has_changed().is_err() {
+                    return;
+                }
             }
         }
+    }
+}
+
+/// Publishes the evictions of backups whose events have a higher number than `published`.
+async fn evictions(
+    api: &Api<DynamicObject>,
+    events: &Events,
+    key: &FederationKey,
+    snapshot: &Snapshot,
+    published: &mut u64,
+) {
+    let new = snapshot.events.since(*published);
+    *published = new.last().map_or(*published, |event| event.number);
+    let evictions: Vec<_> = new.iter().filter(|event| event.kind == EVICTED).map(events::warning).collect();
+    if !evictions.is_empty()
+        && let Ok(object) = api.get(key.name.as_str()).await
+    {
+        events.tell(&object, evictions).await;
     }
 }
 

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, KeepPart};
-use quorate_core::id::SiteName;
+use quorate_core::id::{Epoch, FileId, SiteName};
 use quorate_link::backup::journal::folder;
 use quorate_link::store::Store;
 use quorate_link::transport::Channel;
@@ -14,7 +14,6 @@ use quorate_snapshot::manifest::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tonic::Streaming;
-use uuid::Uuid;
 
 use super::{FederationPeers, Keepers, Rpc};
 use crate::ports::{Fault, Sender};
@@ -25,12 +24,21 @@ const PART: u64 = 256 << 10;
 const PATIENCE: Duration = Duration::from_hours(2);
 
 /// The question to an agent that keeps copies of backups.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// Files, by their ids.
-    pub files: Vec<Uuid>,
+    pub files: Vec<FileId>,
     /// The maximum size of all backups of the federation there, in bytes; a site that knows the spec uses that instead.
     pub most: u64,
+    /// The restore that needs the files, by its epoch. The answer waits until the files there were read for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Epoch>,
+    /// For a standby replica: the federation was deleted on purpose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
+    /// For a standby replica: the operator removes the backups of the sender's uid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove: bool,
 }
 
 impl FederationPeers {
@@ -46,7 +54,7 @@ impl FederationPeers {
     }
 
     /// Which of these files the other agent does not have.
-    pub async fn lacks(&self, to: &Channel, from: Sender, offer: &Offer) -> Result<Vec<Uuid>, Fault> {
+    pub async fn lacks(&self, to: &Channel, from: Sender, offer: &Offer) -> Result<Vec<FileId>, Fault> {
         let question = (format::COPIES, offer);
         self.call((to, from), Rpc::Copies, question, format::COPIES).await.map_err(Fault::new)
     }

@@ -140,6 +140,8 @@ struct Told {
 
 /// Limit for the federations that a peer reports; a Gardener seed has about a thousand.
 const TOLD_MAX: usize = 4_096;
+/// A peer refreshes the view of each of its federations many times within this time.
+const UNUSED_MS: u64 = 60_000;
 
 impl Mesh {
     /// Creates the mesh without a connection.
@@ -227,6 +229,7 @@ impl Mesh {
 
     /// Registers the task of a federation: it receives the stored views, and all messages from now on.
     pub async fn enter(&self, key: &FederationKey, handle: Handle) {
+        self.forget_unused();
         self.federations.lock().insert(key.clone(), handle.clone());
         let now = self.clock.now_ms();
         let told: Vec<Input> = {
@@ -249,6 +252,16 @@ impl Mesh {
     pub fn leave(&self, key: &FederationKey) {
         self.federations.lock().remove(key);
         self.said.lock().remove(key);
+        self.forget_unused();
+    }
+
+    /// Drops the views of federations without a task that their peers no longer publish.
+    fn forget_unused(&self) {
+        let (now, federations) = (self.clock.now_ms(), self.federations.lock());
+        let used = |key: &FederationKey, told: &Told| {
+            now.saturating_sub(told.true_at) < UNUSED_MS || federations.contains_key(key)
+        };
+        self.told.lock().retain(|(_, key), told| used(key, told));
     }
 
     /// The names of all peers.

@@ -120,10 +120,13 @@ impl Service {
         from: Sender,
     ) -> Result<(Vault, Uid, Epoch), Status> {
         if let (Some(keeper), Some(uid)) = (&self.keeper, from.uid) {
-            return Ok((keeper.vault(key, uid).await, uid, from.epoch));
+            return Ok((keeper.vault(key, uid, from.epoch), uid, from.epoch));
         }
         let reply = self.answer(site, key, Question::Vault).await?;
         match (self.mesh.handle(key).as_ref().and_then(Handle::vault), reply) {
+            (Some(_), Reply::Vault(Some((uid, _)))) if from.uid.is_some_and(|theirs| theirs != uid) => {
+                Err(Status::failed_precondition("this site keeps the backups of another etcd of this name"))
+            }
             (Some(vault), Reply::Vault(Some((uid, epoch)))) => Ok((vault.clone(), uid, epoch)),
             _ => Err(Status::unimplemented("this site keeps no backups")),
         }
@@ -232,12 +235,13 @@ impl Peer for Service {
 
     async fn copies(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
         let read = |given: &str, body: &[u8]| document::decode::<Offer>(format::COPIES, given, body);
-        let (site, key, from, Offer { files, most }) = self.read(request, read)?;
-        let (vault, ..) = self.vault(&site, &key, from).await?;
-        if self.keeper.is_some() {
-            vault.limit(most);
-        }
-        self.document(&key, format::COPIES, document::encode(&vault.lacks(files).await))
+        let (site, key, from, offer) = self.read(request, read)?;
+        let lacking = match (&self.keeper, from.uid) {
+            (Some(keeper), Some(uid)) => keeper.offered(&key, uid, from.epoch, &offer).await,
+            _ => self.vault(&site, &key, from).await?.0.lacks(&offer.files, offer.restore),
+        };
+        let lacking = lacking.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
+        self.document(&key, format::COPIES, document::encode(&lacking))
     }
 
     async fn keep(&self, request: Request<tonic::Streaming<KeepPart>>) -> Result<Response<Document>, Status> {

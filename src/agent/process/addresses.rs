@@ -160,6 +160,14 @@ impl Addresses {
         Self { site, plans: Mutex::new(plans) }
     }
 
+    /// Reads the file of a federation again, if there is one: its disk may have been mounted since.
+    pub fn reload(&self, key: &FederationKey) {
+        let mut plans = self.plans.lock();
+        if let Ok(Some(plan)) = durable::read::<Plan>(&path(&self.site, key), FORMAT) {
+            plans.insert(key.clone(), Ok(plan));
+        }
+    }
+
     /// The address of a slot that has one.
     pub fn get(&self, key: &FederationKey, slot: &Slot) -> Option<Address> {
         self.plans.lock().get(key)?.as_ref().ok()?.of(slot.ordinal).cloned()
@@ -204,6 +212,7 @@ impl Addresses {
 
     /// Assigns an address to each of these slots that has none; durable when it returns. Writes to the disk.
     pub fn place(&self, key: &FederationKey, slots: &[Slot]) -> Result<(), Error> {
+        self.reload(key);
         let mut plans = self.plans.lock();
         let mut plan = match plans.get(key) {
             Some(Ok(plan)) => plan.clone(),

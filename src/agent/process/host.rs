@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_core::id::{FederationKey, Slot};
+use quorate_link::drain::Drain;
 use quorate_link::etcd::peer_port::Permits;
 
 use super::{Addresses, ProcessRuntime, Setup};
@@ -32,9 +33,10 @@ impl Host for ProcessHost {
         })
     }
 
-    fn open<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, Opened> {
+    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
-            let Self { site, addresses } = self;
+            let (site, addresses) = (Site { drain, ..self.site.clone() }, &self.addresses);
+            addresses.reload(federation);
             let setup = Setup {
                 site: Arc::clone(&site.config),
                 addresses: Arc::clone(addresses),

@@ -21,6 +21,15 @@ pub(super) fn write<S: Serializer>(duration: &Duration, serializer: S) -> Result
     serializer.serialize_str(&format!("{}{name}", seconds / unit))
 }
 
+/// The same for one that is left out if there is none.
+#[expect(clippy::ref_option, reason = "serde asks for it")]
+pub(super) fn write_some<S: Serializer>(
+    duration: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    write(&duration.unwrap_or_default(), serializer)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

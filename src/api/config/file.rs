@@ -58,6 +58,10 @@ struct File {
     /// `10s`. Default: `10m`.
     /// A change requires a restart of the agent; members keep running.
     placement_after: Option<String>,
+    /// How long this site keeps the backups of a federation that was deleted on purpose. A whole number with `s`, `m` or
+    /// `h`, such as `720h`. Default: until a living federation needs the room.
+    /// A change requires a restart of the agent; members keep running.
+    keep_deleted_backups: Option<String>,
     /// The log level: `error`, `warn`, `info`, `debug` or `trace`, or a list such as `info,quorate_agent=debug`.
     /// Default: `info`. A change requires a restart of the agent; members keep running.
     log_level: Option<String>,
@@ -139,6 +143,7 @@ keys! {
     Peers "peers" "QUORATE_PEERS";
     PeerCidrs "peerCIDRs" "QUORATE_PEER_CIDRS";
     PlacementAfter "placementAfter" "QUORATE_PLACEMENT_AFTER";
+    KeepDeletedBackups "keepDeletedBackups" "QUORATE_KEEP_DELETED_BACKUPS";
     LogLevel "logLevel" "QUORATE_LOG_LEVEL";
 }
 
@@ -233,6 +238,7 @@ impl Reader {
             Key::EtcdDir => file.etcd_dir = text(),
             Key::PeerCidrs => file.peer_cidrs = list(),
             Key::PlacementAfter => file.placement_after = text(),
+            Key::KeepDeletedBackups => file.keep_deleted_backups = text(),
             Key::LogLevel => file.log_level = text(),
             Key::PortAgent => file.ports.agent = self.port(key, value),
             Key::PortMember => file.ports.member = self.port(key, value),
@@ -275,6 +281,7 @@ impl Reader {
             peers,
             peer_cidrs,
             placement_after,
+            keep_deleted_backups,
             log_level,
             kubernetes,
         } = file;
@@ -303,6 +310,8 @@ impl Reader {
         let peers = self.peers(peers.unwrap_or_default(), site.as_ref());
         let peer_cidrs = self.cidrs(&peer_cidrs.unwrap_or_default());
         let placement_after = self.placement_after(placement_after);
+        let keep_deleted_backups =
+            keep_deleted_backups.and_then(|text| self.duration("keepDeletedBackups", &text));
         let log_level = self.level(log_level);
         let kubernetes =
             kubernetes.and_then(|section| section.check(&mut |path, message| self.wrong(path, message)));
@@ -321,6 +330,7 @@ impl Reader {
             peers,
             peer_cidrs,
             placement_after: placement_after?,
+            keep_deleted_backups,
             log_level,
             kubernetes,
         })
@@ -421,14 +431,16 @@ impl Reader {
         // A shorter time contains too few measurements.
         const LEAST: Duration = Duration::from_secs(10);
         let text = text.unwrap_or_else(|| "10m".to_owned());
-        match duration::read(&text) {
-            Some(duration) if duration >= LEAST => Some(duration),
-            Some(_) => self.none("placementAfter", format!("{text:?} is shorter than 10s")),
-            None => self.none(
-                "placementAfter",
-                format!("{text:?} is not a duration such as \"90s\", \"10m\" or \"1h\""),
-            ),
+        match self.duration("placementAfter", &text)? {
+            duration if duration >= LEAST => Some(duration),
+            _ => self.none("placementAfter", format!("{text:?} is shorter than 10s")),
         }
+    }
+
+    fn duration(&mut self, path: &str, text: &str) -> Option<Duration> {
+        duration::read(text).or_else(|| {
+            self.none(path, format!("{text:?} is not a duration such as \"90s\", \"10m\" or \"1h\""))
+        })
     }
 
     fn level(&mut self, level: Option<String>) -> String {

@@ -69,6 +69,9 @@ pub struct SiteConfig {
     /// How long other timers, or another leader, must have fitted the round-trip times better before they are applied.
     #[serde(serialize_with = "duration::write")]
     pub placement_after: Duration,
+    /// How long the backups of a deleted federation stay; none = until their room is needed.
+    #[serde(serialize_with = "duration::write_some", skip_serializing_if = "Option::is_none")]
+    pub keep_deleted_backups: Option<Duration>,
     /// A level, or a list of `target=level`.
     pub log_level: String,
     /// Settings for an agent in a Kubernetes cluster; none = members are processes on this machine.

@@ -116,9 +116,10 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {
-            let BootstrapSection { skip_clusters } = section;
+            let BootstrapSection { skip_clusters, abandon } = section;
             BootstrapSpec {
                 skip_clusters: errors.list("spec.bootstrap.skipClusters", skip_clusters.as_ref()),
+                abandon: errors.list("spec.bootstrap.abandon", abandon.as_ref()),
             }
         }),
         adopt: adopt.as_ref().and_then(|section| adopt_of(section, &mut errors)),

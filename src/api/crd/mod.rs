@@ -169,6 +169,12 @@ pub struct BootstrapSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)), extend("x-kubernetes-list-type" = "set"))]
     pub skip_clusters: Option<Vec<String>>,
+    /// The uids of earlier federations of this name that you give up. No empty etcd is bootstrapped beside the backups of
+    /// one that was not deleted on purpose, unless it is listed here. The reason `BackupsExist` names the uid. The
+    /// backups are not removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), inner(length(max = 36)), extend("x-kubernetes-list-type" = "set"))]
+    pub abandon: Option<Vec<String>>,
 }
 
 /// An external etcd, which quorate did not create.

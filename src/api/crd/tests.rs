@@ -26,7 +26,7 @@ fn full() -> Value {
             "autoCompactionRetention": "1h", "maxRequestBytes": 1, "maxTxnOps": 1, "snapshotCount": 1000, "flags": {},
         },
         "allowSingleVoter": false,
-        "bootstrap": {"skipClusters": ["west"]},
+        "bootstrap": {"skipClusters": ["west"], "abandon": ["01234567-89ab-cdef-0123-456789abcdef"]},
         "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem", "mode": "Extend"},
         "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60},
         "restore": {

@@ -6,16 +6,14 @@ mod preview;
 mod tests;
 mod wait;
 
-use std::io::{BufRead as _, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_api::manifest::parse_each;
-use quorate_link::durable;
 
 use self::file::Place;
 pub(super) use self::file::document;
-pub(super) use self::preview::Preview;
+pub(super) use self::preview::{Preview, Restore};
 use super::Outcome;
 use super::target::Target;
 use super::validate::{mistakes, read};
@@ -180,41 +178,34 @@ pub(super) async fn previews(client: &Client, file: &str, text: &str) -> Result<
 }
 
 fn confirm(yes: bool, output: Plain) -> Result<(), Failure> {
-    if yes {
-        return Ok(());
-    }
-    let hint = "check the plan with --dry-run, then use --yes";
-    if !std::io::stdin().is_terminal() || output != Plain::Table {
-        return Err(Failure::message(
-            Exit::Usage,
-            "not applied: cannot ask for confirmation without a terminal",
-        )
-        .hint(hint));
-    }
-    eprint!("\nWrite it? [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(Failure::message(Exit::Usage, "not applied").hint(hint))
+    super::confirm::ask(
+        "Write it?",
+        yes,
+        output,
+        ("not applied", "check the plan with --dry-run, then use --yes"),
+    )
 }
 
-/// Writes the document atomically.
+/// Writes the file atomically, or changes the objects.
 async fn write(preview: &Preview) -> Result<(), Failure> {
-    let path = match &preview.place {
-        Place::New(path) | Place::Known(path) => path,
-        Place::Clusters(pods) => {
-            for pod in pods {
-                pod.apply(&preview.document).await?;
-            }
-            return Ok(());
-        }
+    let Preview { key, document, place, restore, .. } = preview;
+    let pods = match place {
+        Place::New(path) | Place::Known(path) => return file::write(path, &place.content(key, document)?),
+        Place::Clusters(pods) => pods,
     };
-    let content = preview.place.content(&preview.key, &preview.document)?;
-    let written = durable::write_file(path, content.as_bytes(), durable::PUBLIC);
-    written.map(drop).map_err(|error| {
-        Failure::new(Exit::Usage, error)
-            .hint("run this command as the user of the agent, on the agent's machine")
-    })
+    // No object changes unless all of them can.
+    for dry_run in [true, false] {
+        for pod in pods {
+            match restore {
+                Restore::Only(lines) => pod.set_restore(key, Some(lines), dry_run).await?,
+                _ if dry_run => {}
+                Restore::Applied => pod.apply(document).await?,
+                Restore::Dropped => {
+                    pod.apply(document).await?;
+                    pod.set_restore(key, None, false).await?;
+                }
+            }
+        }
+    }
+    Ok(())
 }

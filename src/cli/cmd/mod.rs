@@ -8,6 +8,7 @@ mod bundle;
 mod certs;
 mod check_etcd;
 mod completion;
+mod confirm;
 mod crds;
 pub mod demo;
 mod diff;

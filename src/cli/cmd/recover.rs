@@ -4,19 +4,22 @@ mod document;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use quorate_core::backup::{Copies, Earlier};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_core::federation::member::IncarnationState;
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
-use quorate_core::id::{Confirmed, Revision, SiteName};
+use quorate_core::federation::view::SiteView;
+use quorate_core::id::{Confirmed, Revision, SiteName, Uid};
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
 use super::Outcome;
-use super::apply::{self, Done, Patience, Preview};
+use super::apply::{self, Done, Patience, Preview, Restore};
 use super::snapshots::time;
 use super::target::{Target, federation, full_name};
 use crate::failure::{Exit, Failure};
@@ -44,6 +47,9 @@ pub(super) struct Args {
     /// A site that is permanently lost, or that is unreachable and serves no clients; repeat it for several
     #[arg(long = "lost-site", value_name = "SITE")]
     lost_sites: Vec<SiteName>,
+    /// The etcd whose backups are restored, if no site has a record. Default: the latest one of this name
+    #[arg(long)]
+    uid: Option<Uid>,
     /// Show the data loss only
     #[arg(long)]
     dry_run: bool,
@@ -78,16 +84,28 @@ pub(super) async fn run(args: Args) -> Outcome {
     let report = report.ok_or_else(|| {
         Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
     })?;
-    let sites =
-        report.view.iter().flat_map(|view| &view.sites).filter_map(|site| site.observation.as_deref());
-    let loss = Loss::of(&report.status, &sites.collect::<Vec<_>>(), args.from)?;
+    let sites: Vec<_> = report
+        .view
+        .iter()
+        .flat_map(|view| &view.sites)
+        .filter_map(|site| usable(site, &args.lost_sites))
+        .collect();
+    let loss = Loss::of(
+        &report.status,
+        &sites.iter().collect::<Vec<_>>(),
+        &candidates(&report.status, &report.earlier, args.uid)?,
+        args.from,
+    )?;
     let restore = RestoreSpec {
         mode: loss.mode,
         confirm: loss.confirm,
         lost_sites: (!args.lost_sites.is_empty()).then(|| args.lost_sites.clone()),
     };
     let text = document::with(&report, &clients, &restore)?;
-    let previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);
+    let mut previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);
+    for preview in &mut previews {
+        preview.restore = Restore::Only(restore.clone());
+    }
     if args.output == Plain::Table {
         let places = previews.iter().map(|preview| preview.places(args.dry_run)).collect::<String>();
         print(&format!("{}\n{}{places}", loss.text(&full_name(status)), document::indented(&restore)));
@@ -104,6 +122,53 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Table => done.text(),
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The last report of a site, without what a recovery cannot use of it.
+fn usable(site: &SiteView, lost: &[SiteName]) -> Option<SiteObservation> {
+    let mut told = site.observation.as_deref()?.clone();
+    if !site.heard() {
+        told.backup = None;
+        told.members.retain(|_| !lost.contains(&site.name));
+    }
+    Some(told)
+}
+
+/// The backups that may be restored: those of the record's uid, of the chosen one, or else of this name.
+fn candidates(status: &Status, earlier: &[Earlier], chosen: Option<Uid>) -> Result<Vec<Earlier>, Failure> {
+    let name = full_name(status);
+    if let Some((uid, chosen)) = status.uid.zip(chosen).filter(|(uid, chosen)| uid != chosen) {
+        let failure =
+            Failure::message(Exit::Usage, format!("{name} has the uid {uid} at this site, not {chosen}"));
+        return Err(failure.hint("leave --uid out"));
+    }
+    let uid = status.uid.or(chosen);
+    let meant = |found: &&Earlier| match uid {
+        Some(uid) => found.uid == uid,
+        None => {
+            earlier.iter().any(|other| other.uid == found.uid && !other.unnamed && other.deleted_at.is_none())
+        }
+    };
+    let meant: Vec<Earlier> = earlier.iter().filter(meant).cloned().collect();
+    if status.uid.is_some() || earlier.is_empty() || !meant.is_empty() {
+        return Ok(meant);
+    }
+    let line = |found: &Earlier| {
+        format!(
+            "\n  {}: revision {} of {}, in {}",
+            found.uid,
+            found.revision,
+            time(found.saved_at),
+            found.place
+        )
+    };
+    let lines: BTreeSet<String> = earlier.iter().map(line).collect();
+    let text = format!(
+        "not recovered: it is not known which of these backups {name} should continue:{}",
+        String::from_iter(lines)
+    );
+    let hint = "look at them with `quorate snapshot inspect --of UID`, and name the right one with --uid";
+    Err(Failure::message(Exit::Unsafe, text).hint(hint))
 }
 
 fn value(status: &Status, loss: &Loss, previews: &[Preview], done: &Done) -> Value {
@@ -127,28 +192,42 @@ struct Loss {
 }
 
 impl Loss {
-    fn of(status: &Status, sites: &[&SiteObservation], from: Option<Origin>) -> Result<Self, Failure> {
+    fn of(
+        status: &Status,
+        sites: &[&SiteObservation],
+        earlier: &[Earlier],
+        from: Option<Origin>,
+    ) -> Result<Self, Failure> {
         let refused = |text: String, hint: &str| Err(Failure::message(Exit::Unsafe, text).hint(hint));
         let name = full_name(status);
         let quorate = |c: &quorate_core::condition::Condition| {
             c.kind == ConditionType::Quorate && c.status == ConditionStatus::True
         };
-        if status.conditions.iter().any(quorate) {
+        let copies = || sites.iter().filter_map(|site| site.backup.as_ref());
+        // An etcd that lacks the state of its own backups has lost writes, however well it runs.
+        let diverged = copies().any(Copies::diverged);
+        if status.conditions.iter().any(quorate) && !diverged {
             return refused(
                 format!("not recovered: {name} has quorum"),
                 "`quorate plan` shows what blocks it",
             );
         }
-        let Some(uid) = status.uid else {
+        let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
+        let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {
             let hint = "ask the agent of a site that has data or backups of it: --context, or --state-dir on its machine";
             return refused(format!("this site has no record of {name}"), hint);
         };
-        let epoch = sites.iter().map(|site| site.record.epoch).max().unwrap_or_default().max(status.epoch);
         let members = || sites.iter().flat_map(|site| &site.members);
-        let saved =
-            sites.iter().filter_map(|site| site.backup.as_ref()).filter(|copies| copies.chain.is_some());
-        let saved =
-            saved.max_by_key(|copies| (copies.epoch, copies.last)).map(|copies| (copies.last, copies.at_s));
+        let held =
+            copies().filter(|copies| copies.chain.is_some() && copies.uid.is_none_or(|theirs| theirs == uid));
+        let stored = earlier
+            .iter()
+            .filter(|found| found.uid == uid)
+            .map(|found| (found.epoch, found.revision, found.saved_at));
+        let best = held.map(|copies| (copies.epoch, copies.last, copies.at_s)).chain(stored).max();
+        let epochs = sites.iter().map(|site| site.record.epoch).chain(best.map(|(epoch, ..)| epoch));
+        let (epoch, saved) =
+            (epochs.fold(status.epoch, Ord::max), best.map(|(_, revision, at)| (revision, at)));
         let left = || {
             members()
                 .filter(|member| matches!(member.state, IncarnationState::Voter | IncarnationState::Started))
@@ -157,6 +236,14 @@ impl Loss {
         let mode = match (from, furthest, saved) {
             (Some(Origin::Nothing), ..) => RestoreMode::Empty,
             (Some(Origin::Snapshot), ..) => RestoreMode::Snapshot,
+            (None, ..) if diverged => {
+                return refused(
+                    format!(
+                        "{name} and its backups have different histories, and each may have writes that the other lacks"
+                    ),
+                    "choose: --from snapshot goes back to the backups, --from survivors keeps what etcd has now",
+                );
+            }
             (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
             // A member that was unreachable for days has older data than the backups.
             (None, Some(furthest), Some((saved, _))) if furthest < saved => RestoreMode::Snapshot,
@@ -174,7 +261,7 @@ impl Loss {
         if mode == RestoreMode::Snapshot && saved.is_none() {
             return refused(
                 format!("no reachable site holds a backup of {name}"),
-                "start the agent of a site that does; `quorate snapshot restore` restores one from a bucket",
+                "start the agent of a site that does, or name the bucket in spec.backup.store",
             );
         }
         let seen =

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_core::condition::{
     Condition, ConditionStatus, ConditionType, MemberStatus, Status, TimingStatus,
 };
+use quorate_core::federation::status::UnreachableBackup;
 use quorate_core::reason::Code;
 use quorate_core::report::SiteReport;
 use quorate_link::clock::Clock;
@@ -309,10 +310,30 @@ fn field(name: &str, value: &str) -> String {
 
 /// What a restore would bring back.
 fn backup(status: &Status) -> String {
-    let Some(revision) = status.backup.revision else { return String::new() };
+    let unreachable =
+        status.backup.unreachable.iter().map(|UnreachableBackup { site, revision, report_age_seconds }| {
+            let age = if *report_age_seconds < 60 {
+                "less than 1".to_owned()
+            } else {
+                (report_age_seconds / 60).to_string()
+            };
+            field(
+                "",
+                &format!("not counted: {site} is unreachable, and had revision {revision} {age} min ago"),
+            )
+        });
+    let unreachable: String = unreachable.collect();
+    let Some(revision) = status.backup.revision else {
+        return if unreachable.is_empty() {
+            unreachable
+        } else {
+            field("backup", "at no reachable site") + &unreachable
+        };
+    };
     let age = status.backup.saved_at.map(|at| Clock::unix_seconds().saturating_sub(at));
     let age = age.map(|seconds| format!(" ({seconds} s ago)")).unwrap_or_default();
     field("backup", &format!("up to revision {revision}{age}, at {}", status.backup.sites.join(", ")))
+        + &unreachable
         + &status.backup.moving.as_ref().map(|moving| field("store", &moving.to_string())).unwrap_or_default()
 }
 

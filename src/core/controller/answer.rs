@@ -116,10 +116,7 @@ impl Controller {
             Question::NameTaken => Reply::NameTaken(self.record.uid.is_some() || self.missing.is_some()),
             Question::Spec(digest) => Reply::Spec(self.spec_of(digest)),
             Question::Drain(request) => Reply::Drain(self.token_for(&site, request)),
-            Question::Vault => {
-                let uid = self.record.uid.filter(|_| self.settings.backups.is_some());
-                Reply::Vault(uid.map(|uid| (uid, self.record.epoch)))
-            }
+            Question::Vault => Reply::Vault(self.backups_of().filter(|_| self.settings.backups.is_some())),
         };
         self.commands.push(Command::Reply(id, reply));
     }

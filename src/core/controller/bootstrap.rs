@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use crate::backup::earlier;
 use crate::ballot::{self, Ballot, BallotMove, Situation, Voter};
 use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::Heard;
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::id::{IncarnationId, SiteName, Slot, Uid};
 use crate::node;
-use crate::reason::{Code, Reason};
+use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
 
 use super::desired::OwnSpec;
 use super::durable::Change;
 use super::rounds::{Purpose, Replies};
-use super::{Controller, Question, Reply, births};
+use super::{Controller, Note, Question, Reply, births};
 use crate::intent::record::Record;
 
 /// The time limit for one round of requests.
@@ -57,13 +58,32 @@ fn waiting(next: &BallotMove) -> Option<Reason> {
     }
 }
 
+impl OwnSpec {
+    fn situation<'a>(
+        &'a self,
+        me: &'a SiteName,
+        record: &'a Record,
+        heard: &'a [(SiteName, Heard)],
+    ) -> Situation<'a> {
+        Situation {
+            me,
+            spec: &self.spec,
+            digest: self.digest,
+            layout: &self.layout,
+            record,
+            heard,
+            measuring: false,
+        }
+    }
+}
+
 impl Controller {
     /// One move of the bootstrap.
     pub(super) fn bootstrap(&mut self) {
         // After a disaster a site may have no data left; the operator decides in spec.restore what happens then.
         if let Some(why) = self.unknown_past().filter(|_| !self.given_up()) {
             self.event("NoRecord", why.clone());
-            self.missing = Some(why);
+            (self.missing, self.ending.hearsay) = (Some(why), self.record.uid.is_none());
             self.start_over();
         } else if let Some(own) = self.own.clone() {
             self.towards_birth(&own);
@@ -92,21 +112,21 @@ impl Controller {
         let (now, record) = (self.now, self.record.shared());
         let (me, heard) = (self.names.site.clone(), self.tracker.heard(now));
         let patient = |since| now.saturating_sub(since) < ballot::MEASURING_MS;
-        let situation = Situation {
-            me: &me,
-            spec: &own.spec,
-            digest: own.digest,
-            layout: &own.layout,
-            record: &record,
-            heard: &heard,
-            measuring: self.ballot.measuring_since.is_none_or(patient),
-        };
+        let measuring = self.ballot.measuring_since.is_none_or(patient);
+        let situation = Situation { measuring, ..own.situation(&me, &record, &heard) };
         let next = ballot::next(situation);
         if matches!(&next, BallotMove::Wait(reason) if reason.code == Code::MeasuringDistance) {
             self.ballot.measuring_since.get_or_insert(now);
         }
         self.ballot.may_seed = matches!(next, BallotMove::Seed(_));
-        self.ballot.waits = waiting(&next);
+        let before = std::mem::replace(&mut self.ballot.waits, waiting(&next));
+        let told = |now: &Reason| {
+            now.rule() == Some(Rule::I20) && before.as_ref().is_none_or(|was| was.code != now.code)
+        };
+        if let Some(reason) = self.ballot.waits.clone().filter(told) {
+            self.note(Note::Refusal(reason.code.name()));
+            self.event(reason.code.name(), reason.to_string());
+        }
         match next {
             BallotMove::Mint { uid, epoch } => {
                 let uid = uid.unwrap_or_else(|| Uid((self.fresh)()));
@@ -164,7 +184,7 @@ impl Controller {
     fn fence(&mut self) {
         let alive =
             |i: &&Incarnation| (IncarnationState::Added..IncarnationState::Removed).contains(&i.state);
-        let Some(i) = self.record.incarnations.iter().find(alive) else { return };
+        let Some(i) = self.record.incarnations.iter().find(alive) else { return self.archive_lost() };
         let next = node::with(&self.record, i.id, |i| i.state = IncarnationState::Removed);
         let barred = Incarnation { state: IncarnationState::Removed, ..i.clone() };
         let member = i.member.map(|member| format!("member {member}")).unwrap_or_default();
@@ -201,7 +221,13 @@ impl Controller {
             foreign_data: false,
             unarchived_seed: self.interrupted_seed().is_some(),
         };
-        ballot::vote(&self.record, ballot, voter)
+        let next = ballot::vote(&self.record, ballot, voter)?;
+        // The coordinator may be an older agent, or have an older report of this site.
+        if let Some(own) = self.own.as_ref().filter(|_| self.record.vote != next.vote) {
+            let (me, heard) = (&self.names.site, self.tracker.heard(self.now));
+            earlier::permits_empty(own.situation(me, &self.record, &heard), std::slice::from_ref(me))?;
+        }
+        Ok(next)
     }
 
     /// Whether no other agent of the mesh has a federation of this name, including those that the local spec does not

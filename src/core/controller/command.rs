@@ -6,14 +6,13 @@ use smol_str::SmolStr;
 
 use super::{Failure, Question, Reply, RequestId, RoundId, Sender};
 use crate::adopt::CertificateRequest;
+use crate::backup::{Duty, Wanted};
 use crate::comparison::Way;
 use crate::executor::{Call, Effect};
 use crate::federation::member::{Grant, Mark, OutsideMark};
 use crate::federation::observed::{Alarm, SiteObservation};
 use crate::federation::spec::AdoptSpec;
-use crate::id::{
-    ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Uid,
-};
+use crate::id::{ClusterId, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Uid};
 use crate::intent::record::Record;
 use crate::intent::retirement::Retired;
 use crate::membership::check::Violation;
@@ -116,8 +115,14 @@ pub enum Command {
     Publish(Box<Publication>),
     /// Requests a backup up to a revision, because a removal waits for it (rule I17).
     Back(Revision),
-    /// Requests a full backup from a revision on, so that a restore needs no other version than the members run.
-    BackFully(Epoch, Revision),
+    /// Requests a backup from whichever site makes them.
+    Want(Wanted),
+    /// Replaces the duty of the local backups.
+    Backups(Box<Duty>),
+    /// Lists the local backup files now.
+    AuditBackups,
+    /// Ends the task. If the federation is still declared, the driver starts another one, which reads the record again.
+    End,
     /// A new [`snapshot`](super::Controller::snapshot) is due.
     Show,
     /// A reconcile is over: the [routes](super::Controller::other_members) of clients and members may have changed.

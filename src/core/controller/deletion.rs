@@ -10,7 +10,9 @@ use super::durable::{Change, Stored};
 
 impl Controller {
     pub(super) fn heed_deletion(&mut self) {
-        if !self.deleted && !self.record.deleted {
+        // What is declared after the record of a deleted federation was removed is for the next task.
+        let removed = self.record.deleted && self.facts.record_changed;
+        if removed || !(self.deleted || self.record.deleted) {
             return;
         }
         let (me, heard, parts) = (&self.names.site, self.tracker.heard(self.now), self.sites());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Controller, Declared};
 use crate::backup::Schedule;
 use crate::federation::layout::Layout;
-use crate::federation::member::{EtcdOptions, IncarnationState};
+use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState};
 use crate::federation::spec::{AdoptMode, BackupSpec, Spec};
 use crate::federation::track::Frame;
 use crate::federation::view::{Maintenance, Pending, View, Wish};
@@ -17,7 +17,7 @@ use crate::membership::step::Decision;
 use crate::membership::{address, plan, window};
 use crate::reason::{Code, Reason};
 use crate::timing::{self, Steady, Timing};
-use crate::{adopt, node};
+use crate::{adopt, node, returned};
 
 /// The spec of the local CR.
 #[derive(Debug, Clone)]
@@ -106,6 +106,7 @@ impl Controller {
             self.drains.tokens.note(&view, self.now);
             self.updating.note(&view, &mut wish, self.now);
             let decision = self.explained(plan::next(&view, &wish), &view);
+            let decision = self.after_audit(decision, &view, &wish);
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
             self.last.closed = window::open(&view, &wish).err();
             self.set_view(Some(Arc::clone(&view)));
@@ -188,7 +189,11 @@ impl Controller {
             adopts: effective.spec.adopts().cloned(),
             adopt_mode: effective.spec.adopt_mode(),
             max_backup_age_s: self.max_backup_age_s(&effective.spec),
-            backup_every_s: self.settings.backups.as_ref().map(|_| Schedule::of(&effective.spec).changes_s()),
+            backup_every_s: self
+                .settings
+                .backups
+                .as_ref()
+                .map(|_| Schedule::of(effective.spec.backup.as_ref()).changes_s()),
             retimed: self.retimed(),
             url_changes: self.view().map(address::url_changes).unwrap_or_default(),
             leader: self.last.leader,
@@ -286,7 +291,12 @@ impl Controller {
     pub(super) fn seated(&self, wanted: &[Slot]) -> Vec<Slot> {
         let listed = self.last.view.iter().flat_map(|view| &view.members).filter_map(|m| m.slot.clone());
         let (mut there, mut planned): (Vec<Slot>, Vec<Slot>) = (listed.collect(), Vec::new());
-        for i in self.record.incarnations.iter().filter(|i| !i.archived) {
+        // Without a member list a lost member keeps its slot, where its data may return.
+        let unlisted = self.view().is_none_or(|view| view.list.is_none());
+        let awaited = |i: &Incarnation| {
+            unlisted && i.state == IncarnationState::Lost && !returned::rests_on_loss(&self.record, i)
+        };
+        for i in self.record.incarnations.iter().filter(|i| !i.archived || awaited(i)) {
             let slots = if i.state == IncarnationState::Planned { &mut planned } else { &mut there };
             slots.push(i.slot.clone());
         }

@@ -40,7 +40,13 @@ impl Events {
 
     /// All events in the buffer, oldest first.
     pub fn list(&self) -> Vec<Event> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.since(0)
+    }
+
+    /// Those after the one with this number.
+    pub fn since(&self, number: u64) -> Vec<Event> {
+        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        ring.iter().filter(|event| event.number > number).cloned().collect()
     }
 }
 

@@ -56,10 +56,16 @@ pub struct Facts {
     pub mesh: Vec<(SiteName, Option<Distance>)>,
     /// Another client has deleted the record.
     pub record_gone: bool,
+    /// The stored record is not the one that this task has read or written last: it has appeared, is gone, or was replaced.
+    pub record_changed: bool,
     /// The local backups; none if this site keeps none.
     pub backups: Option<Copies>,
     /// For how long there have been changes that no verified backup contains; none if another site makes the backups.
     pub backup_age_s: Option<u64>,
+    /// How many ms ago the local backup files were listed; none before that.
+    pub backups_listed_ms: Option<u64>,
+    /// The backups are labelled as those of a deleted federation.
+    pub backups_labelled: bool,
 }
 
 /// A start of etcd that has read other CA roots than a rotation demands.

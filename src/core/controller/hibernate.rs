@@ -3,10 +3,11 @@
 use super::durable::Change;
 use super::local::Done;
 use super::{Action, Command, Controller, Supervised};
+use crate::backup::{Wanted, Work};
 use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
 use crate::federation::member::{DirFacts, Incarnation, Mark, MemberReport, Process};
 use crate::federation::view::{View, Wish};
-use crate::id::{Revision, Slot, Term};
+use crate::id::{IncarnationId, Slot, Term};
 use crate::intent::record::Record;
 use crate::membership::hibernation;
 use crate::recovery;
@@ -20,18 +21,30 @@ const SPEED: u64 = 5 << 10;
 /// A hibernation that is desired and not complete at this site.
 #[derive(Debug, Default)]
 pub(super) struct Hibernating {
-    /// The revision up to which the gate needs a backup.
-    gate: Option<Revision>,
+    /// The backup that the gate needs.
+    gate: Option<Wanted>,
     /// The gate is passed: until when the stops may take.
     until: Option<u64>,
     /// The local member that was seen as leader last, with its term and the number of its start.
     led: Option<(Slot, Term, u64)>,
     /// What a backup of it would contain, and the time of the first sample that said so.
     seal: Option<(Seal, u64)>,
-    /// Whether that backup is made.
+    /// The request for that backup.
+    last: Option<(Seal, Wanted)>,
+    /// Whether it is made.
     saved: bool,
+    /// The request for the last backup, and since when enough sites hold that.
+    held: Option<(Wanted, u64)>,
     /// The slots whose supervisors have ended, each with the end of its log.
     ends: Vec<(Slot, Option<Mark>)>,
+}
+
+/// Stores these incarnations in the record, and their marks outside the volumes.
+fn with_marks(mut next: Record, raised: &[Incarnation]) -> Change {
+    for i in &mut next.incarnations {
+        i.mark = raised.iter().find(|new| new.id == i.id).map_or(i.mark, |new| new.mark);
+    }
+    raised.iter().fold(Change::record(next), Change::mark)
 }
 
 impl Controller {
@@ -51,6 +64,9 @@ impl Controller {
     }
 
     pub(super) fn hibernate(&mut self) {
+        if let Some(change) = self.later_ends() {
+            return self.write(change);
+        }
         let effective = self.record.effective.as_ref().is_some_and(|effective| effective.spec.hibernates());
         // Without a leader no spec is activated: the local one is enough to wake, and its absence changes nothing.
         let told = self
@@ -84,6 +100,43 @@ impl Controller {
             }
             (true, ..) => {}
         }
+    }
+
+    /// Raises the marks of the hibernated members once the ends of enough logs are known. The record does not say which
+    /// end belongs to which local member, so after a restart of the agent the shortest one counts.
+    fn later_ends(&self) -> Option<Change> {
+        let ends = &self.record.hibernated.as_ref().filter(|_| !self.at_rest())?.ends;
+        let lower = |a: Mark, b: Mark| Mark { term: a.term.min(b.term), index: a.index.min(b.index) };
+        let shortest = ends.iter().copied().reduce(lower).filter(|_| ends.len() == self.started().count());
+        let own = |i: &Incarnation| {
+            self.log_ends
+                .iter()
+                .find(|(id, _)| *id == i.id)
+                .copied()
+                .or_else(|| shortest.map(|end| (i.id, end)))
+        };
+        let raised = self.raised(&self.started().filter_map(own).collect::<Vec<_>>(), ends);
+        (!raised.is_empty()).then(|| with_marks(Record::clone(&self.record), &raised))
+    }
+
+    /// The incarnations whose marks rise by the ends of their logs. `local` are the ends of all local voters.
+    fn raised(&self, ends: &[(IncarnationId, Mark)], local: &[Mark]) -> Vec<Incarnation> {
+        let others = self.tracker.known().filter(|site| **site != self.names.site);
+        let told = others.filter_map(|site| self.tracker.observation(site));
+        let same =
+            told.filter(|told| (told.record.uid, told.record.epoch) == (self.record.uid, self.record.epoch));
+        let stopped = same.filter_map(|told| match told.hibernation.as_ref()? {
+            Hibernation::Stopping => None,
+            Hibernation::Stopped(hibernated) => Some(&hibernated.ends),
+        });
+        let all: Vec<Mark> = stopped.flatten().chain(local).copied().collect();
+        let voters = self.layout().map_or(usize::MAX, |layout| layout.slots.len());
+        let raised = |(id, end): &(IncarnationId, Mark)| {
+            let i = self.record.incarnation(*id)?;
+            let mark = i.mark.max(hibernation::kept(*end, &all, voters)?);
+            (mark != i.mark).then(|| Incarnation { mark, ..i.clone() })
+        };
+        ends.iter().filter_map(raised).collect()
     }
 
     fn report(&self, slot: &Slot) -> Option<&MemberReport> {
@@ -124,11 +177,12 @@ impl Controller {
             if !view.own_leads || busy || hibernation::gate(view, wish).is_err() {
                 return state.gate = None;
             }
-            let revision = *state.gate.get_or_insert_with(|| self.newest_revision());
-            if self.settings.backups.is_some() && !hibernation::held(view, wish, revision) {
-                return self.commands.push(Command::Back(revision));
+            let wanted =
+                *state.gate.get_or_insert_with(|| self.request_backup(self.newest_revision(), Work::Changes));
+            if self.settings.backups.is_some() && !hibernation::held(view, wish, wanted) {
+                return self.commands.push(Command::Want(wanted));
             }
-            format!("a backup has revision {revision}; the followers are stopped first")
+            format!("a backup has revision {}; the followers are stopped first", wanted.any)
         };
         let size = self.look.statuses.values().map(|status| status.db_size).max().unwrap_or(0);
         state.until = Some(self.now + PATIENCE_MS + size / SPEED);
@@ -142,9 +196,15 @@ impl Controller {
         let (seal, at) = (hibernation::seal(status, *term, wish.slots.len()), self.look.true_at);
         state.seal = seal.map(|seal| state.seal.filter(|(before, _)| *before == seal).unwrap_or((seal, at)));
         let Some((seal, _)) = state.seal.filter(|(_, since)| at >= since + STEADY_MS) else { return };
-        state.saved = hibernation::held(view, wish, seal.revision);
-        if !state.saved {
-            self.commands.push(Command::BackFully(self.record.epoch, seal.revision));
+        state.last.take_if(|(before, _)| *before != seal);
+        let (_, wanted) =
+            *state.last.get_or_insert_with(|| (seal, self.request_backup(seal.revision, Work::Full)));
+        let held = hibernation::held(view, wish, wanted);
+        // The backup of a single voter adds an entry to its log, which only a later poll shows.
+        state.held = held.then(|| state.held.filter(|(of, _)| *of == wanted).unwrap_or((wanted, self.now)));
+        state.saved = state.held.is_some_and(|(_, since)| at >= since);
+        if !held {
+            self.commands.push(Command::Want(wanted));
         }
     }
 
@@ -187,13 +247,18 @@ impl Controller {
         if let Some(report) = self.facts.reports.first() {
             return self.act(Done::Other("hibernation"), Action::Suspend(report.slot.clone()));
         }
-        let ends = state.ends.iter().filter_map(|(_, end)| *end).collect();
+        let ends: Vec<Mark> = state.ends.iter().filter_map(|(_, end)| *end).collect();
+        let end = |i: &Incarnation| Some((i.id, state.ends.iter().find(|(slot, _)| *slot == i.slot)?.1?));
+        self.log_ends = self.started().filter_map(end).collect();
+        let raised = self.raised(&self.log_ends, &ends);
         let seal = state.seal.filter(|_| state.saved).map(|(seal, _)| seal);
         let last =
             seal.map(|seal| format!("; the last backup has revision {}", seal.revision)).unwrap_or_default();
         let hibernated = Some(Box::new(Hibernated { since_s: self.facts.unix_s, ends, seal }));
         let next = Record { hibernated, ..Record::clone(&self.record) };
-        self.write(Change::record(next).event("Hibernated", format!("the local members are stopped{last}")));
+        self.write(
+            with_marks(next, &raised).event("Hibernated", format!("the local members are stopped{last}")),
+        );
     }
 
     pub(super) fn suspended(&mut self, slot: Slot, end: Option<Mark>) {

@@ -64,6 +64,8 @@ pub enum Input {
     Check(SmolStr),
     /// An operator asks for a compaction, a defragmentation of all voters, and the end of a NOSPACE alarm.
     Reclaim,
+    /// The facts about the local backups have changed.
+    Backups,
     /// The reports of the supervisors have changed.
     Reported,
     /// All supervisors that the controller [listens to](super::Controller::listens_to) have sent a sample.

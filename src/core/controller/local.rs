@@ -11,6 +11,7 @@ use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
 use crate::membership::upgrade;
 use crate::node::{self, Local, LocalAction};
 use crate::reason::Code;
+use crate::returned;
 
 use super::durable::{After, Change};
 use super::{Action, Command, Controller, Failure, Supervised};
@@ -20,6 +21,8 @@ use crate::intent::record::Record;
 const REPORT_MS: u64 = 10_000;
 /// After a failure.
 const AGAIN_MS: u64 = 1_000;
+/// After so many attempts a loss stands: an older supervisor never takes one back.
+const RESUMES: u8 = 10;
 
 /// The one action in progress.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ pub(super) struct Doing {
     again_at: u64,
     /// Local clock at which supervisors accepted their last grant.
     granted: BTreeMap<Slot, u64>,
+    /// How often in a row a supervisor has not resumed on a directory that has returned.
+    resumes: BTreeMap<IncarnationId, u8>,
 }
 
 impl Doing {
@@ -102,6 +107,7 @@ impl Controller {
             }
             LocalAction::Mark(id, IncarnationState::Removed) if self.denies_removal(id) => {}
             LocalAction::Mark(id, state) => self.mark(id, state),
+            LocalAction::Revive(id) => self.revive(id),
             LocalAction::Seeded(id, seeded) => self.seeded(id, seeded),
             // It needs certificates of the external CA first.
             LocalAction::Supervise(_) if self.uncertified() => {}
@@ -115,11 +121,7 @@ impl Controller {
                 }
                 self.grant(*grant);
             }
-            LocalAction::Archive(id, reason) => {
-                let Some(slot) = self.record.incarnation(id).map(|i| i.slot.clone()) else { return };
-                self.event("Archiving", format!("incarnation {id} of {slot}: {reason}"));
-                self.act(Done::Other("archive"), Action::Archive(slot, id, reason));
-            }
+            LocalAction::Archive(id, reason) => self.archive(id, reason),
             LocalAction::Archived(id) => {
                 let slot = self.record.incarnation(id).map(|i| &i.slot);
                 let report = self.facts.reports.iter().find(|report| Some(&report.slot) == slot);
@@ -130,6 +132,46 @@ impl Controller {
             }
             LocalAction::Retire(slot) => self.act(Done::Other("retire"), Action::Retire(slot)),
         }
+    }
+
+    fn archive(&mut self, id: IncarnationId, reason: &'static str) {
+        let Some(slot) = self.record.incarnation(id).map(|i| i.slot.clone()) else { return };
+        self.event("Archiving", format!("incarnation {id} of {slot}: {reason}"));
+        self.act(Done::Other("archive"), Action::Archive(slot, id, reason));
+    }
+
+    /// Gives up the wait for the directory of a lost member, because a restore replaces its cluster.
+    pub(super) fn archive_lost(&mut self) {
+        let read = self.facts.reports.iter().filter(|report| report.dir.is_some());
+        let there = read.filter_map(|report| self.record.incarnation(report.incarnation.as_ref()?.id));
+        let returned = self.returned();
+        let lost = there
+            .filter(|i| i.state == IncarnationState::Lost)
+            .map(|i| i.id)
+            .find(|id| !returned.contains(id));
+        if let Some(id) = lost.filter(|_| self.local.free(self.now)) {
+            self.archive(id, "lost");
+        }
+    }
+
+    /// The incarnations that were found lost, here or by their supervisor, and have their own directory.
+    fn returned(&self) -> Vec<IncarnationId> {
+        let resumes = |report: &MemberReport| {
+            let i = self.record.incarnation(report.incarnation.as_ref()?.id)?;
+            let lost = i.state == IncarnationState::Lost || matches!(report.process, Process::Quarantined(_));
+            let tried = self.local.resumes.get(&i.id).is_some_and(|tries| *tries >= RESUMES);
+            (lost && !tried && returned::may_resume(&self.record, i, report, self.known_mark(i)))
+                .then_some(i.id)
+        };
+        self.facts.reports.iter().filter_map(resumes).collect()
+    }
+
+    fn revive(&mut self, id: IncarnationId) {
+        let Some(i) = self.record.incarnation(id) else { return };
+        let text = format!("{}: the data of its member are back, and it resumes", i.slot);
+        let change = Change::record(returned::revived(&self.record, i));
+        let started = Incarnation { state: IncarnationState::Started, ..i.clone() };
+        self.write(change.mark(&started).event("SlotReturned", text).after(After::Poll));
     }
 
     /// Whether the local etcd contradicts the removal of a member.
@@ -182,6 +224,7 @@ impl Controller {
             settled: self.settled(),
             may_seed: self.ballot.may_seed,
             reports: &reports,
+            returned: &self.returned(),
             urls: &urls,
         }))
     }
@@ -214,10 +257,13 @@ impl Controller {
 
     fn mark(&mut self, id: IncarnationId, state: IncarnationState) {
         let Some(old) = self.record.incarnation(id) else { return };
-        let mut change = Change::record(node::with(&self.record, id, |i| i.state = state));
+        // A directory that returns has to have everything that is known now.
+        let mark =
+            if state == IncarnationState::Lost { old.mark.max(self.known_mark(old)) } else { old.mark };
+        let mut change = Change::record(node::with(&self.record, id, |i| (i.state, i.mark) = (state, mark)));
         // `Started` is written outside the volume only after the grant: the guard takes it as proof that etcd has run.
         if state != IncarnationState::Started {
-            change = change.mark(&Incarnation { state, ..old.clone() });
+            change = change.mark(&Incarnation { state, mark, ..old.clone() });
         }
         let slot = &old.slot;
         let member = old.member.map_or_else(|| "not yet known".to_owned(), |m| m.to_string());
@@ -262,9 +308,12 @@ impl Controller {
                 None => return self.fail("grant", Failure::new("the backup to restore is not here")),
             },
         };
-        // What other sites have seen of it counts as well (rule I5).
-        grant.mark = grant.mark.max(self.tracker.seen_mark(grant.incarnation));
         let Some(i) = self.record.incarnation(grant.incarnation).cloned() else { return };
+        // What other sites and the backups have seen of it counts as well (rule I5).
+        grant.mark = grant.mark.max(self.known_mark(&i));
+        if self.returned().contains(&i.id) {
+            *self.local.resumes.entry(i.id).or_default() += 1;
+        }
         // A directory without any mark outside is not started again: before a first start the mark is below `Started`,
         // afterwards it is not.
         let first = grant.kind != GrantKind::Resume;
@@ -310,6 +359,7 @@ impl Controller {
         self.succeeded(what);
         match done {
             Done::Granted(id) => {
+                self.local.resumes.remove(&id);
                 self.local.granted.extend(self.record.incarnation(id).map(|i| (i.slot.clone(), self.now)));
                 self.record_grant(id);
             }

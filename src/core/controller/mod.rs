@@ -9,6 +9,7 @@
 
 mod adopt;
 mod answer;
+mod backups;
 pub mod births;
 mod bootstrap;
 mod command;
@@ -18,6 +19,7 @@ mod desired;
 mod drain;
 mod durable;
 mod effects;
+mod ending;
 pub mod events;
 mod execute;
 mod facts;
@@ -45,9 +47,10 @@ mod watermark;
 
 use std::collections::BTreeMap;
 
+use crate::federation::member::Mark;
 use crate::federation::track::Tracker;
 use crate::federation::view::Opening;
-use crate::id::{FederationKey, SiteName};
+use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
 use births::Births;
 pub use command::{
@@ -70,8 +73,9 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 27] = [
+const STEPS: [Step; 29] = [
     Step::Always(Controller::begin),
+    Step::Always(Controller::end_task),
     Step::Always(Controller::end_rounds),
     Step::Always(Controller::high_water),
     Step::Always(Controller::local_done),
@@ -95,6 +99,7 @@ const STEPS: [Step; 27] = [
     Step::Recorded(Controller::tend),
     Step::Always(Controller::fetch_specs),
     Step::Always(Controller::decide),
+    Step::Always(Controller::assign_backups),
     Step::Always(Controller::restart),
     Step::Always(Controller::answer),
     Step::Always(Controller::end),
@@ -188,6 +193,10 @@ pub struct Controller {
     updating: update::Updating,
     space: space::Reclaiming,
     hibernating: Option<Box<hibernate::Hibernating>>,
+    /// Where the logs of the local voters have ended at the last hibernation.
+    log_ends: Vec<(IncarnationId, Mark)>,
+    backups: backups::Assigned,
+    ending: ending::Ending,
     run: execute::Runs,
     last: desired::Last,
 }
@@ -236,6 +245,9 @@ impl Controller {
             updating: update::Updating::default(),
             space: space::Reclaiming::default(),
             hibernating: None,
+            log_ends: Vec::new(),
+            backups: backups::Assigned::default(),
+            ending: ending::Ending::default(),
             run: execute::Runs::default(),
             last: desired::Last::new(now),
         }
@@ -265,6 +277,7 @@ impl Controller {
             Input::Spec(declared) => self.declare(declared, false),
             Input::Deleted => self.declare(None, true),
             Input::Reconcile => self.reconcile(),
+            Input::Backups => {}
             Input::View { site, observation, age_ms, arrival } => {
                 self.hear(&site, observation, age_ms, arrival);
             }
@@ -296,7 +309,7 @@ impl Controller {
     /// [`Controller::written`] before any other call.
     pub fn turn(&mut self, env: &impl Env) -> Option<Turn> {
         self.now = env.now_ms();
-        if self.writing.is_none() {
+        if self.writing.is_none() && !self.ending.ended {
             self.advance(env);
         }
         if !self.commands.is_empty() {

@@ -316,7 +316,8 @@ impl Controller {
     pub(super) fn rolled_back(&self) -> Option<SiteName> {
         let mine = (self.record.epoch, self.record.seq());
         let knows = |o: &SiteObservation| {
-            o.seen.iter().any(|seen| seen.site == self.names.site && (seen.epoch, seen.seq) > mine)
+            let other = self.record.uid.zip(o.record.uid).is_some_and(|(ours, theirs)| ours != theirs);
+            !other && o.seen.iter().any(|seen| seen.site == self.names.site && (seen.epoch, seen.seq) > mine)
         };
         let heard = self.tracker.heard(self.now);
         // Only reachable sites: they can be asked for what they know.

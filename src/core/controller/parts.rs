@@ -84,7 +84,10 @@ impl Controller {
     /// to non-participants that contact it: a federation may move here from sites that the local spec does not name.
     pub(super) fn audience(&self) -> Vec<SiteName> {
         let mut sites = self.others();
-        if self.record.uid.is_none() && self.own.is_some() {
+        // An activation that was given up has bound the site, but has not let it join.
+        let outside =
+            self.record.uid.is_none() || (self.record.effective.is_none() && self.record.vote.is_none());
+        if outside && self.own.is_some() {
             sites.extend(self.arrivals.strangers.keys().cloned());
             sites.sort();
             sites.dedup();

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::events::Events;
 use super::{Command, Controller, Publication, status};
+use crate::backup::Earlier;
 use crate::condition::{Status, endpoints};
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
-use crate::id::{Digest, MemberId, SiteName, Slot};
+use crate::id::{Digest, MemberId, SiteName};
 use crate::recovery;
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
@@ -38,8 +39,8 @@ pub struct Snapshot {
     pub effective: Option<Arc<Spec>>,
     /// The spec of the local CR, with its digest.
     pub own: Option<(Digest, Arc<Spec>)>,
-    /// The local slot that is backed up for a hibernation, although its member does not lead.
-    pub sealing: Option<Slot>,
+    /// The backups of this name that a restore can use, as far as the sites have looked for them.
+    pub earlier: Vec<Earlier>,
     /// Recent events, oldest first.
     pub events: Events,
     /// There is no readable record.
@@ -57,7 +58,7 @@ impl Snapshot {
             wish: None,
             effective: None,
             own: None,
-            sealing: None,
+            earlier: Vec::new(),
             events: Events::default(),
             missing: None,
             gone: false,
@@ -167,10 +168,12 @@ impl Controller {
             wish,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),
             own: self.own.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
-            sealing: self.sealing(),
+            earlier: self.restorable(),
             events,
             missing: self.missing.clone(),
-            gone: self.missing.is_none() && (self.record.uid.is_none() || self.at_rest()),
+            gone: self.missing.is_none()
+                && (self.record.uid.is_none() || self.at_rest())
+                && self.backups_labelled(),
         }
     }
 }

@@ -45,7 +45,7 @@ impl Controller {
         if self.given_up() {
             self.event("RecordGivenUp", "the record is lost, and spec.restore replaces it".to_owned());
             self.record = Stored::empty(&self.names.federation, self.record.version());
-            self.missing = None;
+            (self.missing, self.ending.hearsay) = (None, false);
             return;
         }
         let now = self.now;
@@ -78,7 +78,7 @@ impl Controller {
     }
 
     pub(super) fn recovered(&mut self) {
-        self.missing = None;
+        (self.missing, self.ending.hearsay) = (None, false);
         self.recovery = Recovery::default();
     }
 

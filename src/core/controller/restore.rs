@@ -36,7 +36,8 @@ impl Controller {
     /// write of it succeeds.
     pub(super) fn heed_loss(&mut self) {
         let wanted = self.own.is_some() || !self.has_ended();
-        if self.facts.record_gone && wanted && self.now >= self.restoring.again_at {
+        // The task of a deleted federation ends with its record.
+        if self.facts.record_gone && wanted && !self.record.deleted && self.now >= self.restoring.again_at {
             // The record of an ended federation may be deleted by the operator, unless other sites may have data of it.
             self.write_again(self.at_rest() && self.others().is_empty());
         }

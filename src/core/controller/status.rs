@@ -102,8 +102,10 @@ pub(super) fn deleted(names: &Names, record: &Record) -> Status {
 
 /// A federation whose local members are stopped for a hibernation, or are about to be. It has not lost its quorum.
 pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, &Wish)>) -> Status {
-    let sealed =
-        known.and_then(|(view, wish)| hibernation::sealed(&hibernation::stopped(view), wish.slots.len()));
+    let sealed = known.and_then(|(view, wish)| {
+        hibernation::sealed(&hibernation::stopped(view), wish.slots.len())
+            .filter(|seal| backup::restores(view, *seal))
+    });
     let hibernated = record.hibernated.as_ref().map(|hibernated| HibernatedStatus {
         since: hibernated.since_s,
         sealed: sealed.is_some(),

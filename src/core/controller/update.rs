@@ -4,6 +4,7 @@
 use smol_str::SmolStr;
 
 use super::{Command, Controller};
+use crate::backup::{Wanted, Work};
 use crate::federation::layout;
 use crate::federation::member::{EtcdOptions, MemberReport, Process};
 use crate::federation::observed::{Installed, Version};
@@ -118,7 +119,9 @@ impl Controller {
             None if view.leader.is_some() && std::mem::take(&mut self.updating.begun) => {
                 (self.updating.announced, self.updating.lowered) = (false, false);
                 if view.own_leads {
-                    self.commands.push(Command::BackFully(self.record.epoch, self.newest_revision()));
+                    // A restore then needs no other version than the members run.
+                    let full = Wanted::until(self.record.epoch, self.newest_revision(), Work::Full);
+                    self.commands.push(Command::Want(full));
                 }
                 self.event("UpdateFinished", format!("all voters run etcd {version}"));
             }

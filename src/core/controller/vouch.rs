@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::federation::member::MemberReport;
+use crate::federation::member::{Incarnation, Mark, MemberReport};
 use crate::id::Slot;
 
 use super::{Command, Controller};
@@ -46,18 +46,25 @@ impl Controller {
         let now = self.now;
         let reports: Vec<_> = self.facts.reports.iter().filter(|report| report.asks).collect();
         self.vouching.0.retain(|slot, _| reports.iter().any(|report| report.slot == *slot));
-        let all =
-            !reports.is_empty() && self.others().iter().all(|site| self.tracker.observation(site).is_some());
+        let read = self.settings.backups.is_none() || self.facts.backups_listed_ms.is_some();
+        let all = !reports.is_empty()
+            && read
+            && self.others().iter().all(|site| self.tracker.observation(site).is_some());
         for report in reports {
             let Some(asked) = self.vouching.asked(report, now) else { continue };
-            let Some(id) = report.incarnation.as_ref().map(|i| i.id) else { continue };
+            let Some(there) = &report.incarnation else { continue };
             if !all && now.saturating_sub(asked.since) < PATIENCE_MS {
                 continue;
             }
             asked.answered = true;
-            let recorded = self.record.incarnation(id).map(|i| i.mark);
-            let mark = self.tracker.seen_mark(id).max(recorded.unwrap_or_default());
-            self.commands.push(Command::Vouch(report.slot.clone(), id, mark));
+            let recorded = self.record.incarnation(there.id).map(|i| i.mark);
+            let mark = self.known_mark(there).max(recorded.unwrap_or_default());
+            self.commands.push(Command::Vouch(report.slot.clone(), there.id, mark));
         }
+    }
+
+    /// How far other sites and the backups have seen a local member.
+    pub(super) fn known_mark(&self, incarnation: &Incarnation) -> Mark {
+        self.tracker.seen_mark(incarnation.id).max(self.served_mark(incarnation))
     }
 }

@@ -187,6 +187,7 @@ fn nobody_misses_the_file_of_a_federation_that_was_deleted() {
             own_digest: None,
             own: None,
             file: None,
+            earlier: Vec::new(),
         };
         let facts = Facts { now: NOW, agent: Ok(agent()), host: host(), federations: vec![report] };
         examine(&facts).iter().filter(|finding| finding.check == "specs").count()

@@ -5,13 +5,17 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::member::Mark;
 use super::status::Moving;
-use crate::id::{Epoch, Revision};
-use crate::reason::Reason;
+use crate::id::{Digest, Epoch, MemberId, Revision, Uid};
+use crate::reason::{Code, Reason};
 
 /// What a site holds of a federation's backups.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copies {
+    /// The federation; none before the site knows one, and from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<Uid>,
     /// The epoch of the newest full snapshot.
     pub epoch: Epoch,
     /// The id of the newest full snapshot; none if there is nothing yet.
@@ -35,12 +39,103 @@ pub struct Copies {
     /// The backup that is requested at this site now.
     #[serde(default)]
     pub wanted: Wanted,
-    /// What blocks backups, as the site that makes them reports.
+    /// What blocks backups, with a code that every agent knows. See [`Copies::problem`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Reason>,
-    /// The copy from a previous store, as that site reports.
+    /// The name of its real code, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<SmolStr>,
+    /// The copy from a previous store, as the site that makes the backups reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<Moving>>,
+    /// The manifest lists newer data than the files can restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// The last verification of this set has failed here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rejected: bool,
+    /// The last request after which the files were read; none from an older agent, which does not audit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audited: Option<u64>,
+    /// The last request that this site has made a backup for, and the revision of etcd then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub covers: Option<(u64, Revision)>,
+    /// The member that was backed up last, and how far its log was then (rule I20).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served: Option<(MemberId, Mark)>,
+    /// The last restore for which this site has checked and passed on all its files.
+    #[serde(default)]
+    pub gathered: Epoch,
+    /// The backups of this name, while a bootstrap or a restore may be needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survey: Option<Box<Survey>>,
+}
+
+impl Copies {
+    /// With a problem. An older agent could not read an observation with a code that it does not know.
+    #[must_use]
+    pub fn with_trouble(self, trouble: Option<Reason>) -> Self {
+        let known = |reason: &Reason| matches!(reason.code, Code::BackupFailed | Code::BackupNotCopied);
+        let cause = trouble.as_ref().filter(|reason| !known(reason)).map(|reason| reason.code.name().into());
+        let portable =
+            |reason| if known(&reason) { reason } else { Reason { code: Code::BackupFailed, ..reason } };
+        Self { trouble: trouble.map(portable), cause, ..self }
+    }
+
+    /// What blocks backups.
+    pub fn problem(&self) -> Option<Reason> {
+        let trouble = self.trouble.clone()?;
+        Some(Reason { code: self.cause.as_deref().and_then(Code::find).unwrap_or(trouble.code), ..trouble })
+    }
+
+    /// Whether etcd was found without the state of its backups (rule I19).
+    pub fn diverged(&self) -> bool {
+        self.cause.as_deref() == Some(Code::BackupDiverged.name())
+    }
+}
+
+/// The backups of a name that a site has found in its folder and in the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    /// The spec that names the store.
+    pub spec: Digest,
+    /// One entry for each uid and place.
+    pub found: Vec<Earlier>,
+    /// The place that cannot be read, and why.
+    pub unreadable: Option<SmolStr>,
+    /// All places were read, or have been waited for long enough.
+    pub complete: bool,
+}
+
+/// The backups of one federation at one place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Earlier {
+    /// The federation.
+    pub uid: Uid,
+    /// The epoch of its newest backup.
+    pub epoch: Epoch,
+    /// The last revision of that.
+    pub revision: Revision,
+    /// When that was made, in seconds since 1970.
+    pub saved_at: u64,
+    /// The bytes of all files.
+    pub size: u64,
+    /// The folder or URL.
+    pub place: SmolStr,
+    /// When the federation was deleted on purpose, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<u64>,
+    /// An older agent has written them to a store without their name, so they may be those of another federation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unnamed: bool,
+}
+
+impl Earlier {
+    /// A sort key: how recent the data are.
+    pub const fn reach(&self) -> (Epoch, Revision) {
+        (self.epoch, self.revision)
+    }
 }
 
 /// The revision up to which an immediate backup is requested.
@@ -52,23 +147,28 @@ pub struct Wanted {
     pub any: Revision,
     /// In one full snapshot.
     pub full: Revision,
+    /// A number that rises with each request for the present state of etcd and for a look at the files. A revision
+    /// cannot express that: users and roles change without one.
+    #[serde(default)]
+    pub request: u64,
 }
 
 impl Wanted {
     /// A request for everything up to a revision of an epoch.
     pub const fn until(epoch: Epoch, revision: Revision, how: Work) -> Self {
         let full = if matches!(how, Work::Full) { revision } else { Revision(0) };
-        Self { epoch, any: revision, full }
+        Self { epoch, any: revision, full, request: 0 }
     }
 
     /// Both requests combined; a request of an older epoch is void.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        match self.epoch.cmp(&other.epoch) {
+        let both = match self.epoch.cmp(&other.epoch) {
             Ordering::Less => other,
             Ordering::Greater => self,
             Ordering::Equal => Self { any: self.any.max(other.any), full: self.full.max(other.full), ..self },
-        }
+        };
+        Self { request: self.request.max(other.request), ..both }
     }
 
     /// The part of it that is left to do in an epoch, given the revisions that are already backed up.

@@ -24,7 +24,7 @@ pub enum IncarnationState {
     Removing,
     /// It is removed; its directory is archived or will be.
     Removed,
-    /// Its data are lost; it is never started again.
+    /// Its data are lost; it starts again only if they return before anything rests on that.
     Lost,
 }
 

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::federation::layout::{self, Layout};
-use crate::id::{ClusterId, Confirmed, Digest, FederationKey, MemberId, SiteName, ZoneName};
+use crate::id::{ClusterId, Confirmed, Digest, FederationKey, MemberId, SiteName, Uid, ZoneName};
 use crate::reason::Rule;
 
 /// The etcd version that is used if the spec names none.
@@ -240,6 +240,9 @@ pub struct BootstrapSpec {
     /// only if it does not exist yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_clusters: Option<Vec<SiteName>>,
+    /// Earlier federations of this name whose backups do not keep an empty etcd from being bootstrapped (rule I20).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandon: Option<Vec<Uid>>,
 }
 
 /// An existing etcd cluster that quorate did not create and that it adopts (docs/how-to/adopt.md).
@@ -407,6 +410,9 @@ impl Spec {
         if let Some(skip) = spec.bootstrap.as_mut().and_then(|b| b.skip_clusters.as_mut()) {
             skip.sort();
         }
+        if let Some(abandon) = spec.bootstrap.as_mut().and_then(|b| b.abandon.as_mut()) {
+            abandon.sort_unstable();
+        }
         if let Some(lost) = spec.restore.as_mut().and_then(|restore| restore.lost_sites.as_mut()) {
             lost.sort();
         }
@@ -439,6 +445,11 @@ impl Spec {
         all.sort();
         all.dedup();
         all
+    }
+
+    /// The earlier federations of this name that the operator has given up.
+    pub fn abandoned(&self) -> &[Uid] {
+        self.bootstrap.as_ref().and_then(|bootstrap| bootstrap.abandon.as_deref()).unwrap_or_default()
     }
 
     /// The site whose agent reports the external members of an adopted etcd cluster.

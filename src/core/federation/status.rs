@@ -180,13 +180,31 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int64"))]
     pub saved_at: Option<u64>,
-    /// The sites that hold it.
+    /// The reachable sites that hold it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<String>,
     /// The copy of `spec.backup.previousStore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<Moving>>,
+    /// The sites that have reported a backup and are unreachable now. They are not counted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub unreachable: Vec<UnreachableBackup>,
+}
+
+/// What an unreachable site has reported last about its backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UnreachableBackup {
+    /// The site.
+    pub site: String,
+    /// It had a backup up to this revision.
+    #[schemars(extend("format" = "int64"))]
+    pub revision: u64,
+    /// The age of that report in seconds, rounded down to whole minutes.
+    #[schemars(extend("format" = "int64"))]
+    pub report_age_seconds: u64,
 }
 
 /// The copy of the backups from one store to another.

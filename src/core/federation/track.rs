@@ -14,7 +14,7 @@ use crate::federation::view::{
     HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, Space, View, Wish,
 };
 use crate::id::{
-    ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term,
+    ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term, Uid,
 };
 use crate::intent::HeldIntent;
 use crate::reason::Code;
@@ -70,7 +70,7 @@ pub struct Tracker {
     federation: FederationKey,
     sites: BTreeMap<SiteName, Told>,
     /// Highest (epoch, seq) seen in each site's record. A lower one later means that the record was rolled back.
-    highest: BTreeMap<SiteName, (Epoch, Seq)>,
+    highest: BTreeMap<SiteName, (Option<Uid>, (Epoch, Seq))>,
     list: Option<MemberList>,
     changed_at: Option<u64>,
     leader: Option<(MemberId, Term)>,
@@ -140,8 +140,14 @@ impl Tracker {
         let record = &observation.record;
         let seen = (record.epoch, record.seq());
         if !record.missing {
-            let highest = self.highest.entry(observation.site.clone()).or_default();
-            *highest = seen.max(*highest);
+            let ours = self.uid();
+            let (uid, highest) = self.highest.entry(observation.site.clone()).or_default();
+            if *uid == record.uid {
+                *highest = seen.max(*highest);
+            } else if record.uid.is_some() && (uid.is_none() || *uid != ours) {
+                // The numbers of another federation of this name say nothing about this one.
+                (*uid, *highest) = (record.uid, seen);
+            }
         }
         let true_at = now.saturating_sub(age_ms);
         let last = self.sites.get(&self.me).filter(|_| observation.site == self.me).map(|own| own.heard_at);
@@ -209,7 +215,12 @@ impl Tracker {
 
     /// Highest (epoch, seq) that was ever seen in a site's record.
     pub fn highest(&self, site: &SiteName) -> Option<(Epoch, Seq)> {
-        self.highest.get(site).copied()
+        self.highest.get(site).map(|(_, highest)| *highest)
+    }
+
+    /// The federation that the local site is bound to.
+    fn uid(&self) -> Option<Uid> {
+        self.sites.get(&self.me)?.observation.record.uid
     }
 
     /// The local executor moves leadership to this member. The change that follows does not count as unplanned, neither
@@ -227,9 +238,9 @@ impl Tracker {
 
     /// What was seen of the other sites, for the local observation.
     pub fn seen(&self) -> Vec<Seen> {
-        let others = self.highest.iter().filter(|(site, _)| **site != self.me);
+        let others = self.highest.iter().filter(|(site, (uid, _))| **site != self.me && *uid == self.uid());
         others
-            .map(|(site, (epoch, seq))| {
+            .map(|(site, (_, (epoch, seq)))| {
                 let members =
                     self.sites.get(site).map(|told| told.observation.members.as_slice()).unwrap_or_default();
                 let mark = |m: &LocalMember| {
@@ -256,7 +267,10 @@ impl Tracker {
     }
 
     fn told_of_me(&self) -> impl Iterator<Item = &Seen> {
-        let others = self.sites.iter().filter(|(site, _)| **site != self.me);
+        let same = |told: &Told| {
+            self.uid().is_none_or(|uid| told.observation.record.uid.is_none_or(|other| other == uid))
+        };
+        let others = self.sites.iter().filter(move |(site, told)| **site != self.me && same(told));
         others.flat_map(|(_, told)| told.observation.seen.iter()).filter(|seen| seen.site == self.me)
     }
 

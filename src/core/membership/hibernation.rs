@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::backup::{self, Wanted};
 use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
 use crate::federation::member::Mark;
 use crate::federation::observed::{AlarmKind, SiteObservation, Status};
@@ -34,13 +35,20 @@ pub fn gate(view: &View, wish: &Wish) -> Result<(), Reason> {
     disruption::nothing_in_flight(view, !as_wished || wish.pending.is_some())
 }
 
-/// Whether two sites, or the only one, hold a verified backup of everything up to a revision.
-pub fn held(view: &View, wish: &Wish, revision: Revision) -> bool {
-    let epoch = view.heard(&view.me).map(|own| own.record.epoch);
-    let copies = heard(view).filter_map(|told| told.backup.as_ref());
-    let holders =
-        copies.filter(|copies| copies.verified && Some(copies.epoch) == epoch && copies.last >= revision);
-    holders.count() >= wish.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
+/// Whether two sites, or the only one, have found a whole and verified backup of everything that was requested.
+pub fn held(view: &View, wish: &Wish, wanted: Wanted) -> bool {
+    let holders = backup::holders(view, wanted.request, wanted.any);
+    let verified = holders.iter().filter(|(_, copies)| copies.verified);
+    verified.count() >= wish.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
+}
+
+/// How far the log of a stopped voter has to be when it starts again (rule I20), given the known ends of all logs.
+/// Entries that no majority has were not acknowledged, and the next leader may replace them.
+pub fn kept(end: Mark, all: &[Mark], voters: usize) -> Option<Mark> {
+    let mut indexes: Vec<Index> = all.iter().map(|end| end.index).collect();
+    indexes.sort_unstable();
+    let majority = *indexes.get(indexes.len().checked_sub(quorum(voters))?)?;
+    Some(Mark { index: end.index.min(majority), ..end })
 }
 
 /// Whether the members of a site are stopped for a hibernation, or are about to be.
@@ -89,8 +97,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::backup::{Copies, Wanted};
-    use crate::id::{Epoch, MemberId};
+    use crate::backup::{Copies, Work};
+    use crate::id::{MemberId, Uid};
     use crate::membership::plan;
     use crate::membership::scenario::Story;
 
@@ -126,19 +134,16 @@ mod tests {
 
     #[test]
     fn two_sites_have_to_hold_a_verified_backup_or_the_only_one() {
-        let (epoch, full, wanted) = (Epoch(2), Revision(5), Wanted::default());
+        let epoch = Story::read(THREE).view().sites[0].observation.as_ref().unwrap().record.epoch;
         let good = Copies {
             epoch,
-            chain: None,
-            full,
+            chain: Some("a".into()),
+            full: Revision(5),
             last: Revision(9),
-            at_s: 0,
-            full_at_s: 0,
             verified: true,
-            keepers: 0,
-            wanted,
-            trouble: None,
-            moving: None,
+            audited: Some(7),
+            covers: Some((7, Revision(9))),
+            ..Copies::default()
         };
         let holds = |facts: &str, second: Option<Copies>| {
             let story = Story::read(facts);
@@ -147,18 +152,33 @@ mod tests {
             if second.is_some() {
                 told(&mut view, 1).backup = second;
             }
-            held(&view, &story.wish(), Revision(9))
+            held(
+                &view,
+                &story.wish(),
+                Wanted { request: 7, ..Wanted::until(epoch, Revision(9), Work::Changes) },
+            )
         };
         assert!(
             holds(THREE, Some(good.clone())) && holds("wish east east-1 east-2\nmember 1 east leader", None)
         );
         let others = [
             Copies { verified: false, ..good.clone() },
-            Copies { epoch: Epoch(1), ..good.clone() },
+            Copies { epoch: epoch.next(), ..good.clone() },
             Copies { last: Revision(8), ..good.clone() },
+            Copies { chain: Some("b".into()), ..good.clone() },
+            Copies { audited: Some(6), ..good.clone() },
+            Copies { partial: true, ..good.clone() },
+            Copies { uid: Some(Uid(99)), ..good.clone() },
         ];
-        assert_eq!(others.map(|second| holds(THREE, Some(second))), [false; 3]);
+        assert_eq!(others.map(|second| holds(THREE, Some(second))), [false; 7]);
         assert!(!holds(THREE, None) && !holds(&format!("{THREE}\nsilent north"), Some(good.clone())));
+    }
+
+    #[test]
+    fn a_log_has_to_keep_what_a_majority_has() {
+        let ends = [mark(3, 9), mark(3, 7), mark(3, 4)];
+        assert_eq!(ends.map(|end| kept(end, &ends, 3)), [mark(3, 7), mark(3, 7), mark(3, 4)].map(Some));
+        assert_eq!([1, 3].map(|voters| kept(ends[0], &ends[..1], voters)), [Some(ends[0]), None]);
     }
 
     #[test]

@@ -42,8 +42,9 @@ impl Code {
             Self::SingleVoterNotAllowed => "the voters stay unchanged",
             Self::DomainBound => "the members stay where they are",
             Self::DataLost => {
-                "etcd is not started on that directory; it is moved to the archive folder, the loss is attested, the \
-                 member is removed, and a new one with a new id joins the same slot"
+                "etcd is not started on that directory, and the loss is attested; with a quorum the directory is moved to \
+                 the archive folder and a new member joins the same slot; until then the member resumes if its own \
+                 directory returns"
             }
             Self::HighWaterMissing => {
                 "the supervisor asks its agent for the mark, and starts etcd if the directory is at least as recent"
@@ -128,7 +129,18 @@ impl Code {
                 "existing backups stay; the next one continues from the last revision that was backed up"
             }
             Self::BackupNotCopied => "the copy is retried; the other sites keep theirs",
-            Self::StillQuorate
+            Self::BackupDamaged => {
+                "the site counts only the files before that one, and gets a good copy if there is one"
+            }
+            Self::BackupUnverified => "that copy does not count, and older backups are not pruned",
+            Self::BackupDiverged => "etcd keeps serving; its backups are neither continued nor pruned",
+            Self::BackupAuditing => "the step follows when the files have been checked",
+            Self::BackupsExist => {
+                "no etcd is started, and the backups stay; a disk that is mounted is noticed"
+            }
+            Self::StoreUnreadable => "the store is tried again for 45 seconds",
+            Self::RestoreUsed
+            | Self::StillQuorate
             | Self::MembersSurvive
             | Self::BackupMissing
             | Self::NothingSurvives
@@ -282,6 +294,9 @@ impl Code {
         match self {
             Self::BallotConflict | Self::VoteRefused => Some("ballot-conflict"),
             Self::NoRecord => Some("no-record"),
+            Self::BackupsExist | Self::RestoreUsed | Self::StoreUnreadable | Self::BackupDiverged => {
+                Some("earlier-backups")
+            }
             Self::AlarmActive => Some("alarm"),
             Self::PromotionNotSettled => Some("promotion"),
             Self::QuorumLost
@@ -324,6 +339,10 @@ impl Code {
             | Self::NoBackup
             | Self::BackupFailed
             | Self::BackupNotCopied
+            | Self::BackupDamaged
+            | Self::BackupUnverified
+            | Self::BackupDiverged
+            | Self::BackupAuditing
             | Self::Starting
             | Self::PortInUse
             | Self::EtcdMissing
@@ -399,6 +418,9 @@ impl Code {
             | Self::AdoptEndpointMissing
             | Self::AdoptMemberRuns
             | Self::AdoptUnfinished
+            | Self::BackupsExist
+            | Self::RestoreUsed
+            | Self::StoreUnreadable
             | Self::Retired => Topic::Spec,
             Self::IntentUnresolved
             | Self::UrlTooFresh

@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::backup::Wanted;
 use crate::ballot::{self, Voter};
 use crate::federation::layout::Layout;
 use crate::federation::member::{Left, Process};
@@ -85,21 +84,9 @@ impl World {
             status: None,
             certificates_good: true,
         });
-        let (full, last, wanted) = (Revision(10), Revision(20), Wanted::default());
-        let (epoch, chain, trouble) = (Epoch(1), Some("c".into()), None);
-        w.observations[2].backup = Some(Copies {
-            epoch,
-            chain,
-            full,
-            last,
-            at_s: 0,
-            full_at_s: 0,
-            verified: true,
-            keepers: 0,
-            wanted,
-            trouble,
-            moving: None,
-        });
+        let (epoch, chain, full, last) = (Epoch(1), Some("c".into()), Revision(10), Revision(20));
+        w.observations[2].backup =
+            Some(Copies { epoch, chain, full, last, verified: true, ..Copies::default() });
         w
     }
 

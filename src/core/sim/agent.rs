@@ -3,8 +3,11 @@
 
 use std::sync::Arc;
 
+use super::backups::Vault;
 use super::call::Calling;
+use super::claims::Asked;
 use super::faults::{Io, When};
+use super::host::Host;
 use super::network::Mailbox;
 use super::rng::Rng;
 use super::site::Cr;
@@ -49,6 +52,11 @@ pub struct Agent {
     pub(super) calling: Option<Calling>,
     /// The result that its executor is about to record.
     pub(super) tells: Option<Arc<Resolution>>,
+    pub(super) vault: Vault,
+    /// The backup that an operator waits for.
+    pub(super) asked: Option<Asked>,
+    /// Its task has ended, and the next one starts at once.
+    pub(super) ended: bool,
     /// The last decision in the readable log.
     noted: Option<Decision>,
 }
@@ -73,7 +81,7 @@ impl World {
         act(self, &mut agent);
         if agent.dies {
             self.note(|| "agent ends".to_owned(), Some(s));
-            self.schedule(2_000, Event::StartAgent(s));
+            self.schedule(if agent.ended { 10 } else { 2_000 }, Event::StartAgent(s));
         } else {
             let at = at.min(self.sites[s].agents.len());
             self.sites[s].agents.insert(at, agent);
@@ -111,6 +119,9 @@ impl World {
             mailbox: Mailbox::default(),
             calling: None,
             tells: None,
+            vault: Vault::new(site.name.clone()),
+            asked: None,
+            ended: false,
             noted: None,
         }));
         self.schedule(first, Event::Tick(s, self.boots));
@@ -125,9 +136,17 @@ impl World {
         if agent.paused_until > self.now {
             return self.wake(s, agent, (agent.paused_until - self.now).min(TICK_MS));
         }
+        if self.options.backups {
+            self.advance_etcd();
+            let now = agent.clock(self.now);
+            self.back_up(s, &mut agent.vault, now);
+        }
         self.drive(s, agent, Input::Tick);
         if !agent.dies {
             self.question(s, agent);
+            if self.options.backups {
+                self.judge_claims(agent);
+            }
         }
     }
 
@@ -147,7 +166,9 @@ impl World {
             self.notice_news(s, agent);
             let now = agent.clock(self.now);
             agent.results.drain(..).for_each(|input| agent.controller.take(now, input));
-            let Some(Turn { write, then }) = agent.controller.turn(&self.host(s, agent.follows, now)) else {
+            let Some(Turn { write, then }) =
+                agent.controller.turn(&Host::new(self, s, (agent.follows, agent.version), &agent.vault, now))
+            else {
                 self.gossip(s, agent);
                 let pause = agent.controller.pause_ms(now).max(1);
                 let slow = pause.max(TICK_MS) + self.sites[s].rng.below(200);

@@ -66,6 +66,8 @@ pub enum Fault {
     Wipe(usize),
     /// A volume is lost with everything on it.
     LoseVolume(usize),
+    /// A machine restarts, and the volume of its member is mounted so many ms late.
+    LateVolume(usize, u64),
     /// An older copy of the directory comes back.
     OldCopy(usize, usize),
     /// The record is lost.
@@ -78,8 +80,14 @@ pub enum Fault {
     Edit(usize),
     /// The wall clock jumps, ms.
     ClockJump(usize, i64),
-    /// No site has a recent backup any more.
-    OldBackups,
+    /// Backup files are deleted at these sites, as bits: all, or the one that the draw selects.
+    DeleteBackups(u32, Option<u64>),
+    /// The backup file that the draw selects is damaged, and keeps its size and time.
+    Rot(usize, u64),
+    /// A client changes users and roles.
+    Users,
+    /// The operator asks for a backup now.
+    SaveNow(usize),
     /// The quota is reached for so long.
     NoSpace(u64),
     /// A defragmentation runs for so long.
@@ -166,6 +174,21 @@ pub fn upkeep(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
     [Timed { at, fault }, hibernation, rotation].into_iter().filter(|_| rng.chance(5)).collect()
 }
 
+/// Faults of backup files, requests for a backup, and late volumes.
+pub fn backups(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
+    let pick = |rng: &mut Rng| usize::try_from(rng.below(sites as u64)).unwrap_or(0);
+    let at = if rng.chance(50) { u32::MAX } else { 1 << pick(rng) };
+    let faults = [
+        Fault::DeleteBackups(at, rng.chance(50).then(|| rng.next())),
+        Fault::Rot(pick(rng), rng.next()),
+        Fault::Users,
+        Fault::SaveNow(pick(rng)),
+        Fault::LateVolume(pick(rng), rng.range(1_000, 14_000)),
+    ];
+    let timed = |fault| rng.chance(30).then(|| Timed { at: rng.range(from, to), fault });
+    faults.into_iter().filter_map(timed).collect()
+}
+
 fn draw(rng: &mut Rng, sites: usize) -> Fault {
     let pick = |rng: &mut Rng| usize::try_from(rng.below(sites as u64)).unwrap_or(0);
     let s = pick(rng);
@@ -199,7 +222,7 @@ fn draw(rng: &mut Rng, sites: usize) -> Fault {
         86..=88 => Fault::Drift(s, ms),
         89..=90 => Fault::Edit(s),
         91 => Fault::ClockJump(s, i64::try_from(rng.below(4_000_000)).unwrap_or(0) - 2_000_000),
-        92 => Fault::OldBackups,
+        92 => Fault::DeleteBackups(u32::MAX, None),
         93 => Fault::NoSpace(ms),
         94 => Fault::Maintenance(s, ms),
         95 => Fault::OlderEtcd(s, ms),

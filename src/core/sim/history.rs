@@ -43,7 +43,7 @@ pub struct Report {
     /// Broken invariants.
     pub violations: Vec<Violation>,
     /// Refusals by rule.
-    pub refusals: [u64; 18],
+    pub refusals: [u64; 20],
     /// The readable log.
     pub trace: Vec<String>,
     /// Acknowledged writes.
@@ -72,14 +72,20 @@ pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
     faults.extend(faults::operations(&mut Rng::new(seed, 9), sites, from, to));
     faults.extend(faults::updates(&mut Rng::new(seed, 10), from, to));
     faults.extend(faults::upkeep(&mut Rng::new(seed, 11), sites, from, to));
+    if has_backups(seed) {
+        faults.extend(faults::backups(&mut Rng::new(seed, 12), sites, from, to));
+    }
     faults.sort_by_key(|timed| timed.at);
     faults
 }
 
+fn has_backups(seed: u64) -> bool {
+    Rng::new(seed, 7).chance(40)
+}
+
 /// Plays a seed with its own faults, or with those that are given.
 pub fn play(seed: u64, given: Option<&[Timed]>, trace: bool) -> Report {
-    let backups = Rng::new(seed, 7).chance(40);
-    play_with(seed, given, trace, Options { backups, questions: 25, keep_views: 0 }, None)
+    play_with(seed, given, trace, Options { backups: has_backups(seed), questions: 25, keep_views: 0 }, None)
 }
 
 /// Plays a seed with other options, or another scenario.
@@ -108,6 +114,9 @@ pub fn play_with(
     }
     if let (Some(why), true) = (&why, world.violations.is_empty()) {
         world.violate("not converged", why.clone());
+    }
+    if world.violations.is_empty() {
+        super::epilogue::play(&mut world);
     }
     if world.clusters.iter().any(|cluster| !cluster.leader_holds_everything()) {
         world.violate("no acknowledged write is lost", "the leader lacks an acknowledged write".to_owned());
@@ -141,7 +150,7 @@ const fn nothing(seed: u64) -> Report {
         converged: false,
         completed: false,
         violations: Vec::new(),
-        refusals: [0; 18],
+        refusals: [0; 20],
         trace: Vec::new(),
         writes: 0,
         views: Vec::new(),

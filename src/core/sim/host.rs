@@ -1,6 +1,7 @@
 //! The runtime of a site: its facts, addresses and supervisors, and the host that evicts members.
 
 use super::agent::Agent;
+use super::backups::Vault;
 use super::faults::{Io, When};
 use super::scenario::url;
 use super::site::Volume;
@@ -22,7 +23,22 @@ pub(super) struct Host<'a> {
     world: &'a World,
     s: usize,
     follows: u32,
+    version: u64,
+    vault: &'a Vault,
     now: u64,
+}
+
+impl<'a> Host<'a> {
+    /// For an agent that follows these volumes, and has read this version of the store.
+    pub(super) const fn new(
+        world: &'a World,
+        s: usize,
+        (follows, version): (u32, u64),
+        vault: &'a Vault,
+        now: u64,
+    ) -> Self {
+        Self { world, s, follows, version, vault, now }
+    }
 }
 
 impl Env for Host<'_> {
@@ -31,7 +47,7 @@ impl Env for Host<'_> {
     }
 
     fn backups(&self) -> Option<Copies> {
-        self.world.copies(self.s)
+        self.world.options.backups.then(|| self.vault.copies.clone())
     }
 
     /// In the model `start` is a number: the second at which the window opens, once.
@@ -85,17 +101,16 @@ impl Env for Host<'_> {
                 .map(|(other, name)| (name.clone(), (!world.sites[other].gone).then_some(near)))
                 .collect(),
             backups: self.backups(),
-            backup_age_s: world.backup_age(s).filter(|_| world.options.backups),
+            backup_age_s: self.vault.local.age_s(self.now),
+            backups_listed_ms: self.vault.local.listed_ago_ms(self.now),
+            backups_labelled: self.vault.local.labelled,
+            record_changed: site.setup.record_gone.is_some() || site.store.version != self.version,
             ..Facts::default()
         }
     }
 }
 
 impl World {
-    pub(super) const fn host(&self, s: usize, follows: u32, now: u64) -> Host<'_> {
-        Host { world: self, s, follows, now }
-    }
-
     /// The volume of a slot; an empty one if it had none.
     pub(super) fn volume(&mut self, s: usize, slot: &Slot) -> usize {
         let volumes = &mut self.sites[s].volumes;
@@ -206,21 +221,8 @@ impl World {
         }
     }
 
-    fn wall(&self, s: usize) -> i64 {
+    /// The wall clock of a site, ms.
+    pub(super) fn wall(&self, s: usize) -> i64 {
         i64::try_from(self.now).unwrap_or(i64::MAX) + self.sites[s].skew
-    }
-
-    /// The age by the wall clock, which may have jumped since, in whole minutes.
-    fn backup_age(&self, s: usize) -> Option<u64> {
-        let age = self.wall(s) - self.sites[s].backup_at?;
-        Some(u64::try_from(age).unwrap_or(0) / 60_000 * 60)
-    }
-
-    /// Records a verified backup.
-    pub(super) fn take_backup(&mut self, s: usize) {
-        self.truth.count_step("Snapshot");
-        self.save(s);
-        self.truth.backup_at = Some(self.now);
-        self.sites[s].backup_at = Some(self.wall(s));
     }
 }

@@ -120,7 +120,7 @@ fn i4_domain_bound(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     let even = i64::from(after.voter_count().is_multiple_of(2));
     let dead = before.voters().filter(|at| !after.has(*at)).any(|at| {
         let node = &cluster.nodes[at];
-        w.truth.lost(node) || !node.running || w.attested_lost(node.id)
+        w.truth.lost(node) || !node.running || w.attested_lost(node.id) || w.believed_lost(node.id)
     });
     let (was, is) = (worst(before), worst(after));
     let left = before.voter_count() > after.voter_count() && even == 0 && is > (was - 1).max(0).max(goal);

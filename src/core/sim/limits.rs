@@ -46,11 +46,22 @@ impl World {
     pub(super) fn doomed(&self, node: &Node) -> bool {
         let site = &self.sites[node.site];
         let record = site.store.record.is_none() || site.agents.iter().any(|agent| agent.missing());
+        // A backup proves how far the log of the member that served it has been.
+        let mut served =
+            site.backups.values().flat_map(|folder| &folder.files).filter_map(|file| file.listed.served);
         !node.started
             || node.slow_disk
+            || served.any(|(id, mark)| id == node.id && mark.index.0 > node.durable() as u64)
             || self.truth.lost(node)
             || self.attested_lost(node.id)
             || (record && !node.running)
+    }
+
+    /// Whether an agent has not learnt yet that the loss of a member was taken back.
+    pub(super) fn believed_lost(&self, id: crate::id::MemberId) -> bool {
+        let mut views =
+            self.sites.iter().flat_map(|site| &site.agents).filter_map(|agent| agent.controller.view());
+        views.any(|view| view.member(id).is_some_and(|member| member.life.dead()))
     }
 
     /// Whether the record of any site attests that the data of a member are lost.

@@ -69,6 +69,7 @@ impl World {
             seen,
             fenced: false,
         };
+        let known = volume.incarnation.as_ref().map(|there| evidence.known(there.id));
         match identity::decide(evidence) {
             Start::New => self.start_seed(s, v),
             Start::Join => self.start_join(s, v),
@@ -81,7 +82,12 @@ impl World {
             Start::Refuse(reason) => {
                 self.count(reason.rule());
                 self.note(|| format!("guard refuses: {reason}"), Some(s));
-                self.sites[s].volumes[v].process = Process::Quarantined(reason);
+                let volume = &mut self.sites[s].volumes[v];
+                volume.process = Process::Quarantined(reason);
+                // A supervisor stores the incarnation together with its grant.
+                let granted = volume.grant.as_ref().map(|grant| Self::beside(grant, false));
+                volume.incarnation = volume.incarnation.take().or(granted);
+                volume.incarnation.iter_mut().zip(known).for_each(|(there, known)| there.mark = known);
             }
         }
     }
@@ -123,8 +129,9 @@ impl World {
     fn start_seed(&mut self, s: usize, v: usize) {
         let Some(grant) = self.sites[s].volumes[v].grant.clone() else { return };
         let rng = Rng::new(self.seed, 1_000 + self.clusters.len() as u64);
-        let cluster =
+        let mut cluster =
             Cluster::seed(&grant.token(), grant.peer_url.clone(), grant.name.clone(), s, self.now, rng);
+        cluster.format = program(&grant.settings.version).minor;
         let (id, member) = (cluster.id, cluster.nodes[0].id);
         self.truth.note_seed(&grant, s);
         self.clusters.push(cluster);
@@ -242,6 +249,9 @@ impl World {
     /// A grant arrives at the supervisor; a running etcd is restarted if it has other settings.
     pub fn granted(&mut self, s: usize, v: usize, grant: Grant) {
         let volume = &mut self.sites[s].volumes[v];
+        if matches!(volume.process, Process::Quarantined(_)) && grant.kind == GrantKind::Resume {
+            volume.process = Process::Unknown;
+        }
         let other = volume.process == Process::Running && volume.running.as_ref() != Some(&grant.settings);
         let EtcdOptions { version, heartbeat_ms, election_ms, peer_ports, .. } =
             volume.grant.insert(grant).settings.clone();

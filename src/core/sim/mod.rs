@@ -5,9 +5,13 @@
 //! test compares with real processes. The same seed gives the same history on every machine.
 
 pub mod agent;
+mod backups;
 mod call;
+mod claims;
+mod epilogue;
 pub mod etcd;
 pub mod faults;
+pub mod files;
 mod forge;
 mod hibernation;
 pub mod history;

@@ -91,7 +91,11 @@ impl World {
             }
             Command::Reply(id, reply) => return self.reply(s, agent, id, reply),
             Command::Publish(publication) => return agent.mailbox.publish(publication),
-            Command::Back(_) | Command::BackFully(..) => return self.take_backup(s),
+            Command::Back(revision) => return agent.vault.local.refresh(revision),
+            Command::Want(wanted) => return agent.vault.local.want(wanted),
+            Command::Backups(duty) => return agent.vault.assign(*duty),
+            Command::AuditBackups => return agent.vault.audit_at = 0,
+            Command::End => return (agent.dies, agent.ended) = (true, true),
             Command::Note(note) => return self.take_note(s, agent, note),
             Command::Renew | Command::Show | Command::Route => return,
         };

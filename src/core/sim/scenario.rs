@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::etcd::Cluster;
+use super::files::Folders;
 use super::rng::Rng;
 use super::setup::SiteSetup;
 use super::site::{Cr, Site, Store};
@@ -15,7 +16,7 @@ use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };
 use crate::federation::observed::Seeded;
-use crate::federation::spec::{AdoptSpec, ClusterSpec, Override, Spec};
+use crate::federation::spec::{AdoptSpec, BackupSpec, ClusterSpec, Override, Spec};
 use crate::id::{
     Epoch, FederationKey, Generation, IncarnationId, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot,
     Term, Uid, ZoneName,
@@ -81,7 +82,11 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         allow_single_voter: single.then_some(true),
         bootstrap: None,
         adopt: None,
-        backup: None,
+        backup: Some(BackupSpec {
+            store: Some("s3://bucket".to_owned()),
+            changes_interval_seconds: Some(10),
+            ..BackupSpec::default()
+        }),
         restore: None,
         exception: None,
     }
@@ -168,7 +173,6 @@ impl World {
     /// Builds the world at the beginning of its scenario.
     pub fn begin(seed: u64, scenario: Scenario, options: Options, trace: bool) -> Self {
         let mut world = Self::new(seed, scenario, options, trace);
-        let now = world.now;
         if world.scenario.external > 0 {
             world.abroad();
         }
@@ -185,7 +189,7 @@ impl World {
                 agents: Vec::new(),
                 armed: Vec::new(),
                 skew: 0,
-                backup_at: i64::try_from(now).ok(),
+                backups: Folders::new(),
                 maintenance: false,
                 older_etcd: false,
                 certificates_end: false,

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::etcd::{At, Cluster, Conf};
+use super::files::{Folder, Stored};
 use super::truth::{GRACE_MS, Op};
 use super::world::World;
+use crate::backup::FileState;
 use crate::executor::Call;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
-use crate::federation::spec::BackupSpec;
 use crate::intent::{Intent, IntentKind, OperationKind};
 use crate::membership::quorum::quorum;
 
@@ -266,9 +267,11 @@ fn i16_updates_are_for_voters(_: &World, sent: &Sent<'_>) -> Option<String> {
 fn i17_there_was_a_backup(w: &World, sent: &Sent<'_>) -> Option<String> {
     // No agent backs up an etcd that is being adopted.
     sent.removes_voter().filter(|_| w.options.backups && w.scenario.external == 0 && !sent.excused())?;
-    // Includes the largest jump of a wall clock.
-    let limit = u64::from(BackupSpec::MAX_AGE_S) * 1_000 + 2_100_000;
-    let old =
-        w.truth.backups_lost_at + GRACE_MS < w.now && w.truth.backup_at.is_none_or(|at| w.now - at > limit);
-    old.then(|| "no backup is young enough".to_owned())
+    // The files were listed before the run of the executor began.
+    let counts = |folder: &Folder, file: &Stored| {
+        file.state != FileState::Missing || folder.deleted_at.is_some_and(|at| at + 2 * GRACE_MS >= w.now)
+    };
+    let mut folders = w.sites.iter().flat_map(|site| site.backups.values());
+    let none = folders.all(|folder| folder.restore(|file| counts(folder, file), |_| true).is_none());
+    none.then(|| "no site has a backup".to_owned())
 }

@@ -7,6 +7,7 @@ use smol_str::SmolStr;
 use super::agent::Agent;
 use super::etcd::At;
 use super::faults::Armed;
+use super::files::Folders;
 use super::rng::Rng;
 use super::setup::SiteSetup;
 use crate::controller::{Failure, Loaded, Serving};
@@ -206,8 +207,8 @@ pub struct Site {
     pub armed: Vec<Armed>,
     /// Wall clock error, ms.
     pub skew: i64,
-    /// When the newest backup was taken, by this site's wall clock; none = never.
-    pub backup_at: Option<i64>,
+    /// Its backups.
+    pub backups: Folders,
     /// A defragmentation runs.
     pub maintenance: bool,
     /// Its etcd binaries are one minor older.

@@ -1,8 +1,10 @@
 //! How each fault changes the world.
 
+use super::etcd::{Node, Request};
 use super::faults::Fault;
-use super::site::Cr;
+use super::site::{Cr, Volume};
 use super::world::{Event, World};
+use crate::backup::FileState;
 use crate::federation::member::Process;
 use crate::membership::quorum::quorum;
 
@@ -108,12 +110,14 @@ impl World {
                 self.sites[s].skew += ms;
                 true
             }
-            Fault::OldBackups => {
-                self.truth.backups_lost_at = self.now;
-                self.truth.backup_at = None;
-                self.sites.iter_mut().for_each(|site| site.backup_at = None);
-                self.options.backups
+            Fault::DeleteBackups(at, one) => self.spoil_backups(at, one, FileState::Missing),
+            Fault::Rot(s, draw) => self.spoil_backups(1 << s, Some(draw), FileState::Damaged),
+            Fault::Users => {
+                let leader = self.leading_site().and_then(|s| self.leading(s));
+                leader.map(|(c, at)| self.clusters[c].call(at, &Request::Users, 5_000, 0)).is_some()
             }
+            Fault::SaveNow(s) => self.save_now(s),
+            Fault::LateVolume(s, ms) => self.mount_late(s, ms),
             Fault::NoSpace(ms) => {
                 self.truth.alarm_since = self.now;
                 self.clusters.iter_mut().for_each(|cluster| cluster.no_space = true);
@@ -243,6 +247,42 @@ impl World {
         if let Some((c, at)) = volume.node.take() {
             self.clusters[c].wipe(at);
         }
+    }
+
+    /// The same, but the volume returns. Meanwhile it counts as lost, for the limits of other faults too.
+    fn mount_late(&mut self, s: usize, ms: u64) -> bool {
+        let filled = self.filled(s).filter(|v| !self.sites[s].gone && self.may_destroy(s, Some(*v)));
+        let Some(v) = filled else { return false };
+        let disk = Box::new(self.sites[s].volumes[v].clone());
+        let Some((c, at)) = disk.node else { return false };
+        self.clusters[c].crash(at);
+        let node = Box::new(self.clusters[c].nodes[at].clone());
+        self.lose_volume(s, v);
+        self.etcd_ended(s, v);
+        self.schedule(ms, Event::Mount(s, v, disk, node));
+        true
+    }
+
+    /// A volume returns, unless another member has started in its place.
+    pub(super) fn mount(&mut self, s: usize, v: usize, disk: Volume, node: Node) {
+        let volume = &mut self.sites[s].volumes[v];
+        let Some((c, at)) = disk.node.filter(|_| volume.incarnation.is_none() && volume.grant.is_none())
+        else {
+            return;
+        };
+        (volume.incarnation, volume.grant, volume.node) = (disk.incarnation, disk.grant, disk.node);
+        self.clusters[c].nodes[at] = node;
+        self.look_again(s, v);
+    }
+
+    /// The supervisor notices that its volume has changed.
+    pub(super) fn look_again(&mut self, s: usize, v: usize) {
+        self.note(|| format!("volume {v} is back"), Some(s));
+        let volume = &mut self.sites[s].volumes[v];
+        if volume.process != Process::Stopped {
+            volume.process = Process::Unknown;
+        }
+        self.schedule(1_000, Event::Supervise(s, v));
     }
 
     pub(super) fn kill(&mut self, s: usize, v: usize, ms: u64) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::etcd::{At, Cluster, Conf, Node};
 use crate::federation::member::Grant;
-use crate::id::{Epoch, OpId, PeerUrl, Revision, Seq, Uid};
+use crate::id::{Epoch, OpId, PeerUrl, Seq, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, IntentKind, IntentState, Resolution};
 
@@ -31,12 +31,8 @@ pub struct Truth {
     pub steps: BTreeMap<&'static str, u64>,
     /// The agents' events by reason, and refused forgeries.
     pub operations: BTreeMap<&'static str, u64>,
-    /// When the newest backup was taken.
-    pub backup_at: Option<u64>,
-    /// The revision of the newest backup.
-    pub saved: Revision,
-    /// When the backups became too old.
-    pub backups_lost_at: u64,
+    /// How many backup files were made.
+    pub files: u64,
     /// When the alarm began.
     pub alarm_since: u64,
     pub(super) ops: Vec<Op>,
@@ -59,9 +55,7 @@ impl Truth {
         Self {
             steps: BTreeMap::new(),
             operations: BTreeMap::new(),
-            backup_at: Some(super::scenario::BEGIN_MS),
-            saved: Revision(0),
-            backups_lost_at: 0,
+            files: 0,
             alarm_since: 0,
             ops: Vec::new(),
             seeds: Vec::new(),

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::agent::Agent;
-use super::etcd::{Cluster, Request};
+use super::etcd::{Cluster, Node, Request};
 use super::faults::Fault;
+use super::files::Folders;
 use super::network::{Links, Message};
 use super::rng::Rng;
 use super::scenario::Scenario;
 use super::setup::Setup;
-use super::site::Site;
+use super::site::{Site, Volume};
 use super::truth::Truth;
 use crate::controller::Input;
 use crate::federation::view::{View, Wish};
@@ -63,6 +64,8 @@ pub enum Event {
     Hibernate(bool),
     /// A voter's disk is lost, whether or not the other faults are over.
     Wipe(usize),
+    /// A volume is mounted again, with its data directory.
+    Mount(usize, usize, Box<Volume>, Box<Node>),
     /// The quota is raised.
     Space,
     /// Slowness, maintenance, old versions, expiring certificates and lies of a site are over.
@@ -136,6 +139,8 @@ pub struct World {
     pub sites: Vec<Site>,
     /// Every etcd cluster that was ever bootstrapped; normally one.
     pub clusters: Vec<Cluster>,
+    /// The store.
+    pub bucket: Folders,
     /// Links between sites.
     pub links: Links,
     /// What the user wants, and when.
@@ -149,7 +154,7 @@ pub struct World {
     /// Broken invariants.
     pub violations: Vec<Violation>,
     /// How often each rule refused.
-    pub refusals: [u64; 18],
+    pub refusals: [u64; 20],
     /// Faults that struck.
     pub faults: u64,
     /// Events so far.
@@ -176,13 +181,14 @@ impl World {
             names: scenario.names.clone(),
             sites: Vec::new(),
             clusters: Vec::new(),
+            bucket: Folders::new(),
             links: Links::new(Rng::new(seed, 3)),
             truth: Truth::new(scenario.names.len()),
             scenario,
             options,
             setup: Setup::default(),
             violations: Vec::new(),
-            refusals: [0; 18],
+            refusals: [0; 20],
             faults: 0,
             events: 0,
             boots: 0,
@@ -296,6 +302,7 @@ impl World {
             Event::Version(version) => drop(self.want_version(version)),
             Event::Hibernate(wanted) => drop(self.want_hibernation(wanted)),
             Event::Wipe(s) => drop(self.apply_fault(Fault::Wipe(s))),
+            Event::Mount(s, v, disk, node) => self.mount(s, v, *disk, *node),
             Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = false),
             Event::Ease(s) => self.ease(s),
             Event::KillNow(s, v) => self.kill_now(s, v),

@@ -283,6 +283,10 @@ pub struct Found {
     pub compacted: i64,
     /// Rises with each change of users and roles; 0 if unknown.
     pub auth: u64,
+    /// Whether a full snapshot has authentication enabled.
+    pub auth_enabled: bool,
+    /// Whether etcd was asked for its leases, users and members.
+    pub sidecar: bool,
 }
 
 /// Reads the metadata of a backup file in a store; only a few parts of the file are read.
@@ -297,8 +301,10 @@ pub async fn found(store: &Store, key: String, size: u64) -> Result<Found, Error
         } else {
             (footer.last, footer.compact_revision)
         };
-        let auth = segment.sidecar()?.map_or(0, |sidecar| sidecar.auth_revision);
-        Ok(Found { header, footer, size, revision, compacted, auth })
+        let asked = segment.sidecar()?.map(|sidecar| sidecar.auth_revision);
+        let (auth_enabled, stored) = if header.kind == Content::Full { segment.auth()? } else { (false, 0) };
+        let auth = if stored > 0 { stored } else { asked.unwrap_or(0) };
+        Ok(Found { header, footer, size, revision, compacted, auth, auth_enabled, sidecar: asked.is_some() })
     });
     found.await.map_err(|source| Error::File { name: key, source })
 }
@@ -316,7 +322,7 @@ impl Found {
         sha256: &[u8; 32],
         hash: Option<Hash>,
     ) -> manifest::Segment {
-        let Self { header, footer, size, revision, compacted, auth } = self;
+        let Self { header, footer, size, revision, compacted, auth, auth_enabled, sidecar: _ } = self;
         manifest::Segment {
             id,
             key,
@@ -333,6 +339,8 @@ impl Found {
             compact_rev: *compacted,
             auth_rev: *auth,
             hashkv: hash.filter(|hash| hash.compact_rev >= *compacted),
+            auth_enabled: *auth_enabled,
+            served: None,
         }
     }
 }

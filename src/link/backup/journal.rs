@@ -15,6 +15,14 @@ pub fn folder(federation: &str) -> String {
     format!("q1/{federation}")
 }
 
+fn key(folder: &str, seq: u64) -> String {
+    format!("{folder}/manifest/{seq:020}.json")
+}
+
+fn seq_of(key: &str) -> Option<u64> {
+    key.rsplit('/').next()?.strip_suffix(".json")?.parse().ok()
+}
+
 /// The manifest of one backup.
 #[derive(Debug, Clone)]
 pub struct Journal {
@@ -26,11 +34,22 @@ pub struct Journal {
     /// The number of the oldest entry in the store, and of the last checkpoint.
     first: u64,
     checkpoint: Option<u64>,
+    /// The keys of all entries, if one is missing or damaged.
+    damaged: Vec<String>,
 }
 
 impl Journal {
     /// Reads the manifest; every entry must have the hash that its successor names.
     pub async fn read(store: &Store, federation: &str) -> Result<Self, Error> {
+        Self::load(store, federation, true).await
+    }
+
+    /// The same, but skips what is damaged. Then it [is damaged](Journal::is_damaged).
+    pub async fn salvage(store: &Store, federation: &str) -> Result<Self, Error> {
+        Self::load(store, federation, false).await
+    }
+
+    async fn load(store: &Store, federation: &str, strict: bool) -> Result<Self, Error> {
         let folder = folder(federation);
         let objects = store.list(&format!("{folder}/manifest")).await?;
         let read = stream::iter(objects.into_iter().map(|object| async move {
@@ -45,23 +64,65 @@ impl Journal {
             last: None,
             first: 1,
             checkpoint: None,
+            damaged: Vec::new(),
         };
-        for (key, bytes) in read {
+        let mut damaged = false;
+        for (key, bytes) in &read {
+            let key = key.clone();
             let place = || store.url().to_owned();
             let newer = |key| Error::Newer { place: place(), key };
-            let Ok(entry) = serde_json::from_slice::<Entry>(&bytes) else { return Err(newer(key)) };
+            let Ok(entry) = serde_json::from_slice::<Entry>(bytes) else {
+                let value = serde_json::from_slice::<serde_json::Value>(bytes).unwrap_or_default();
+                if strict || value.get("format").is_some_and(|format| format != FORMAT) {
+                    return Err(newer(key));
+                }
+                // Any other file in that folder is not ours to remove.
+                damaged |= seq_of(&key).is_some();
+                continue;
+            };
             if entry.format != FORMAT || (entry.kind == Kind::Other && entry.critical) {
                 return Err(newer(key));
             }
             if journal.last.is_some() && entry.prev != journal.last {
-                return Err(Error::Changed { place: place(), key });
+                if strict {
+                    return Err(Error::Changed { place: place(), key });
+                }
+                damaged = true;
             }
             if journal.last.is_none() {
                 journal.first = entry.seq;
             }
-            journal.note(entry, &bytes);
+            journal.note(entry, bytes);
+        }
+        if damaged {
+            journal.damaged =
+                read.into_iter().map(|(key, _)| key).filter(|key| seq_of(key).is_some()).collect();
         }
         Ok(journal)
+    }
+
+    /// Whether [`Journal::salvage`] has skipped something.
+    pub const fn is_damaged(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
+    /// Replaces a damaged manifest by `entry` as a checkpoint of what was salvaged.
+    pub async fn repair(&mut self, entry: Entry) -> Result<(), Error> {
+        let Some(seq) = self.damaged.iter().filter_map(|key| seq_of(key)).max() else { return Ok(()) };
+        self.last = Some(Prev { seq, sha256: String::new() });
+        if !self.restate(entry, Checkpoint::of(&self.entries)).await? {
+            return Err(Error::Taken { place: self.store.url().to_owned(), key: self.key(seq + 1) });
+        }
+        for key in std::mem::take(&mut self.damaged) {
+            self.store.remove(&key).await?;
+        }
+        self.first = seq + 1;
+        Ok(())
+    }
+
+    /// The number of entries that the store has to have, and the sequence number of the last one.
+    pub fn extent(&self) -> (u64, u64) {
+        self.last.as_ref().map_or((0, 0), |last| ((last.seq + 1).saturating_sub(self.first), last.seq))
     }
 
     /// Takes the next entry of the store. A checkpoint may list files that no earlier entry has.
@@ -80,16 +141,14 @@ impl Journal {
     }
 
     fn key(&self, seq: u64) -> String {
-        format!("{}/manifest/{seq:020}.json", self.folder)
+        key(&self.folder, seq)
     }
 
-    /// Reads the entry of a backup file again; `seq` is the number that it had in [`Journal::entries`].
-    pub async fn entry(&self, seq: u64, segment: &str) -> Result<Entry, Error> {
-        let key = self.key(seq);
-        let newer = || Error::Newer { place: self.store.url().to_owned(), key: key.clone() };
-        let entry: Entry = serde_json::from_slice(&self.store.read(&key).await?).map_err(|_| newer())?;
-        let mut all = entry.unfold().into_iter();
-        all.find(|entry| entry.segment.as_ref().is_some_and(|found| found.id == segment)).ok_or_else(newer)
+    /// Reads the entries again that have this number in [`Journal::entries`]: one, or all of a checkpoint.
+    pub async fn entries_at(store: &Store, federation: &str, seq: u64) -> Result<Vec<Entry>, Error> {
+        let key = key(&folder(federation), seq);
+        let entry = serde_json::from_slice::<Entry>(&store.read(&key).await?);
+        entry.map(Entry::unfold).map_err(|_| Error::Changed { place: store.url().to_owned(), key })
     }
 
     /// Writes `entry` as a checkpoint, after `each` entries since the last one, and removes what was before that one:
@@ -177,6 +236,8 @@ mod tests {
             rows: 0,
             compact_rev: -1,
             auth_rev: 0,
+            auth_enabled: false,
+            served: None,
             hashkv: None,
         };
         Entry { segment: Some(segment), ..identity.entry(Kind::Full, None) }
@@ -231,8 +292,9 @@ mod tests {
         let after = read().await;
         assert_eq!((after.first, after.checkpoint, ids(&after)), (1, Some(7), ids(&journal)));
         assert!(verified(&after.entries, "b") && !verified(&after.entries, "c"));
-        let again = after.entry(after.entries[0].seq, "c").await.unwrap();
-        assert_eq!(again.segment.unwrap().id, "c");
+        let again =
+            Journal::entries_at(&after.store, after.federation(), after.entries[0].seq).await.unwrap();
+        assert!(again.iter().any(|entry| entry.segment.as_ref().is_some_and(|segment| segment.id == "c")));
 
         journal.append(full(&identity, "e")).await.unwrap();
         journal.shorten(blank(), 2).await.unwrap();

@@ -445,6 +445,15 @@ impl EtcdClient {
     /// Reads a key: linearizable, or as this member has it.
     pub async fn get(&self, key: &str, linearizable: bool) -> Result<Option<KeyValue>, Error> {
         let options = if linearizable { GetOptions::new() } else { GetOptions::new().with_serializable() };
+        self.one(key.as_bytes(), options).await
+    }
+
+    /// Reads a key as this member has had it at a revision.
+    pub async fn get_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Error> {
+        self.one(key, GetOptions::new().with_serializable().with_revision(revision)).await
+    }
+
+    async fn one(&self, key: &[u8], options: GetOptions) -> Result<Option<KeyValue>, Error> {
         let answer = self.call(self.services.kv.clone().get(key, Some(options))).await?;
         let found = answer.kvs().first();
         Ok(found.map(|kv| KeyValue { value: kv.value().to_vec(), mod_revision: kv.mod_revision() }))

@@ -96,15 +96,19 @@ impl Findings {
 
     /// The decision of `quorate-core`.
     pub fn decide(&self) -> Start {
+        identity::decide(self.evidence())
+    }
+
+    fn evidence(&self) -> Evidence<'_> {
         let Self { incarnation, outside, dir, grant, fenced, seen } = self;
-        identity::decide(Evidence {
+        Evidence {
             incarnation: incarnation.as_ref(),
             outside: outside.as_ref(),
             dir,
             grant: grant.as_ref(),
             seen: seen.map(|seen| seen.mark).unwrap_or_default(),
             fenced: *fenced,
-        })
+        }
     }
 }
 
@@ -182,11 +186,11 @@ pub enum Verdict {
     Start(Box<Permit>),
     /// etcd has to wait.
     Await(quorate_core::reason::Reason),
-    /// This incarnation must never start again.
+    /// This incarnation must not start again, unless its agent takes the loss back.
     Refuse(quorate_core::reason::Reason),
 }
 
-/// Runs the guard. A refusal is permanent and is persisted as `Lost`.
+/// Runs the guard. A refusal is persisted as `Lost`.
 pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Verdict), Error> {
     let mut findings = Findings::gather(volume, vouched)?;
     let start = findings.decide();
@@ -236,12 +240,14 @@ pub fn planned(grant: &Grant) -> Incarnation {
     }
 }
 
-/// `Lost` is permanent, even if the right directory is restored later: the agents may have replaced the member since.
+/// `Lost` stays when the right directory returns: only the agent knows whether the member was replaced since. The mark
+/// tells it which directory is the right one.
 fn lost(volume: &Volume, findings: &mut Findings) -> Result<(), Error> {
-    if let Some(incarnation) = &mut findings.incarnation
-        && incarnation.state < IncarnationState::Removing
+    let known = findings.incarnation.as_ref().map(|incarnation| findings.evidence().known(incarnation.id));
+    if let Some((incarnation, known)) = findings.incarnation.as_mut().zip(known)
+        && (incarnation.state < IncarnationState::Removing || incarnation.state == IncarnationState::Lost)
     {
-        incarnation.state = IncarnationState::Lost;
+        (incarnation.state, incarnation.mark) = (IncarnationState::Lost, known);
         volume.write_incarnation(incarnation)?;
     }
     Ok(())

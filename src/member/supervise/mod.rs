@@ -4,6 +4,7 @@
 //! data directory still exists. The guard runs before every start.
 
 mod requests;
+mod returned;
 mod room;
 mod watch;
 
@@ -139,7 +140,7 @@ impl Service {
 
         let options = Arc::new(options);
         let (requests, queue) = mpsc::channel(QUEUE);
-        let (supervisor, report) = Supervisor::new(options.clone(), clients, drain.clone(), queue);
+        let (supervisor, report) = Supervisor::new(options.clone(), clients, drain.clone(), queue, lock);
         let release = remote::Release::new(0);
         if let Some(listener) = remote_listener {
             let etcd = options.address(options.ports.client);
@@ -161,8 +162,7 @@ impl Service {
             drain.clone(),
         );
         drain.spawn(serve);
-        supervisor.run().await;
-        drop(lock);
+        Box::pin(supervisor.run()).await;
         Ok(())
     }
 }
@@ -209,6 +209,8 @@ struct Supervisor {
     options: Arc<Options>,
     clients: HandOver,
     volume: Volume,
+    lock: Lock,
+    arrivals: returned::Arrivals,
     clock: Clock,
     drain: Drain,
     queue: mpsc::Receiver<Request>,
@@ -244,6 +246,7 @@ impl Supervisor {
         clients: HandOver,
         drain: Drain,
         queue: mpsc::Receiver<Request>,
+        lock: Lock,
     ) -> (Self, channel::Receiver<MemberReport>) {
         let volume = Volume::new(options.volume.clone(), options.outside_mark.clone());
         let (report, reader) = channel::channel(MemberReport::unknown(options.slot.clone()));
@@ -253,6 +256,8 @@ impl Supervisor {
             options,
             clients,
             volume,
+            lock,
+            arrivals: returned::Arrivals::default(),
             clock: Clock::start(),
             drain,
             queue,
@@ -360,6 +365,7 @@ impl Supervisor {
         let (volume, vouched) = (self.volume.clone(), self.vouched);
         // Read before the guard runs: if the directory is replaced afterwards, the next tick detects it.
         let looked_at = log_folder(&self.volume);
+        self.arrivals.checking(&self.volume);
         // The guard reads the whole log, which would block the thread that answers the agent.
         let checked = tokio::task::spawn_blocking(move || guard::check(&volume, vouched)).await;
         let (findings, verdict) = match checked {
@@ -570,12 +576,13 @@ impl Supervisor {
                     self.read_log();
                 }
             }
-            Phase::Idle { await_mark: true } => {
-                if self.mark_came() {
-                    self.start().await;
+            Phase::Idle { await_mark } => {
+                if *await_mark && self.mark_came() {
+                    return self.start().await;
                 }
+                self.look_again().await;
             }
-            Phase::Idle { .. } | Phase::Waiting { .. } => {}
+            Phase::Waiting { .. } => {}
         }
     }
 

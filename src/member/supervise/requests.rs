@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Left, MemberReport, Process};
+use quorate_core::federation::member::{
+    DirFacts, Grant, Incarnation, IncarnationState, Left, MemberReport, Process,
+};
 use quorate_core::id::{Digest, IncarnationId, Index, MemberId, Term};
 use quorate_link::durable;
 use quorate_link::options::{FILE, Options};
@@ -153,7 +155,11 @@ impl Supervisor {
         }
         // The agent records outside the volume that the incarnation has started, and the guard relies on that record.
         // So success is reported only after a start.
+        let lost = |record: &Incarnation| record.state == IncarnationState::Lost;
         match &self.incarnation {
+            Some(now) if lost(now) && record.as_ref().is_some_and(lost) => {
+                Err(grant::Refusal::Over(id, now.state).into())
+            }
             Some(record) if record.state < IncarnationState::Started => {
                 Err(Refusal::NotStarted(self.last_words.clone().unwrap_or_default()))
             }

@@ -101,6 +101,14 @@ pub fn after<S: Source, E: From<Error>>(
     bucket(buckets, name::KEY).map_or(Ok(()), |keys| db.rows_from(keys, &first, row))
 }
 
+/// Whether authentication is enabled, and the auth revision.
+pub fn auth<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<(bool, u64), Error> {
+    let rows = rows(db, buckets, name::AUTH)?;
+    let revision = rows.get(b"authRevision".as_slice()).and_then(|value| value.first_chunk());
+    let enabled = rows.get(b"authEnabled".as_slice()).is_some_and(|value| value == &[1]);
+    Ok((enabled, revision.map_or(0, |bytes| u64::from_be_bytes(*bytes))))
+}
+
 /// Reads the id and the TTL in seconds of each lease.
 pub fn leases<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<BTreeMap<i64, i64>, Error> {
     let lease = |value: &Vec<u8>| {

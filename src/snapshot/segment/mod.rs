@@ -3,10 +3,12 @@
 //! A file consists of zstd frames between skippable frames, so `zstd -dc` returns the plain content. For a full
 //! snapshot this is what `etcdutl snapshot restore` accepts. An index at the end lists the frames.
 
+mod last;
 mod read;
 mod sidecar;
 mod write;
 
+pub use last::LastChange;
 pub use read::Segment;
 pub use sidecar::{Lease, Sidecar};
 pub use write::{DeltaWriter, FullWriter, Written};

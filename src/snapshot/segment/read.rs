@@ -1,5 +1,6 @@
 //! Reads a backup file: first its end, then the parts that are needed.
 
+use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::{io, mem};
 
@@ -7,10 +8,11 @@ use sha2::{Digest as _, Sha256};
 use zstd::bulk::Decompressor;
 use zstd::zstd_safe::DParameter;
 
+use super::last::{LastChange, Tail};
 use super::write::each;
 use super::{
-    ENTRY, Entry, FOOTER, FRAME_MAX, FRAMES_MAX, Footer, HEADER, Header, INDEX_MAGIC, SIDECAR_MAGIC, SKIPPED,
-    Sidecar,
+    ENTRY, Entry, FOOTER, FRAME_MAX, FRAMES_MAX, Footer, HEADER, Header, INDEX_MAGIC, Kind, SIDECAR_MAGIC,
+    SKIPPED, Sidecar,
 };
 use crate::ahead::{Give, ahead};
 use crate::bolt::{Db, Source};
@@ -129,11 +131,39 @@ impl<S: Source> Segment<S> {
 
     /// The last revision and the compaction state of a full snapshot. Reads only the few frames that contain them.
     pub fn revision(&self) -> Result<(u64, Compaction), Error> {
-        let inside = Inside { segment: self, last: Mutex::default() };
-        let db = Db::open(inside, self.footer.length.saturating_sub(SEAL))?;
+        let db = self.database()?;
         let buckets = db.buckets()?;
         let compaction = mvcc::compaction(&db, &buckets)?;
         Ok((mvcc::revision(&db, &buckets, compaction)?, compaction))
+    }
+
+    fn database(&self) -> Result<Db<Inside<'_, S>>, Error> {
+        let inside = Inside { segment: self, last: Mutex::default() };
+        Ok(Db::open(inside, self.footer.length.saturating_sub(SEAL))?)
+    }
+
+    /// Whether a full snapshot has authentication enabled, and its auth revision.
+    pub fn auth(&self) -> Result<(bool, u64), Error> {
+        let db = self.database()?;
+        Ok(mvcc::auth(&db, &db.buckets()?)?)
+    }
+
+    /// The keys of the last changes, at most so many. Reads only the end of the rows.
+    pub fn last_changes(&self, most: usize) -> Result<Vec<LastChange>, Error> {
+        let mut tail = Tail { most, rows: VecDeque::new() };
+        if self.header.kind == Kind::Full {
+            let db = self.database()?;
+            let buckets = db.buckets()?;
+            // Without a compaction that came later.
+            let last = mvcc::revision(&db, &buckets, Compaction::default())?;
+            mvcc::after(&db, &buckets, last.saturating_sub(most as u64), |key, value| tail.add(key, value))?;
+        } else if let Some(entry) = self.index.last() {
+            let (mut packed, mut frame) = (Vec::new(), Vec::new());
+            self.fetch(entry, &mut packed)?;
+            unpack(entry, &packed, &mut decompressor()?, &mut frame)?;
+            each(&frame, |key, value| tail.add(key, value))?;
+        }
+        Ok(tail.finish())
     }
 
     /// Verifies the checksum of the whole file.

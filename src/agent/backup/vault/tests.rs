@@ -1,16 +1,28 @@
 use futures::stream;
+use quorate_core::backup::{Assignment, FileState};
+use quorate_core::reason::Code;
 use quorate_link::backup::full::Identity;
 use quorate_snapshot::bolt::{Edit, Rows};
+use quorate_snapshot::manifest::{Kind, Segment};
 use quorate_snapshot::mvcc::Change;
 use quorate_snapshot::segment::{FullWriter, Header, Kind as Content};
 use tempfile::TempDir;
 
+use super::super::listing::Label;
 use super::*;
 
 pub(in crate::backup) const UID: Uid = Uid(7);
 
 fn vault(folder: &TempDir) -> Vault {
-    Vault::new(SiteName::new("west").unwrap(), folder.path().join("backups"), "/bin/false".into())
+    Vault::new(SiteName::new("west").unwrap(), folder.path().join("etcd.main"), "/bin/false".into())
+}
+
+/// Assigns a uid, and reads its folder.
+pub(in crate::backup) async fn open(vault: &Vault, uid: Uid) {
+    let assignment = Assignment { uid: Some(uid), bound: true, epoch: Epoch(1), ..Assignment::default() };
+    vault.assign(Duty { assignment, ..Duty::default() });
+    vault.look(Depth::Unread).await.unwrap();
+    vault.repository().unwrap().sweep().await.unwrap();
 }
 
 /// The file of a full snapshot with one key, and its entry as another site has it.
@@ -42,7 +54,7 @@ async fn take(vault: &Vault, entry: &Entry, bytes: &[u8]) -> Result<String, Stri
 }
 
 fn files(folder: &TempDir) -> usize {
-    let data = folder.path().join(format!("backups/q1/{UID}/data"));
+    let data = folder.path().join(format!("etcd.main/q1/{UID}/data"));
     std::fs::read_dir(data).map_or(0, Iterator::count)
 }
 
@@ -50,25 +62,104 @@ fn files(folder: &TempDir) -> usize {
 async fn a_copy_is_kept_once_and_found_again() {
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
-    let id = Uuid::from_u128(1);
+    let id = FileId(1);
     let first = vault(&folder);
     assert!(take(&first, &entry, &bytes).await.unwrap_err().contains("not read yet"));
-    first.open(UID).await;
-    assert_eq!(first.lacks(vec![id]).await, [id]);
+    open(&first, UID).await;
+    assert_eq!(first.lacks(&[id], None).unwrap(), [id]);
     let sha256 = entry.segment.as_ref().unwrap().sha256.clone();
     assert_eq!(take(&first, &entry, &bytes).await, Ok(sha256.clone()));
     assert_eq!(take(&first, &entry, b"whatever").await, Ok(sha256), "it is there already");
-    assert_eq!((first.held().last, first.lacks(vec![id]).await.len()), (Revision(5), 0));
+    assert_eq!((first.held().last, first.lacks(&[id], None).unwrap().len()), (Revision(5), 0));
 
     // A file that the last agent did not complete is deleted at the next start, and nothing else.
     for name in ["half.qseg", "upload.qseg#1"] {
-        std::fs::write(folder.path().join(format!("backups/q1/{UID}/data/{name}")), "half").unwrap();
+        std::fs::write(folder.path().join(format!("etcd.main/q1/{UID}/data/{name}")), "half").unwrap();
     }
     let second = vault(&folder);
-    second.open(UID).await;
+    open(&second, UID).await;
     assert_eq!((second.held(), files(&folder)), (first.held(), 1));
-    assert_eq!(second.chain(Epoch(1)).await.unwrap().files.len(), 1);
-    assert_eq!(second.chain(Epoch(2)).await, None, "a restored etcd begins with a full snapshot");
+    let sets = second.sets().unwrap();
+    assert_eq!(sets.current(Epoch(1)).unwrap().files().len(), 1);
+    assert_eq!(sets.current(Epoch(2)), None, "a restored etcd begins with a full snapshot");
+    open(&second, Uid(8)).await;
+    assert_eq!((second.held().chain, files(&folder)), (None, 1), "the next etcd of the name has no backup");
+}
+
+fn problem(vault: &Vault) -> Option<Code> {
+    vault.held().problem().map(|reason| reason.code)
+}
+
+#[tokio::test]
+async fn a_bad_file_does_not_count_until_it_is_copied_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let (entry, bytes) = copy().await;
+    let vault = vault(&folder);
+    open(&vault, UID).await;
+    take(&vault, &entry, &bytes).await.unwrap();
+    let path = folder.path().join(format!("etcd.main/q1/{UID}")).join(&entry.segment.as_ref().unwrap().key);
+    let mut rotten = bytes.clone();
+    rotten[100] ^= 1;
+    let faults = [
+        (None, Depth::Modified, FileState::Missing),
+        (Some(&bytes[..50]), Depth::Modified, FileState::Damaged),
+        (Some(&rotten[..]), Depth::Newest, FileState::Damaged),
+    ];
+    for (content, depth, state) in faults {
+        content
+            .map_or_else(|| std::fs::remove_file(&path), |content| std::fs::write(&path, content))
+            .unwrap();
+        vault.look(depth).await.unwrap();
+        assert_eq!(vault.sets().unwrap().file(FileId(1)).unwrap().state, state);
+        assert_eq!((vault.held().chain, problem(&vault)), (None, Some(Code::BackupDamaged)));
+        assert!(take(&vault, &entry, &rotten).await.is_err());
+        take(&vault, &entry, &bytes).await.unwrap();
+        vault.look(Depth::All).await.unwrap();
+        assert_eq!((vault.held().last, problem(&vault)), (Revision(5), None));
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_or_deleted_manifest_is_written_anew_and_no_file_is_swept_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    let (entry, bytes) = copy().await;
+    let vault = vault(&folder);
+    open(&vault, UID).await;
+    take(&vault, &entry, &bytes).await.unwrap();
+    let manifest = folder.path().join(format!("etcd.main/q1/{UID}/manifest"));
+    std::fs::write(manifest.join(format!("{:020}.json", 2)), "{\"form").unwrap();
+    open(&vault, UID).await;
+    assert_eq!((vault.held().last, problem(&vault)), (Revision(5), None));
+    quorate_link::backup::place::Place::open(&vault.place()).await.unwrap();
+
+    std::fs::remove_dir_all(&manifest).unwrap();
+    open(&vault, UID).await;
+    assert_eq!((vault.held().chain, files(&folder)), (None, 1));
+    take(&vault, &entry, &bytes).await.unwrap();
+    assert_eq!(vault.held().last, Revision(5));
+
+    std::fs::write(manifest.join(format!("{:020}.json", 2)), r#"{"format": "quorate.manifest/2"}"#).unwrap();
+    assert!(vault.look(Depth::Modified).await.unwrap_err().to_string().contains("newer version"));
+    assert_eq!((manifest.read_dir().unwrap().count(), problem(&vault)), (2, Some(Code::BackupFailed)));
+}
+
+#[tokio::test]
+async fn only_backups_that_are_labelled_as_deleted_make_room() {
+    let folder = tempfile::tempdir().unwrap();
+    let (entry, bytes) = copy().await;
+    let vault = vault(&folder);
+    open(&vault, UID).await;
+    take(&vault, &entry, &bytes).await.unwrap();
+    let repository = vault.repository().unwrap();
+    open(&vault, Uid(8)).await;
+    assert!(!vault.evict(1).await);
+    // It was declared again after that deletion.
+    repository.label(Label::Deleted((Epoch(1), Revision(4)), 1)).await.unwrap();
+    assert!(!vault.evict(1).await);
+    leftovers::label_all(&vault.0.folder).await.unwrap();
+    assert!(!vault.evict(u64::MAX).await && files(&folder) == 1, "nothing is removed in vain");
+    assert!(vault.evict(1).await && files(&folder) == 0);
+    assert!(vault.evictions()[0].contains(&format!("etcd/main (uid {UID}, up to revision 5")));
 }
 
 #[tokio::test]
@@ -76,13 +167,14 @@ async fn a_removal_asks_for_changes_only_once_their_full_snapshot_is_verified() 
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
     let vault = vault(&folder);
-    vault.open(UID).await;
+    open(&vault, UID).await;
     vault.refresh(Revision(6));
     take(&vault, &entry, &bytes).await.unwrap();
     vault.refresh(Revision(7));
     assert_eq!(vault.held().wanted.any, Revision(0), "with each write there would be another segment");
-    let verified = entry.segment.as_ref().map(|segment| segment.id.clone());
-    vault.0.state.lock().await.as_mut().unwrap().verified = verified;
+    let mut sets = Sets::clone(&vault.sets().unwrap());
+    sets.verified(|_| true);
+    vault.with(|local| local.load(UID, Ok(Arc::new(sets))));
     vault.refresh(Revision(8));
     assert_eq!(vault.held().wanted.any, Revision(8));
 }
@@ -92,7 +184,7 @@ async fn what_is_not_what_its_entry_says_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
     let vault = vault(&folder);
-    vault.open(UID).await;
+    open(&vault, UID).await;
     let changed = |change: fn(&mut Segment)| {
         let mut entry = entry.clone();
         change(entry.segment.as_mut().unwrap());
@@ -127,7 +219,7 @@ async fn no_copy_is_taken_for_which_there_is_no_room() {
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
     let vault = vault(&folder);
-    vault.open(UID).await;
+    open(&vault, UID).await;
     vault.limit(bytes.len() as u64 - 1);
     let said = take(&vault, &entry, &bytes).await.unwrap_err();
     assert!(said.contains("raise spec.etcd.quota") && files(&folder) == 0, "{said}");

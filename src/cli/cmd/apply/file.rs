@@ -1,11 +1,13 @@
 //! Where a federation's file is, and how one document of it is replaced while the others stay byte for byte.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use quorate_api::manifest::parse_each;
 use quorate_core::id::FederationKey;
 use quorate_core::report::{FederationReport, SiteReport};
+use quorate_link::durable;
 
 use crate::failure::{Exit, Failure};
 use crate::pod::Pod;
@@ -63,14 +65,14 @@ impl Place {
     }
 }
 
-/// The documents of a YAML file, with what stands between them. A line that begins with `---` always separates.
-fn split(text: &str) -> Vec<String> {
-    let mut parts = vec![String::new()];
+/// The documents of a YAML file, each with the line before it that separates it. A line that begins with `---` always does.
+fn split(text: &str) -> Vec<(&str, String)> {
+    let mut parts = vec![("", String::new())];
     for line in text.split_inclusive('\n') {
         let separates = line.trim_end() == "---" || line.starts_with("--- ");
         if separates {
-            parts.push(String::new());
-        } else if let Some(last) = parts.last_mut() {
+            parts.push((line, String::new()));
+        } else if let Some((_, last)) = parts.last_mut() {
             last.push_str(line);
         }
     }
@@ -83,20 +85,33 @@ fn describes(part: &str, key: &FederationKey) -> bool {
 
 /// The text of the document that describes a federation.
 pub(in crate::cmd) fn document(text: &str, key: &FederationKey) -> Option<String> {
-    split(text).into_iter().find(|part| describes(part, key))
+    split(text).into_iter().map(|(_, part)| part).find(|part| describes(part, key))
 }
 
 fn replaced(text: &str, key: &FederationKey, document: &str) -> String {
     let mut parts = split(text);
-    match parts.iter_mut().find(|part| describes(part, key)) {
-        Some(part) => document.clone_into(part),
+    match parts.iter_mut().find(|(_, part)| describes(part, key)) {
+        Some((_, part)) => document.clone_into(part),
         // It was described a moment ago; a document with a mistake says nothing of whom it is about.
-        None => parts.push(document.to_owned()),
+        None => parts.push(("---\n", document.to_owned())),
     }
-    let ended = parts
-        .into_iter()
-        .map(|part| if part.is_empty() || part.ends_with('\n') { part } else { part + "\n" });
-    ended.collect::<Vec<_>>().join("---\n")
+    let ended = |text: String| if text.is_empty() || text.ends_with('\n') { text } else { text + "\n" };
+    parts.iter().fold(String::new(), |text, (separator, part)| ended(ended(text + separator) + part))
+}
+
+/// Replaces a file atomically. One that exists keeps its encoding, mode and owner, and a link to it stays a link.
+pub(super) fn write(path: &Path, content: &str) -> Result<(), Failure> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let (before, bytes) = (path.metadata().ok(), std::fs::read(&path).unwrap_or_default());
+    let mode = before.as_ref().map_or(durable::PUBLIC, |file| file.mode() & 0o777);
+    let hint = "run this command as the user of the agent, on the agent's machine";
+    let written = durable::write_file(&path, &quorate_api::text::encode_like(&bytes, content), mode);
+    written.map_err(|error| Failure::new(Exit::Usage, error).hint(hint))?;
+    if let Some(file) = before {
+        // Only root can give a file away; the file of any other user stays readable for that user.
+        let _ = std::os::unix::fs::chown(&path, Some(file.uid()), Some(file.gid()));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

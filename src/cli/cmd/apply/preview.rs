@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{self, PlanLine};
-use quorate_core::federation::spec::{Spec, Survive};
+use quorate_core::federation::spec::{RestoreSpec, Spec, Survive};
 use quorate_core::federation::view::HEARD_MS;
 use quorate_core::id::{Digest, FederationKey, SiteName, Slot};
 use quorate_core::membership::preview::{self, Draft};
@@ -20,12 +20,24 @@ use super::file::Place;
 use crate::cmd::plan::{Paste, paste_for, remedy, steps};
 use crate::output::table::{count, wrap};
 
+/// What happens to `spec.restore` of an object in a cluster, where `quorate recover` owns that field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::cmd) enum Restore {
+    /// It is applied with the rest of the document.
+    Applied,
+    /// The object has one and the document has none. `kubectl apply` would leave it there.
+    Dropped,
+    /// It is set, and nothing else of the object changes.
+    Only(RestoreSpec),
+}
+
 /// See the module.
 pub(in crate::cmd) struct Preview {
     pub(in crate::cmd) key: FederationKey,
     pub(in crate::cmd) digest: Digest,
     pub(super) document: String,
     pub(super) place: Place,
+    pub(in crate::cmd) restore: Restore,
     /// The agent has this very spec already, and it is effective.
     pub(super) unchanged: bool,
     /// The local site is not among the clusters.
@@ -90,7 +102,9 @@ impl Preview {
             status.iter().flat_map(|status| &status.sites).filter(holds).map(|site| site.name.clone());
         let running = status.and_then(|status| Some((status.generation.0, status.digest?)));
         let own = report.as_ref().and_then(|report| report.own_digest);
+        let restored = report.and_then(|report| report.own.as_ref()).is_some_and(|own| own.restore.is_some());
         Self {
+            restore: if restored && spec.restore.is_none() { Restore::Dropped } else { Restore::Applied },
             seed: (alive.is_none() && spec.adopt.is_none()).then(|| layout.seed.clone()),
             adopts: spec.adopts().filter(|_| alive.is_none()).cloned(),
             unchanged: own == Some(digest) && running.is_some_and(|(_, running)| running == digest),

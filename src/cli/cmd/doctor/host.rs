@@ -197,6 +197,7 @@ mod tests {
             status: fixture(|_| {}),
             view: None,
             wish: None,
+            earlier: Vec::new(),
             effective: Some(Arc::new(serde_json::from_value(spec).unwrap())),
             own_digest: None,
             own: None,

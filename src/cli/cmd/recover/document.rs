@@ -11,7 +11,8 @@ use crate::client::Client;
 use crate::cmd::apply;
 use crate::failure::{Exit, Failure};
 
-/// The document with the restore in it: the file of this site, or an object for the Kubernetes clusters.
+/// The document with the restore in it: the file of this site. For Kubernetes clusters it is only the spec from which
+/// the plan is made: their objects are patched.
 pub(super) fn with(
     report: &FederationReport,
     clients: &[Client],
@@ -66,7 +67,8 @@ pub(super) fn inserted(document: &str, restore: &RestoreSpec) -> Option<String> 
         all.iter().position(|line| line.split('#').next().is_some_and(|line| line.trim_end() == "spec:"))?;
     let (head, body) = all.split_at(spec + 1);
     let indent = body.iter().find(|line| says(line)).map(|line| blanks(line)).filter(|indent| *indent > 0)?;
-    let mut text = head.concat() + &lines(restore, &" ".repeat(indent));
+    let line_end = if document.contains("\r\n") { "\r\n" } else { "\n" };
+    let mut text = head.concat() + &lines(restore, &" ".repeat(indent)).replace('\n', line_end);
     let mut old = false;
     for line in body {
         if says(line) && blanks(line) <= indent {

@@ -1,4 +1,3 @@
-use quorate_core::backup::Copies;
 use quorate_core::federation::member::Process;
 use quorate_core::federation::observed::LocalMember;
 use quorate_core::id::{Epoch, IncarnationId, PeerUrl};
@@ -22,6 +21,11 @@ fn the_lines_go_into_the_text_of_a_person() {
     // A second recovery replaces the lines of the first.
     let second = restore("6f0c8d1e-0000-4000-8000-000000000001/3");
     assert_eq!(document::inserted(&text, &second).unwrap(), text.replace("01/2", "01/3"));
+    let windows = |text: &str| text.replace('\n', "\r\n");
+    assert_eq!(
+        document::inserted(&windows(&format!("{head}spec:\n{spec}")), &first).unwrap(),
+        windows(&text)
+    );
     assert_eq!(document::inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first), None);
 }
 
@@ -35,10 +39,7 @@ fn west(saved: Option<i64>) -> SiteObservation {
         at_s: 1_700_000_000,
         full_at_s: 1_700_000_000,
         verified: true,
-        keepers: 0,
-        wanted: quorate_core::backup::Wanted::default(),
-        trouble: None,
-        moving: None,
+        ..Copies::default()
     });
     site
 }
@@ -55,13 +56,13 @@ fn running(revision: i64) -> quorate_core::federation::observed::Status {
 #[test]
 fn it_says_what_would_be_lost_and_takes_the_least() {
     let dead = stopped();
-    let loss = Loss::of(&dead, &[&west(Some(4_711))], None).unwrap();
+    let loss = Loss::of(&dead, &[&west(Some(4_711))], &[], None).unwrap();
     assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, Some(0), Epoch(2)));
     let text = loss.text("etcd/main");
     assert!(text.contains("revision 4711, made 2023-11-14T22:13:20Z"), "{text}");
-    let nothing = Loss::of(&dead, &[&west(None)], None).unwrap_err();
+    let nothing = Loss::of(&dead, &[&west(None)], &[], None).unwrap_err();
     assert!(nothing.to_string().contains("no reachable site holds a backup"), "{nothing}");
-    assert_eq!(Loss::of(&dead, &[], Some(Origin::Nothing)).unwrap().mode, RestoreMode::Empty);
+    assert_eq!(Loss::of(&dead, &[], &[], Some(Origin::Nothing)).unwrap().mode, RestoreMode::Empty);
 
     let mut left = west(Some(4_711));
     left.members.push(LocalMember {
@@ -79,7 +80,7 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
         status: None,
         certificates_good: true,
     });
-    let silent = Loss::of(&dead, &[&left], None).unwrap_err();
+    let silent = Loss::of(&dead, &[&left], &[], None).unwrap_err();
     assert!(
         silent.to_string().contains("west/a-0") && silent.to_string().contains("does not run"),
         "{silent}"
@@ -89,13 +90,36 @@ fn it_says_what_would_be_lost_and_takes_the_least() {
         [(4_712, RestoreMode::Survivors, None), (4_710, RestoreMode::Snapshot, Some(0))]
     {
         left.members[0].status = Some(running(revision));
-        let loss = Loss::of(&dead, &[&left], None).unwrap();
+        let loss = Loss::of(&dead, &[&left], &[], None).unwrap();
         assert_eq!((loss.mode, loss.revisions()), (mode, lost));
     }
-    let loss = Loss::of(&dead, &[&left], Some(Origin::Survivors)).unwrap();
+    let loss = Loss::of(&dead, &[&left], &[], Some(Origin::Survivors)).unwrap();
     let text = loss.text("etcd/main").replace('\n', " ");
     assert!(text.contains("revision 4710 and everything after it in its log"), "{text}");
 
-    let healthy = Loss::of(&fixture(|_| {}), &[&left], None).unwrap_err();
+    let healthy = Loss::of(&fixture(|_| {}), &[&left], &[], None).unwrap_err();
     assert!(healthy.to_string().contains("has quorum"), "{healthy}");
+}
+
+#[test]
+fn without_a_record_the_newest_backups_of_the_name_are_restored() {
+    let found = |uid, epoch, saved_at, deleted_at| Earlier {
+        uid: Uid(uid),
+        epoch: Epoch(epoch),
+        revision: Revision(40),
+        saved_at,
+        size: 1,
+        place: "s3://backups".into(),
+        deleted_at,
+        unnamed: uid == 4,
+    };
+    let new = Status { uid: None, epoch: Epoch(0), ..stopped() };
+    assert!(Loss::of(&new, &[], &[], None).unwrap_err().to_string().contains("no record"));
+    let earlier = [found(1, 1, 10, None), found(2, 3, 20, None), found(3, 1, 30, Some(31))];
+    let shared = [&earlier[..], &[found(4, 1, 40, None)]].concat();
+    // An older agent may have written the backups of another federation into the same store.
+    assert!(candidates(&new, &shared[3..], None).unwrap_err().to_string().contains("--uid"));
+    assert_eq!(candidates(&new, &shared, Some(Uid(4))).unwrap(), shared[3..]);
+    let loss = Loss::of(&new, &[], &candidates(&new, &shared, None).unwrap(), None).unwrap();
+    assert_eq!((loss.mode, loss.confirm.uid.0, loss.confirm.epoch), (RestoreMode::Snapshot, 2, Epoch(4)));
 }

@@ -5,7 +5,27 @@ use std::sync::Arc;
 use super::{Answer, At, Cluster, Conf, Entry, Node, REMOVED_STOPS_MS, Refusal};
 use crate::federation::observed::ListedMember;
 
+/// The digest of the data after a write.
+fn written(digest: u64, number: u32) -> u64 {
+    (digest ^ u64::from(number)).wrapping_mul(0x0000_0100_0000_01b3)
+}
+
 impl Cluster {
+    /// The digest of a member's data at a revision that it has applied.
+    pub fn digest_at(&self, at: At, revision: i64) -> Option<u64> {
+        let node = self.nodes.get(at).filter(|node| revision <= node.revision)?;
+        let puts = node.log.iter().filter(|number| self.entries[**number as usize].entry == Entry::Put);
+        Some(
+            puts.take(usize::try_from(revision - 1).ok()?).fold(0, |digest, number| written(digest, *number)),
+        )
+    }
+
+    /// A committed revision, by default the last one, with the digest of its data.
+    pub fn committed(&self, revision: Option<i64>) -> Option<(i64, u64)> {
+        let revision = revision.or_else(|| self.digests.len().try_into().ok())?;
+        Some((revision, *self.digests.get(usize::try_from(revision - 1).ok()?)?))
+    }
+
     pub(super) fn apply(&mut self, at: At) {
         loop {
             let Some(node) = self.nodes.get(at) else { return };
@@ -52,9 +72,13 @@ impl Cluster {
             Entry::Put => {
                 if let Some(node) = self.nodes.get_mut(at) {
                     node.revision += 1;
-                    node.digest = (node.digest ^ u64::from(number)).wrapping_mul(0x0000_0100_0000_01b3);
+                    node.digest = written(node.digest, number);
+                    if usize::try_from(node.revision).is_ok_and(|revision| revision > self.digests.len()) {
+                        self.digests.push(node.digest);
+                    }
                 }
             }
+            Entry::Users => self.nodes.get_mut(at).into_iter().for_each(|node| node.users += 1),
             Entry::Publish(_)
             | Entry::Add { .. }
             | Entry::Promote(_)
@@ -107,7 +131,7 @@ impl Cluster {
             before.list.iter().filter_map(|m| Some((self.find(m.id)?, m.clone()))).collect();
         let mut gone = before.gone.clone();
         match entry {
-            Entry::Nothing | Entry::Put => {}
+            Entry::Nothing | Entry::Put | Entry::Users => {}
             Entry::Publish(who) => {
                 if let (Some((_, member)), Some(node)) =
                     (members.iter_mut().find(|(at, _)| at == who), self.nodes.get(*who))
@@ -181,7 +205,7 @@ impl Cluster {
         let keep = node.log.len();
         node.applied = 0;
         node.revision = 1;
-        node.digest = 0;
+        (node.digest, node.users) = (0, 0);
         node.publishing = 0;
         node.conf = Arc::clone(&self.birth);
         let log = node.log.clone();

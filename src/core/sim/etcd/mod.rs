@@ -40,6 +40,8 @@ pub enum Entry {
     Nothing,
     /// A write.
     Put,
+    /// A change of users and roles.
+    Users,
     /// A member publishes its name.
     Publish(At),
     /// Adds a member.
@@ -157,6 +159,7 @@ pub struct Node {
     conf: Arc<Conf>,
     revision: i64,
     digest: u64,
+    users: u64,
     silent_since: Option<u64>,
     patience: u64,
     quorum_lost_since: Option<u64>,
@@ -212,6 +215,11 @@ impl Node {
         self.revision
     }
 
+    /// How often its users and roles have changed.
+    pub const fn users(&self) -> u64 {
+        self.users
+    }
+
     /// The member that it considers the leader.
     pub const fn leader(&self) -> Option<At> {
         self.leader
@@ -258,6 +266,8 @@ pub struct Cluster {
     nobody: Arc<Conf>,
     transfers: Vec<(u64, At, At, Ticket)>,
     acknowledged: Vec<u32>,
+    /// The digest of the data at each revision from 1 on, as it was applied first.
+    digests: Vec<u64>,
     awaited_puts: Vec<(Ticket, u32)>,
     losses: Vec<Loss>,
 }
@@ -312,6 +322,7 @@ impl Cluster {
             nobody: Arc::new(Conf::new(Vec::new(), BTreeSet::new())),
             transfers: Vec::new(),
             acknowledged: Vec::new(),
+            digests: vec![0],
             awaited_puts: Vec::new(),
             losses: Vec::new(),
         };
@@ -346,6 +357,7 @@ impl Cluster {
             conf,
             revision: 1,
             digest: 0,
+            users: 0,
             silent_since: None,
             patience: self.election_ms,
             quorum_lost_since: None,
@@ -425,7 +437,7 @@ impl Cluster {
             node.term = 0;
             node.applied = 0;
             node.revision = 1;
-            node.digest = 0;
+            (node.digest, node.users) = (0, 0);
         }
         self.rewind(at);
         let nobody = Arc::clone(&self.nobody);
@@ -433,6 +445,14 @@ impl Cluster {
             node.conf = nobody; // started again as "existing" it knows no voters
         }
         self.note_holders();
+    }
+
+    /// The directory is replaced by a copy from just before the last acknowledged write, if it has that.
+    pub fn lose_last_write(&mut self, at: At) {
+        let node = &self.nodes[at];
+        if let Some(index) = node.log.iter().position(|number| Some(number) == self.acknowledged.last()) {
+            self.old_copy(at, node.durable.saturating_sub(index));
+        }
     }
 
     /// The directory is replaced by an older copy of itself, `entries` behind.

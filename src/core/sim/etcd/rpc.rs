@@ -34,6 +34,8 @@ pub enum Request {
     MoveLeader(MemberId),
     /// A write.
     Put,
+    /// A change of users and roles.
+    Users,
 }
 
 /// How a call ended. Without a response the caller runs into its deadline: the outcome is unknown.
@@ -199,6 +201,7 @@ impl Cluster {
         match request {
             Request::Put if self.no_space => Err(Refusal::NoSpace),
             Request::Put => Ok(Some(Entry::Put)),
+            Request::Users => Ok(Some(Entry::Users)),
             Request::Add { url, learner, name, site } => {
                 if !url.0.contains("://") {
                     return Err(Refusal::BadUrl);

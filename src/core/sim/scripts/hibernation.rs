@@ -67,7 +67,7 @@ fn without_the_last_backup_it_stops_after_a_while_and_is_not_sealed() {
     let mut play = saving();
     want(&mut play, &THREE, true);
     play.until(60, |p| running(p) < 3);
-    (play.0.setup.unsaved, play.0.truth.saved) = (true, crate::id::Revision(0));
+    play.0.setup.unsaved = true;
     play.keeps(100, |p| p.running("east") == 1 && p.reason("east") == Some(Code::Hibernating));
     play.until(60, |p| p.status("east").hibernated.is_some());
     assert!(!sealed(&play) && running(&play) == 0);

@@ -1,0 +1,98 @@
+//! Before a restore from a backup, each site reads its files, adds what the store has, and passes all good files on.
+//! The restore then has every revision of which any place holds a good copy.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future;
+use quorate_core::backup::{Assignment, Depth, File};
+use quorate_core::id::{Epoch, SiteName, Uid};
+use quorate_link::clock::Clock;
+
+use super::Backups;
+use super::repository::Repository;
+use super::vault::STILL_READING;
+use crate::ports::{Fault, Runtime};
+
+/// Between two attempts.
+const AGAIN: Duration = Duration::from_secs(1);
+/// A site that fails for so long is left out: it may be a lost one.
+const SITE_PATIENCE: Duration = Duration::from_secs(10);
+/// The same for a store that is not even listed.
+const STORE_PATIENCE: Duration = Duration::from_secs(45);
+
+impl<R: Runtime> Backups<R> {
+    pub(super) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
+        if self.vault.local(|local| local.gathered) >= epoch {
+            return;
+        }
+        let federation = &self.names.federation;
+        if let Err(fault) = self.vault.look(Depth::All).await {
+            tracing::warn!(%federation, %fault, "the local backups cannot be read for the restore");
+        }
+        self.vault.0.read_for.fetch_max(epoch.0, Ordering::Relaxed);
+        let late = |_| Err(Fault::new("it does not answer"));
+        let stores = tokio::time::timeout(STORE_PATIENCE, self.stores(assignment)).await.unwrap_or_else(late);
+        let mut failed = stores.as_ref().err().cloned();
+        for store in stores.unwrap_or_default() {
+            let there = Repository::new(store, uid, self.names.site.clone());
+            let fetched = async { there.list(false).await.and(self.fetch(assignment, &there).await) };
+            failed = fetched.await.err().or(failed);
+        }
+        if let Some(fault) = failed {
+            tracing::warn!(%federation, %fault, "the restore goes on without some backups of the store");
+        }
+        future::join_all(assignment.others.iter().map(|site| self.pass_on(assignment, site, epoch))).await;
+        self.vault.with(|local| local.gathered = epoch);
+    }
+
+    /// Copies from a store what gets further than the local files. A damaged file there does not hold up the others.
+    pub(super) async fn fetch(&self, assignment: &Assignment, there: &Repository) -> Result<(), Fault> {
+        let (sets, uid, mut result) = (there.sets(), there.uid, Ok(()));
+        // etcd has gone another way than the store. Files of both histories would restore one that never existed.
+        if let Some(kept) = sets.newest().filter(|_| sets.divergence().is_some())
+            && !self.vault.sets()?.reaches(kept)
+        {
+            let here = self.vault.repository()?;
+            here.unlist(|ours| ours.forked_from(&sets)).await?;
+            self.vault.found(&here, Ok(()))?;
+        }
+        for set in sets.newest_first().into_iter().filter(|set| set.head.epoch <= assignment.epoch) {
+            let ours = self.vault.sets()?;
+            if ours.reaches(set) {
+                break;
+            }
+            let lacking = |file: &&File| file.is_good() && !ours.lacks(&[file.id]).is_empty();
+            for entry in
+                there.entries(&set.files().iter().filter(lacking).copied().collect::<Vec<_>>()).await?
+            {
+                let (here, _) = self.vault.admit((uid, assignment.epoch), &entry)?;
+                self.vault
+                    .room(entry.segment.as_ref().map_or(0, |segment| segment.size), self.vault.most())
+                    .await?;
+                result = here.take(&there.store, entry).await.and(result);
+                self.vault.found(&here, Ok(()))?;
+            }
+        }
+        result
+    }
+
+    async fn pass_on(&self, assignment: &Assignment, site: &SiteName, epoch: Epoch) {
+        let mut good = Clock::start();
+        loop {
+            let passed = async {
+                let sets = self.vault.sets()?;
+                self.bring(assignment, self.peers.way(site)?, &sets.worth_passing_on(), Some(epoch)).await
+            };
+            match passed.await {
+                Ok(_) => return,
+                Err(fault) if fault.to_string().contains(STILL_READING) => good = Clock::start(),
+                Err(fault) if good.elapsed() > SITE_PATIENCE => {
+                    return tracing::warn!(federation = %self.names.federation, %site, %fault, "no backups are passed on for the restore");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}

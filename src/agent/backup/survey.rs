@@ -1,0 +1,169 @@
+//! Finds the backups of a name in the local folder and in the stores of a spec (rule I20), and labels them when the
+//! federation is deleted.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, future, stream};
+use quorate_core::backup::earlier::STORE_PATIENCE_MS;
+use quorate_core::backup::{Assignment, Earlier, Survey};
+use quorate_core::id::{Digest, Uid};
+use quorate_link::clock::Clock;
+use quorate_link::store::Store;
+
+use super::listing::{Label, labels};
+use super::repository::earlier;
+use super::{Backups, leftovers, open, vault};
+use crate::peers::Offer;
+use crate::ports::{Fault, Runtime};
+
+/// Between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
+const AGAIN: Duration = Duration::from_secs(2);
+const AGAIN_MAX: Duration = Duration::from_secs(30);
+/// After this time a store is named as one that does not answer, while it is still waited for.
+const SLOW: Duration = Duration::from_secs(5);
+/// How long a deletion waits for the stores and the standby replicas. The local label counts for them too.
+const LABEL: Duration = Duration::from_secs(15);
+/// Folders of a store that are read at the same time: many federations may share one.
+const PARALLEL: usize = 16;
+/// An observation has to stay small. The newest backups are reported.
+const REPORTED: usize = 24;
+
+impl<R: Runtime> Backups<R> {
+    /// The stores of an assignment. One without conditional writes has a folder for each site.
+    pub(super) async fn stores(&self, assignment: &Assignment) -> Result<Vec<Store>, Fault> {
+        let spec = &assignment.spec;
+        let mut stores = Vec::new();
+        for (url, credentials) in
+            [(&spec.store, &spec.credentials), (&spec.previous_store, &spec.previous_credentials)]
+        {
+            let Some(url) = url else { continue };
+            let credentials = self.credentials(credentials.as_ref()).await?;
+            let store = open(url, credentials.as_ref())?;
+            let folders = store.folders("").await.map_err(|error| Fault::from_error(&error))?;
+            let sites = assignment.others.iter().chain([&self.names.site]);
+            for site in sites.filter(|site| folders.iter().any(|folder| folder == site.as_str())) {
+                stores.push(open(&format!("{}/{site}", store.url()), credentials.as_ref())?);
+            }
+            stores.push(store);
+        }
+        Ok(stores)
+    }
+
+    /// The backups in a store that have this name. With `unnamed` also those that an older agent has written.
+    async fn stored(&self, store: &Store, unnamed: impl Fn(Uid) -> bool) -> Result<Vec<Earlier>, Fault> {
+        let (name, unnamed) = (&Label::name(&self.names.federation), &unnamed);
+        let read = stream::iter(leftovers::uids(store).await?).map(|uid| async move {
+            let labels = labels(store, uid).await?;
+            let named = labels.iter().any(|label| matches!(label, Label::Name(_)));
+            let wanted = labels.contains(name) || (!named && unnamed(uid));
+            let found = if wanted { earlier(store, uid).await? } else { None };
+            Ok::<_, Fault>(found.map(|found| Earlier { unnamed: !named, ..found }))
+        });
+        Ok(read.buffered(PARALLEL).try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    }
+
+    async fn here(&self) -> Result<Vec<Earlier>, Fault> {
+        let (store, mut found) = (vault::store(&self.vault.0.folder)?, Vec::new());
+        for uid in leftovers::uids(&store).await? {
+            found.extend(earlier(&store, uid).await?);
+        }
+        Ok(found)
+    }
+
+    async fn in_stores(&self, assignment: &Assignment) -> Result<Vec<Earlier>, Fault> {
+        let mut found = Vec::new();
+        for store in self.stores(assignment).await? {
+            // `quorate snapshot save` uses the cluster id of an etcd without a federation as its uid.
+            found.extend(self.stored(&store, |uid| uid.0 >> 64 != 0).await?);
+        }
+        Ok(found)
+    }
+
+    /// Keeps the survey for a spec up to date. Never returns.
+    pub(super) async fn survey(&self, assignment: &Assignment, spec: Digest) {
+        let (begun, patience) = (Clock::start(), Duration::from_millis(STORE_PATIENCE_MS));
+        // The etcd does not start empty, but with the data that its owner has named.
+        let supplied = !assignment.bound && assignment.gather.is_none() && self.runtime.supplies_data().await;
+        let mut stored = Vec::new();
+        loop {
+            let here = self.here().await;
+            let tell = |stored: &[Earlier], unreadable: Option<String>| {
+                let mut found = [here.as_deref().unwrap_or_default(), stored].concat();
+                found.sort_by_key(|earlier| {
+                    std::cmp::Reverse((earlier.deleted_at.is_none(), !earlier.unnamed, earlier.saved_at))
+                });
+                found.truncate(if supplied { 0 } else { REPORTED });
+                // A folder that cannot be read is a fault of this host, and is waited for.
+                let complete = here.is_ok() && (unreadable.is_none() || begun.elapsed() >= patience);
+                let unreadable = here.as_ref().err().map(ToString::to_string).or(unreadable).map(Into::into);
+                self.vault.with(|local| local.survey = Some(Survey { spec, found, unreadable, complete }));
+            };
+            let silent = async {
+                for pause in [SLOW, patience.saturating_sub(begun.elapsed() + SLOW)] {
+                    tokio::time::sleep(pause).await;
+                    tell(
+                        &stored,
+                        Some(format!(
+                            "{} does not answer",
+                            assignment.spec.store.as_deref().unwrap_or("the store")
+                        )),
+                    );
+                }
+                future::pending().await
+            };
+            let read = tokio::select! {
+                read = Box::pin(self.in_stores(assignment)) => read,
+                never = silent => never,
+            };
+            let unreadable = read.map(|found| stored = found).err().map(|fault| fault.to_string());
+            let waits = unreadable.is_some() && begun.elapsed() < patience;
+            tell(&stored, unreadable);
+            tokio::time::sleep(if waits || assignment.spec.store.is_none() {
+                AGAIN
+            } else {
+                begun.elapsed().clamp(AGAIN, AGAIN_MAX)
+            })
+            .await;
+        }
+    }
+
+    /// Labels all backups of the name as those of a deleted federation.
+    pub(super) async fn label_deleted(&self, assignment: &Assignment) {
+        let federation = &self.names.federation;
+        let labelled = leftovers::label_all(&self.vault.0.folder).await;
+        let here = labelled.inspect_err(
+            |fault| tracing::warn!(%federation, %fault, "the backups are not labelled as deleted"),
+        );
+        let here = here.unwrap_or_default();
+        let local = |uid| here.iter().find(|found| found.uid == uid);
+        let stores = async {
+            for store in self.stores(assignment).await? {
+                for found in
+                    self.stored(&store, |uid| Some(uid) == assignment.uid || local(uid).is_some()).await?
+                {
+                    leftovers::label(
+                        &store,
+                        &found,
+                        local(found.uid).map(Earlier::reach).unwrap_or_default(),
+                    )
+                    .await?;
+                }
+            }
+            Ok::<(), Fault>(())
+        };
+        let (keepers, offer) =
+            (self.peers.keepers().borrow().clone(), Offer { deleted: true, ..self.offer(Vec::new()) });
+        let keepers = future::join_all(
+            keepers.values().map(|way| self.peers.lacks(way, super::sender(assignment), &offer)),
+        );
+        let late = |_| Err(Fault::new("it does not answer"));
+        if let Err(fault) = tokio::time::timeout(LABEL, future::join(stores, keepers))
+            .await
+            .map_or_else(late, |(stores, _)| stores)
+        {
+            tracing::warn!(%federation, %fault, "the backups in the store are not labelled as deleted");
+        }
+        self.vault.local(|local| local.labelled = true);
+        self.vault.announce();
+    }
+}

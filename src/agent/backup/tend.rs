@@ -1,0 +1,182 @@
+//! Audits, verifies and prunes the local backups, whichever site makes them (docs/design/backup.md).
+
+use std::time::Duration;
+
+use futures::future;
+use quorate_core::backup::{Assignment, Depth, Duty, Role, Schedule, Sets};
+use quorate_core::id::{FileId, Uid};
+use quorate_link::backoff::Backoff;
+use quorate_link::clock::Clock;
+use quorate_link::repeats::Failing;
+use tokio::sync::Semaphore;
+
+use super::child;
+use super::listing::Label;
+use super::vault::Vault;
+use crate::ports::{Fault, Variables};
+
+/// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
+static AT_ONCE: Semaphore = Semaphore::const_new(2);
+/// Pause after a failed verification; doubled each time.
+pub(super) const AGAIN: Duration = Duration::from_secs(20);
+pub(super) const AGAIN_MAX: Duration = Duration::from_mins(10);
+/// Pause after a folder could not be read.
+const UNREADABLE: Duration = Duration::from_secs(5);
+
+/// The uid whose files are looked after, and whether the site is bound to it.
+fn tended(assignment: &Assignment) -> Option<(Uid, bool)> {
+    assignment.uid.filter(|_| assignment.role != Role::Deleted).map(|uid| (uid, assignment.bound))
+}
+
+impl Vault {
+    /// Never returns.
+    pub(super) async fn tend(&self) {
+        let mut duty = self.0.duty.subscribe();
+        loop {
+            let now = tended(&duty.borrow_and_update().assignment);
+            let work = async {
+                let Some((uid, bound)) = now else { return future::pending().await };
+                // Before the site is bound, the backups may be all that is left: nothing of them is deleted.
+                let verify = future::OptionFuture::from(bound.then(|| self.keep_verifying(uid)));
+                future::join3(self.keep_listing(bound), self.keep_reading(uid), verify).await;
+            };
+            tokio::select! {
+                biased;
+                // This does not fail: the sender lives as long as `self`.
+                _ = duty.wait_for(|duty| tended(&duty.assignment) != now) => {}
+                () = work => {}
+            }
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.0.duty.borrow().assignment.schedule().audit_ms())
+    }
+
+    /// Notices missing files.
+    async fn keep_listing(&self, bound: bool) {
+        let (failing, mut swept, mut asked) = (Failing::default(), !bound, true);
+        loop {
+            // Boxed, like all work here: this waits most of the time, once for each federation.
+            let listed = Box::pin(self.list(bound, &mut swept)).await;
+            if asked {
+                self.announce();
+            }
+            if let Some(fault) = listed.as_ref().err().filter(|fault| failing.is_new(&fault.to_string())) {
+                tracing::warn!(place = self.place(), %fault, "the backups cannot be audited");
+            }
+            let pause = if listed.is_ok() { self.interval() } else { UNREADABLE };
+            asked = tokio::time::timeout(pause, self.0.list_now.notified()).await.is_ok();
+        }
+    }
+
+    async fn list(&self, bound: bool, swept: &mut bool) -> Result<(), Fault> {
+        let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
+        let listed = repository.list(false).await;
+        self.local(|local| local.listed(begun_ms));
+        self.found(&repository, listed)?;
+        if bound {
+            repository.unlabel(|label| matches!(label, Label::Deleted(..))).await?;
+        }
+        if !std::mem::replace(swept, true) {
+            repository.sweep().await?;
+        }
+        Ok(())
+    }
+
+    /// Notices damaged files: the newest set is read after the start and after each request, and all files twice a day.
+    async fn keep_reading(&self, uid: Uid) {
+        let (mut duty, mut files) = (self.0.duty.subscribe(), self.0.files.subscribe());
+        let mut read_all_s = Clock::unix_seconds();
+        loop {
+            let (request, now_s) = (duty.borrow_and_update().wanted.request, Clock::unix_seconds());
+            files.mark_unchanged();
+            let depth = if !self.local(|local| local.has_audited(request)) {
+                Depth::Newest
+            } else if Schedule::read_all_due(uid, read_all_s, now_s) {
+                Depth::All
+            } else {
+                Depth::Unread
+            };
+            let another = |duty: &Duty| duty.wanted.request > request;
+            if depth > Depth::Unread || self.sets().is_ok_and(|sets| !sets.to_read(depth).is_empty()) {
+                let read = tokio::select! {
+                    read = Box::pin(self.look(depth)) => read,
+                    _ = duty.wait_for(another), if depth != Depth::Newest => continue,
+                };
+                if read.is_err() {
+                    tokio::time::sleep(UNREADABLE).await;
+                    continue;
+                }
+            }
+            self.with(|local| local.audited(request));
+            read_all_s = if depth == Depth::All { now_s } else { read_all_s.min(now_s) };
+            tokio::select! {
+                _ = duty.wait_for(another) => {}
+                _ = files.changed() => {}
+                () = tokio::time::sleep(self.interval()) => {}
+            }
+        }
+    }
+
+    /// Verifies each new full snapshot, and then deletes expired files.
+    async fn keep_verifying(&self, uid: Uid) {
+        let (mut files, mut wait) = (self.0.files.subscribe(), Backoff::new(AGAIN, AGAIN_MAX));
+        let unverified = || self.local(|local| local.unverified());
+        loop {
+            files.mark_unchanged();
+            let Some(set) = unverified() else {
+                wait.reset();
+                if self.sets().is_ok_and(|sets| !sets.obsolete().is_empty()) {
+                    drop(Box::pin(self.tidy()).await);
+                }
+                let _ = files.changed().await;
+                continue;
+            };
+            Box::pin(self.verify(uid, set)).await;
+            let _ = tokio::time::timeout(wait.pause(), files.wait_for(|()| unverified() != Some(set))).await;
+        }
+    }
+
+    async fn verify(&self, uid: Uid, set: FileId) {
+        // Half of the room is for the next backup set, as long as that is not verified.
+        let most = (self.most() / 2) >> 20;
+        let verified = self.thin(&self.place(), uid, &["--max-size", &most.to_string()], None).await;
+        // A bad file is found and replaced; that is no failure of the whole set.
+        let looked = self.look(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
+        match verified {
+            Ok(()) if looked.is_ok() => drop(self.tidy().await),
+            Err(fault) if self.local(|local| local.unverified()) == Some(set) => {
+                tracing::warn!(%fault, "backups not verified; nothing was deleted");
+                self.with(|local| local.reject(set, fault.to_string()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Deletes what is left of sets that a verified one has replaced.
+    async fn tidy(&self) -> Result<(), Fault> {
+        let repository = self.repository()?;
+        let tidied = async { repository.unlist(Sets::obsolete).await.and(repository.sweep().await) }.await;
+        self.found(&repository, Ok(()))?;
+        tidied.inspect_err(|fault| tracing::warn!(%fault, "unusable backup files are not deleted yet"))
+    }
+
+    /// Verifies the newest backup of a uid at a place in a subprocess, and deletes expired ones if it is good.
+    pub(super) async fn thin(
+        &self,
+        place: &str,
+        uid: Uid,
+        options: &[&str],
+        credentials: Option<&Variables>,
+    ) -> Result<(), Fault> {
+        // The semaphore is never closed.
+        let _turn = AT_ONCE.acquire().await;
+        let mut prune = child::snapshot(&self.0.program, &self.0.folder);
+        if let Some(variables) = credentials {
+            child::only_with(&mut prune, variables);
+        }
+        child::run(prune.args(["prune", "--output", "json", "--of", &uid.to_string(), place]).args(options))
+            .await
+    }
+}

@@ -1,0 +1,212 @@
+//! What a site knows of its own backups of one federation, and what it publishes of that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::saver::Saver;
+use super::{Copies, Moving, Set, Sets, Survey, Wanted, Work, history};
+use crate::id::{Epoch, FileId, Revision, SiteName, Uid};
+use crate::reason::{Code, Reason};
+
+/// The local backups of one uid. Nothing in it outlives a change of the uid (rule I19).
+#[derive(Debug, Clone)]
+pub struct LocalBackups {
+    site: SiteName,
+    pub(super) uid: Option<Uid>,
+    /// None until they are read, and while they cannot be.
+    pub(super) sets: Option<Arc<Sets>>,
+    pub(super) saver: Saver,
+    /// Why they cannot be read.
+    unreadable: Option<String>,
+    /// The set whose last verification has failed, and why.
+    rejected: Option<(FileId, String)>,
+    wanted: Wanted,
+    /// The local clock when the files were listed last.
+    listed_ms: Option<u64>,
+    /// The last request after which the newest set was read.
+    audited: u64,
+    /// What blocks the copies, by the site, pod or URL that it affects.
+    troubles: BTreeMap<String, Reason>,
+    /// The pods of the standby replicas that hold the newest set too.
+    pub keepers: BTreeSet<String>,
+    /// The copy from a previous store.
+    pub moving: Option<Moving>,
+    /// The last restore for which all copies were put together.
+    pub gathered: Epoch,
+    /// The backups of this name that were found.
+    pub survey: Option<Survey>,
+    /// The backups are labelled as those of a deleted federation, as far as that was possible.
+    pub labelled: bool,
+}
+
+impl LocalBackups {
+    /// Those of a site, before it knows a uid.
+    pub fn new(site: SiteName) -> Self {
+        Self {
+            site,
+            uid: None,
+            sets: None,
+            saver: Saver::default(),
+            unreadable: None,
+            rejected: None,
+            wanted: Wanted::default(),
+            listed_ms: None,
+            audited: 0,
+            troubles: BTreeMap::new(),
+            keepers: BTreeSet::new(),
+            moving: None,
+            gathered: Epoch(0),
+            survey: None,
+            labelled: false,
+        }
+    }
+
+    /// The federation that they belong to.
+    pub const fn uid(&self) -> Option<Uid> {
+        self.uid
+    }
+
+    /// Begins an assignment. Whatever the last one has found out about etcd and about other places is void.
+    pub fn assign(&mut self, uid: Option<Uid>) {
+        if self.uid != uid {
+            // The survey is about the name.
+            *self = Self { uid, survey: self.survey.take(), ..Self::new(self.site.clone()) };
+        }
+        (self.saver, self.moving, self.labelled) = (Saver::default(), None, false);
+        self.troubles.clear();
+        self.keepers.clear();
+    }
+
+    /// The sets, once they are read.
+    pub const fn sets(&self) -> Option<&Arc<Sets>> {
+        self.sets.as_ref()
+    }
+
+    /// Takes the current content of the folder of a uid, or why that cannot be read.
+    pub fn load(&mut self, uid: Uid, sets: Result<Arc<Sets>, String>) {
+        if self.uid == Some(uid) {
+            (self.sets, self.unreadable) = (sets.clone().ok(), sets.err());
+        }
+    }
+
+    /// The files were listed, or that was tried, at this time or later.
+    pub const fn listed(&mut self, at_ms: u64) {
+        self.listed_ms = Some(at_ms);
+    }
+
+    /// How long ago that was.
+    pub fn listed_ago_ms(&self, now_ms: u64) -> Option<u64> {
+        self.listed_ms.map(|at| now_ms.saturating_sub(at))
+    }
+
+    /// Whether the newest set was read after this request.
+    pub const fn has_audited(&self, request: u64) -> bool {
+        request <= self.audited
+    }
+
+    /// It was read after this request.
+    pub fn audited(&mut self, request: u64) {
+        self.audited = self.audited.max(request);
+    }
+
+    /// See [`Sets::unverified`].
+    pub fn unverified(&self) -> Option<FileId> {
+        self.sets.as_ref()?.unverified()
+    }
+
+    /// Takes the error of a verification.
+    pub fn reject(&mut self, set: FileId, why: String) {
+        self.rejected = Some((set, why));
+    }
+
+    /// Requests a backup now.
+    pub fn want(&mut self, more: Wanted) {
+        self.wanted = self.wanted.and(more);
+    }
+
+    /// Requests a backup up to a revision, because a removal waits for a recent one (rule I17). Not while the full
+    /// snapshot is being verified: then the removal waits for that, and more backups would not speed it up.
+    pub fn refresh(&mut self, revision: Revision) {
+        if let Some(set) = self.sets.as_ref().and_then(|sets| sets.newest()).filter(|set| set.verified) {
+            self.want(Wanted::until(set.head.epoch, revision, Work::Changes));
+        }
+    }
+
+    /// Sets what blocks the copy to a place, or that nothing does. Returns whether that is news.
+    pub fn trouble(&mut self, place: &str, trouble: Option<Reason>) -> bool {
+        match trouble {
+            Some(trouble) => self.troubles.insert(place.to_owned(), trouble.clone()) != Some(trouble),
+            None => self.troubles.remove(place).is_some(),
+        }
+    }
+
+    /// For how many seconds at most there have been changes that no whole and verified set contains, in whole minutes
+    /// (rule I17); none if another site makes the backups.
+    pub fn age_s(&self, now_ms: u64) -> Option<u64> {
+        let sets = self.sets.as_ref().filter(|_| self.divergence().is_none())?;
+        let since =
+            self.saver.verified_until(|id| sets.get(id).is_some_and(|set| set.verified && set.is_whole()))?;
+        Some(now_ms.saturating_sub(since) / 60_000 * 60)
+    }
+
+    fn divergence(&self) -> Option<Revision> {
+        self.sets.as_ref()?.divergence()
+    }
+
+    /// The most serious problem.
+    fn problem(&self, rejected: Option<&String>) -> Option<Reason> {
+        let about = |code, text: &String| Reason::new(code).site(&self.site).place(text);
+        let forked = self.troubles.values().find(|trouble| trouble.code == Code::BackupDiverged);
+        let damage = || self.sets.as_ref()?.newest()?.damage();
+        (self.divergence().map(|at| history::diverged(&self.site, "the backups", at)))
+            .or_else(|| forked.cloned())
+            .or_else(|| {
+                self.unreadable
+                    .as_ref()
+                    .or_else(|| self.saver.failure())
+                    .map(|text| about(Code::BackupFailed, text))
+            })
+            .or_else(|| damage().map(|text| about(Code::BackupDamaged, &text)))
+            .or_else(|| rejected.map(|text| about(Code::BackupUnverified, text)))
+            .or_else(|| self.troubles.values().next().cloned())
+    }
+
+    /// What the site publishes: only what its files can restore.
+    pub fn copies(&self) -> Copies {
+        let best = self.sets.as_ref().and_then(|sets| sets.best());
+        let newest = self.sets.as_ref().and_then(|sets| sets.newest());
+        let failed =
+            |(id, _): &&(FileId, String)| best.is_some_and(|set| set.head.set == *id && !set.verified);
+        let rejected = self.rejected.as_ref().filter(failed).map(|(_, why)| why);
+        let copies = Copies {
+            uid: self.uid,
+            keepers: self.keepers.len().try_into().unwrap_or(u8::MAX),
+            wanted: self.wanted,
+            moving: self.moving.clone().map(Box::new),
+            partial: newest.is_some_and(|set| !set.is_whole()),
+            rejected: rejected.is_some(),
+            audited: Some(self.audited),
+            covers: self.saver.served,
+            served: newest.and_then(|set| set.head.served),
+            gathered: self.gathered,
+            survey: self.survey.clone().map(Box::new),
+            ..best.map(summary).unwrap_or_default()
+        };
+        copies.with_trouble(self.problem(rejected))
+    }
+}
+
+fn summary(set: &Set) -> Copies {
+    let full = &set.head.file;
+    let last = set.usable().last().unwrap_or(full);
+    Copies {
+        epoch: set.head.epoch,
+        chain: Some(full.id.to_string().into()),
+        full: full.last,
+        last: last.last,
+        at_s: last.made_s,
+        full_at_s: full.made_s,
+        verified: set.verified,
+        ..Copies::default()
+    }
+}

@@ -1,0 +1,186 @@
+//! What the reports of all sites prove about the backups of a federation.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::duty::SITES;
+use super::{Copies, Moving, Wanted};
+use crate::federation::status::{BackupStatus, UnreachableBackup};
+use crate::federation::view::{SiteView, View};
+use crate::id::{Revision, SiteName};
+use crate::membership::hibernation;
+use crate::reason::{Code, Reason};
+
+/// The last report of a site, unless it is about another federation of this name.
+fn report<'a>(view: &View, site: &'a SiteView) -> Option<&'a Copies> {
+    let uid = view.site(&view.me).and_then(|own| own.observation.as_ref()).and_then(|own| own.record.uid);
+    let told = site.observation.as_ref()?;
+    told.backup
+        .as_ref()
+        .filter(|copies| copies.uid.or(told.record.uid).is_none_or(|theirs| Some(theirs) == uid))
+}
+
+/// The sites that keep backups, and what each has reported last.
+pub fn told(view: &View) -> impl Iterator<Item = (&SiteView, &Copies)> {
+    view.sites.iter().filter_map(|site| Some((site, report(view, site)?)))
+}
+
+/// Those of them that are reachable. The disk of any other may be gone.
+pub fn reachable(view: &View) -> impl Iterator<Item = (&SiteName, &Copies)> {
+    told(view).filter(|(site, _)| site.heard()).map(|(site, copies)| (&site.name, copies))
+}
+
+/// Those of them that can restore the etcd of the present epoch.
+fn counted(view: &View) -> impl Iterator<Item = (&SiteName, &Copies)> {
+    let epoch = view.site(&view.me).and_then(|own| own.observation.as_ref()).map(|own| own.record.epoch);
+    reachable(view)
+        .filter(move |(_, copies)| copies.chain.is_some() && !copies.rejected && Some(copies.epoch) == epoch)
+}
+
+/// The immediate backups that all sites request, combined.
+pub fn wanted(view: &View) -> Wanted {
+    told(view).fold(Wanted::default(), |all, (_, copies)| all.and(copies.wanted))
+}
+
+/// The number for a new request: higher than any that a site has requested or served.
+pub fn next_request(view: &View, unix_s: u64) -> u64 {
+    let known = told(view).map(|(_, copies)| copies.wanted.request.max(copies.audited.unwrap_or_default()));
+    // The clock keeps the numbers rising when agents restart.
+    known.max().unwrap_or_default().saturating_add(1).max(unix_s)
+}
+
+/// The newest backup of all sites, as reported by the site that holds it.
+pub fn newest(view: &View) -> Option<&Copies> {
+    // Of two sets with the same revision, the later one has other users and roles.
+    let order = |copies: &&Copies| (copies.last, copies.full, copies.covers.is_some(), copies.full_at_s);
+    counted(view).map(|(_, copies)| copies).max_by_key(order)
+}
+
+/// Whether a reachable site has a whole set with everything up to a revision.
+pub fn restores(view: &View, revision: Revision) -> bool {
+    let newest = newest(view).map(|copies| &copies.chain);
+    let diverged = reachable(view).any(|(_, copies)| copies.diverged());
+    !diverged
+        && counted(view)
+            .any(|(_, copies)| !copies.partial && Some(&copies.chain) == newest && copies.last >= revision)
+}
+
+/// The sites that have read their files after a request, and hold a set with everything that etcd had then. `revision`
+/// is the one that the requesting site knew.
+pub fn holders(view: &View, request: u64, revision: Revision) -> Vec<(&SiteName, &Copies)> {
+    let whole = || counted(view).filter(|(_, copies)| !copies.partial && !copies.diverged());
+    let served = whole().find_map(|(_, copies)| {
+        let (served, needed) = copies.covers?;
+        (served >= request).then_some((copies, needed))
+    });
+    // Nothing changes after a seal; an older agent serves no requests.
+    let older =
+        |site| view.heard(site).and_then(|told| told.backup.as_ref()).is_some_and(|c| c.audited.is_none());
+    let unserved = || {
+        let sealed = hibernation::stopped(view).iter().find_map(|site| site.seal).map(|seal| seal.revision);
+        let maker = view.leader.and_then(|leader| view.site_of(leader)).is_some_and(older);
+        Some((newest(view)?, sealed.filter(|_| view.leader.is_none()).or_else(|| maker.then_some(revision))?))
+    };
+    let Some((set, needed)) = served.or_else(unserved) else { return Vec::new() };
+    let holds = |copies: &Copies| {
+        copies.chain == set.chain
+            && copies.last >= needed.max(revision)
+            && copies.audited.is_none_or(|audited| audited >= request)
+    };
+    whole().filter(|(_, copies)| holds(copies)).collect()
+}
+
+/// The names of these sites, once they are enough.
+pub fn fulfilled(view: &View, request: u64, revision: Revision) -> Option<Vec<String>> {
+    let sites: BTreeSet<_> =
+        holders(view, request, revision).iter().map(|(site, _)| site.to_string()).collect();
+    (sites.len() >= view.sites.len().clamp(1, SITES)).then(|| sites.into_iter().collect())
+}
+
+impl BackupStatus {
+    /// Whether enough of so many sites hold everything up to a revision.
+    pub fn holds(&self, sites: usize, revision: Revision) -> bool {
+        let far = self.revision.and_then(|saved| i64::try_from(saved).ok());
+        far.is_some_and(|far| far >= revision.0) && self.sites.len() >= sites.min(SITES)
+    }
+}
+
+/// The age of a site's last report in seconds, in whole minutes: the status is written whenever it changes.
+fn minutes(site: &SiteView) -> u64 {
+    site.age_ms.unwrap_or_default() / 60_000 * 60
+}
+
+/// The backup status for users: the revision up to which enough sites hold everything, and those sites. With too few
+/// sites, what they have in common.
+pub fn status(view: &View) -> BackupStatus {
+    let unreachable = told(view).filter(|(site, copies)| !site.heard() && copies.chain.is_some());
+    let unreachable = unreachable.map(|(site, copies)| UnreachableBackup {
+        site: site.name.to_string(),
+        revision: copies.last.0.try_into().unwrap_or_default(),
+        report_age_seconds: minutes(site),
+    });
+    let mut status = BackupStatus {
+        enabled: told(view).next().is_some(),
+        moving: moving(view).cloned().map(Box::new),
+        unreachable: unreachable.collect(),
+        ..BackupStatus::default()
+    };
+    let Some(newest) = newest(view) else { return status };
+    let holds = |copies: &Copies| {
+        copies.chain == newest.chain && (copies.last > copies.full || newest.last == newest.full)
+    };
+    let mut held: Vec<_> = counted(view).filter(|(_, copies)| holds(copies)).collect();
+    held.sort_by_key(|(_, copies)| Reverse(copies.last));
+    if let Some((_, common)) = held.get(view.sites.len().clamp(1, SITES) - 1).or_else(|| held.last()) {
+        let sites = held.iter().filter(|(_, copies)| copies.last >= common.last);
+        status.sites = sites.map(|(site, _)| site.to_string()).collect::<BTreeSet<_>>().into_iter().collect();
+        (status.revision, status.saved_at) = (common.last.0.try_into().ok(), Some(common.at_s));
+    }
+    status
+}
+
+/// The copy from a previous store, as the site that makes the backups reports it.
+pub fn moving(view: &View) -> Option<&Moving> {
+    reachable(view).find_map(|(_, copies)| copies.moving.as_deref())
+}
+
+/// The maximum age, in seconds, of changes that no verified backup contains.
+pub fn age_s(view: &View) -> Option<u64> {
+    view.sites.iter().filter(|s| s.heard()).filter_map(|s| s.observation.as_ref()?.backup_age_s).min()
+}
+
+/// Whether enough sites hold a backup of everything that was written more than two intervals ago, as text; or why not.
+pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
+    if told(view).next().is_none() {
+        return Err(Code::NoBackup.into());
+    }
+    let troubles = reachable(view).filter_map(|(_, copies)| copies.problem());
+    if let Some(trouble) = troubles.min_by_key(|trouble| trouble.code != Code::BackupDiverged) {
+        return Err(trouble);
+    }
+    let holders: Vec<_> = counted(view).collect();
+    if holders.len() < view.sites.len().min(SITES) {
+        let missing = view.sites.iter().filter(|site| holders.iter().all(|(name, _)| **name != site.name));
+        let missing = missing.min_by_key(|site| site.heard());
+        let why = match missing.filter(|site| !site.heard()).map(|site| (site.age_ms, minutes(site) / 60)) {
+            None => "it is on its way".to_owned(),
+            Some((None, _)) => "the site is unreachable".to_owned(),
+            Some((_, 0)) => {
+                "the site is unreachable, and its last report is less than a minute old".to_owned()
+            }
+            Some((_, age)) => format!("the site is unreachable, and its last report is {age} min old"),
+        };
+        return Err(Reason::new(Code::BackupNotCopied).maybe_site(missing.map(|site| &site.name)).place(why));
+    }
+    if let (Some(age), Some(every)) = (age_s(view), every_s)
+        && age > 2 * every
+    {
+        return Err(Reason::new(Code::BackupTooOld).numbers(age, 2 * every));
+    }
+    let names = holders.iter().map(|(site, copies)| match 1 + u32::from(copies.keepers) {
+        1 if view.sites.len() == 1 => format!("{site} alone, on one volume"),
+        1 => site.to_string(),
+        volumes => format!("{site} on {volumes} volumes"),
+    });
+    Ok(format!("backups lie at {}", names.collect::<Vec<_>>().join(", ")))
+}
