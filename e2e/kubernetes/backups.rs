@@ -154,6 +154,12 @@ fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
 /// A majority of the members loses its data, and one command restores the federation.
 async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     let before = mesh::status(&clusters[0], MAIN).await?;
+    let settings = json!({"clientService": {"labels": {"team": "shop"}}});
+    let mut object = mesh::federation(MAIN, clusters, &json!({"members": 3, "kubernetes": settings}));
+    object["metadata"]["labels"] = json!({"team": "shop"});
+    for cluster in clusters {
+        cluster.apply(&object.to_string()).await?;
+    }
     futures::future::try_join(lose(&clusters[1]), lose(&clusters[2])).await?;
     until("QuorumLost in the only cluster with data", TOLD, async || {
         Ok((!mesh::holds(&mesh::status(&clusters[0], MAIN).await?, "Quorate")).then_some(()))
@@ -161,7 +167,9 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     .await?;
     let federation = format!("{NAMESPACE}/{MAIN}");
     let mut arguments = vec!["recover", &federation, "--yes", "--output", "json", "--timeout", "400"];
-    arguments.extend(clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]));
+    let contexts: Vec<&str> =
+        clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]).collect();
+    arguments.extend(&contexts);
     let said = clusters[0].quorate(&[&arguments, from].concat()).await?;
     let said: Value = serde_json::from_str(&said).context(said)?;
     mesh::until_settled(clusters, MAIN, 3, RESTORED).await?;
@@ -169,7 +177,10 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     for cluster in clusters {
         let log = cluster.kubectl(&["logs", "-n", NAMESPACE, &mesh::pod(cluster), "-c", "etcd"]).await?;
         by_a_job |= log.contains("the data were restored in advance");
-        let now = mesh::status(cluster, MAIN).await?;
+        let found = cluster.get(NAMESPACE, "federatedetcd", MAIN).await?.context("no FederatedEtcd")?;
+        let kept = found["metadata"]["labels"]["team"] == "shop" && found["spec"]["kubernetes"] == settings;
+        ensure!(kept, "more than spec.restore has changed in {}: {found}", cluster.name);
+        let now = &found["status"];
         ensure!(
             now["clusterId"] != before["clusterId"],
             "{} has the etcd that lost its majority",
@@ -178,6 +189,11 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
         ensure!(now["epoch"].as_u64() > before["epoch"].as_u64(), "{} is in the old epoch", cluster.name);
     }
     ensure!(by_a_job, "no member has started on data that a Job had restored");
+    // The original file takes the lines of the restore away.
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(file.path(), object.to_string())?;
+    let apply = ["apply", "-f", &file.path().to_string_lossy(), "--yes", "--timeout", "120"];
+    clusters[0].quorate(&[&apply[..], &contexts].concat()).await?;
     Ok(said)
 }
 

@@ -11,6 +11,7 @@ mod cluster;
 mod connect;
 mod disruptions;
 mod endings;
+mod history;
 mod how_to;
 mod issuer;
 mod losses;
@@ -113,6 +114,7 @@ fn main() -> ExitCode {
         connect::CASES,
         platform::CASES,
         backups::CASES,
+        history::CASES,
         endings::CASES,
         rights::cases(),
         endings::LAST,

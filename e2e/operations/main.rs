@@ -1,7 +1,9 @@
 //! The whole life cycle of an etcd cluster, each operation with an active writer.
 
+mod absence;
 mod address;
 mod adopt;
+mod audit;
 mod birth;
 mod bucket;
 mod compat;
@@ -11,8 +13,10 @@ mod delete;
 mod drift;
 mod executor;
 mod hibernate;
+mod history;
 mod how_to;
 mod lease;
+mod operator;
 mod outage;
 mod placement;
 mod planned;
@@ -59,6 +63,9 @@ fn main() -> Result<ExitCode> {
         timing::CASES,
         address::CASES,
         delete::CASES,
+        history::CASES,
+        absence::CASES,
+        audit::CASES,
         adopt::CASES,
         how_to::CASES,
         upgrade::RESTORES,

@@ -3,7 +3,7 @@
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-commit=6e158b4
+commit=472be08
 
 build() { # FOLDER
   local target crate

@@ -23,6 +23,7 @@ if [[ ${1:-} == --federations ]]; then
   shift
   what+=' | (package(quorate-core) & (test(backup) | test(recovery))) | (package(quorate-agent) & test(backup))'
   what+=' | (package(quorate-e2e) & binary(sites) & test(backup))'
+  what+=' | (package(quorate-e2e) & binary(operations) & test(/^(history|absence|audit)::/))'
 fi
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
