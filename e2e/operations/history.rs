@@ -32,7 +32,7 @@ fn same_name(minor: Minor, sites: &'static [&'static str]) -> Result<Outcome> {
         operator.fill("first", 30).await?;
         operator.save().await?;
         let file = operator.delete().await?;
-        operator.clear()?;
+        operator.clear().await?;
         operator.field.apply(&file)?;
         ensure!(operator.serves().await?.uid != first, "the second etcd has the uid of the first");
         operator.fill("second", 3).await?;
@@ -40,7 +40,7 @@ fn same_name(minor: Minor, sites: &'static [&'static str]) -> Result<Outcome> {
         operator.has(&[("first", 0), ("second", 3)]).await?;
 
         operator.delete().await?;
-        operator.clear()?;
+        operator.clear().await?;
         for site in sites {
             eventually(async || {
                 let (_, listed) =
@@ -62,7 +62,7 @@ fn restarted(minor: Minor) -> Result<Outcome> {
         operator.save().await?;
         operator.delete().await?;
         operator.power_cut().await?;
-        operator.clear()?;
+        operator.clear().await?;
         let second = operator.raise(&[]).await?.uid.context("no uid")?.to_string();
         operator.fill("second", 5).await?;
         operator.seal(&[]).await?;
@@ -97,7 +97,7 @@ fn used_lines(minor: Minor) -> Result<Outcome> {
         operator.save().await?;
         let file = operator.delete().await?;
         operator.power_cut().await?;
-        operator.clear()?;
+        operator.clear().await?;
         operator.field.apply(&file)?;
         operator.field.start().await?;
         operator.reports("RestoreUsed").await?;

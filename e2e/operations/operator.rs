@@ -227,9 +227,10 @@ impl Operator {
     }
 
     /// Removes records and volumes of the deleted federation; its backups stay.
-    pub(crate) fn clear(&self) -> Result<()> {
+    pub(crate) async fn clear(&self) -> Result<()> {
         for site in &self.field.mesh.sites {
-            std::fs::remove_dir_all(self.state(&site.name)?)?;
+            // The agent may still be writing that the supervisor has ended.
+            eventually(async || Ok(std::fs::remove_dir_all(self.state(&site.name)?)?)).await?;
             std::fs::remove_file(site.manifests().join(format!("{FEDERATION}.yaml.deleted")))?;
         }
         Ok(())

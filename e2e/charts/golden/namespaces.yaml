@@ -503,7 +503,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: b9be99a798826b36a02e0fcb49e8e53418f7971e072e622fd6fee2e04a46f52a
+        checksum/config: 42188b7d288de09e3c9f36aa27e0bfdd3f2b7838b58789aaeed56a7fdafd321b
       labels:
         helm.sh/chart: quorate-0.1.0
         app.kubernetes.io/name: quorate
