@@ -135,6 +135,10 @@ impl<R: Runtime> Backups<R> {
             u64::from(reading.auth.is_some()) + made.iter().map(|made| made.own_entries).sum::<u64>();
         let (repository, mut file) = (self.vault.repository()?, None::<FileId>);
         for Made { entry, arriving, .. } in made {
+            // The store was compared meanwhile, and its files are here now. This one would continue them with other data.
+            if repository.sets().diverged.is_some_and(|(epoch, _)| epoch == round.epoch) {
+                return Ok(Outcome::Void);
+            }
             file = Some(arriving.id);
             repository.keep(entry, arriving).await?;
         }
