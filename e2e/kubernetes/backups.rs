@@ -158,7 +158,8 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     let mut object = mesh::federation(MAIN, clusters, &json!({"members": 3, "kubernetes": settings}));
     object["metadata"]["labels"] = json!({"team": "shop"});
     for cluster in clusters {
-        cluster.apply(&object.to_string()).await?;
+        // Client-side, as users do: the next such apply removes whatever its own document lacks.
+        cluster.kubectl_with(&["apply", "-f", "-"], &object.to_string()).await?;
     }
     futures::future::try_join(lose(&clusters[1]), lose(&clusters[2])).await?;
     until("QuorumLost in the only cluster with data", TOLD, async || {
