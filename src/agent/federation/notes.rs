@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::controller::events::Events;
-use quorate_core::controller::{Failure, Names, Note};
+use quorate_core::controller::{Failure, Granted, Names, Note};
 use quorate_link::clock::Clock;
 use quorate_link::repeats::{Failing, Repeats};
 
@@ -38,6 +38,9 @@ impl Notes {
                 self.events.push(kind, text, Clock::unix_seconds());
             }
             Note::Refusal(reason) => self.metrics.refused(reason),
+            Note::Granted(Granted { member, term, inherited }) => {
+                tracing::debug!(%federation, %member, %term, inherited, "restart token granted");
+            }
             Note::Intent(kind, outcome) => self.metrics.intent(kind, outcome),
             Note::Rejected(step, violation) => {
                 self.metrics.rejected(step.name());

@@ -12,7 +12,9 @@ use crate::executor::{Call, Effect};
 use crate::federation::member::{Grant, Mark, OutsideMark};
 use crate::federation::observed::{Alarm, SiteObservation};
 use crate::federation::spec::AdoptSpec;
-use crate::id::{ClusterId, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Uid};
+use crate::id::{
+    ClusterId, FederationKey, IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot, Term, Uid,
+};
 use crate::intent::record::Record;
 use crate::intent::retirement::Retired;
 use crate::membership::check::Violation;
@@ -239,6 +241,8 @@ pub enum Note {
     Event(&'static str, String),
     /// A refusal or wait, by its reason.
     Refusal(&'static str),
+    /// This executor has granted the restart token.
+    Granted(Granted),
     /// How an intent of this kind ended.
     Intent(&'static str, &'static str),
     /// The independent check refused a planned step: a bug.
@@ -269,4 +273,15 @@ pub enum Moment {
     ProposeOwn,
     /// The same for its result.
     TellOwn,
+}
+
+/// A restart token, as its executor has granted it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Granted {
+    /// The member that may be interrupted.
+    pub member: MemberId,
+    /// The term in which the executor leads.
+    pub term: Term,
+    /// Without the handover of its predecessor the executor would still have to wait.
+    pub inherited: bool,
 }

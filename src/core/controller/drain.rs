@@ -10,7 +10,7 @@ use crate::reason::{Code, Reason};
 
 use super::local::Done;
 use super::rounds::{Purpose as Round, Replies};
-use super::{Action, Command, Controller, Failure, Note, Question, Reply, Serving, Stale};
+use super::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Serving, Stale};
 
 /// After a refusal: what blocks a restart takes seconds to pass.
 const AGAIN_MS: u64 = 2_000;
@@ -333,7 +333,10 @@ impl Controller {
     }
 
     fn refuse_restart(&mut self, reason: Reason) {
-        self.drains.again_at = self.now + AGAIN_MS;
+        // These two say how long they last.
+        let timed = matches!(reason.code, Code::TooSoon | Code::TokenUnsure);
+        let rest = if timed { reason.need.saturating_sub(reason.have) } else { AGAIN_MS };
+        self.drains.again_at = self.now + rest.min(AGAIN_MS);
         self.note(Note::Refusal(reason.code.name()));
         let known = self.drains.refused.as_ref().is_some_and(|old| old.code == reason.code);
         if !known {
@@ -436,6 +439,10 @@ impl Controller {
         let open = if request.windowed { self.window() } else { Ok(()) };
         let granted = open.and_then(|()| self.drains.tokens.grant(view, request, busy, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
+        if let Ok(DrainGrant { term, .. }) = granted {
+            let inherited = self.drains.tokens.relies_on_handover(now);
+            self.note(Note::Granted(Granted { member: request.member, term, inherited }));
+        }
         match &granted {
             _ if request.spare => {}
             Ok(_) => self.event("RestartPermitted", format!("member {} at {site}", request.member)),

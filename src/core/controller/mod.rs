@@ -54,7 +54,7 @@ use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
 use births::Births;
 pub use command::{
-    Action, Command, Comparison, Moment, Note, Parting, Publication, Supervised, Target, Turn, Write,
+    Action, Command, Comparison, Granted, Moment, Note, Parting, Publication, Supervised, Target, Turn, Write,
 };
 pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};

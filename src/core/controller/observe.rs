@@ -214,6 +214,7 @@ impl Controller {
             seen: self.tracker.seen(),
             held_up,
             moved: self.tracker.moved(),
+            handover: self.drains.tokens.handover(),
             hindered: self.hindrances().map(portable).collect(),
             endpoints: self.facts.endpoints.clone(),
             backup: self.facts.backups.clone(),

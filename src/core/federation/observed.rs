@@ -454,6 +454,9 @@ pub struct SiteObservation {
     /// It moved leadership to this member, away from this term: the leader change that follows is planned (rule I13).
     #[serde(default)]
     pub moved: Option<(MemberId, Term)>,
+    /// Its last planned leader change after which no restart token was out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
     /// What on this site's host prevents its members, or the agent itself, from working.
     #[serde(default)]
     pub hindered: Vec<Hindrance>,
@@ -481,6 +484,16 @@ pub struct SiteObservation {
     /// Its members are stopped on purpose, or are about to be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernation: Option<Hibernation>,
+}
+
+/// An executor's report that it has moved leadership on purpose, that no restart token is out, and that it grants none
+/// in its term any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The term in which it led. The report holds for the next term only.
+    pub term: Term,
+    /// The member that leads in that next term.
+    pub to: MemberId,
 }
 
 /// What a site has found when it ran the program of a version with `--version`.
@@ -549,6 +562,7 @@ impl SiteObservation {
             seen: Vec::new(),
             held_up: None,
             moved: None,
+            handover: None,
             hindered: Vec::new(),
             paused: false,
             endpoints: Vec::new(),

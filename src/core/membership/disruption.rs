@@ -2,15 +2,16 @@
 //! (docs/design/rules.md), the leader last and after it has handed leadership over (rule I10).
 //!
 //! The executor grants a token; its holder restarts its member. Tokens are not persisted: a new executor waits for as
-//! long as a forgotten token could be valid.
+//! long as a forgotten token could be valid, unless its predecessor has handed over on purpose (`handover.rs`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::federation::change::Change::{Remove, UpdateUrl};
 use crate::federation::member::{EtcdOptions, Process};
-use crate::federation::observed::MemberList;
+use crate::federation::observed::{Handover, MemberList};
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::{MemberId, SiteName, Term};
+use crate::membership::handover::Handovers;
 use crate::membership::quorum::arithmetic;
 use crate::membership::safety::{TRANSFEREE_LAG, i8_only_the_executor, i11_quorum_lost_hands_off, is_ready};
 use crate::membership::step::{Decision, StepKind};
@@ -74,6 +75,9 @@ pub struct Tokens {
     leads: Option<(Term, u64)>,
     /// Since when a step waits until no host may evict a member, local clock.
     held_at: Option<u64>,
+    handovers: Handovers,
+    /// The predecessor of the present local leadership has reported that no token is out.
+    inherited: bool,
 }
 
 /// The state of its etcd, as its own agent reports it now.
@@ -97,11 +101,19 @@ fn is_down(view: &View, m: &MemberView) -> bool {
 impl Tokens {
     /// Checks whether the token's member is back. To be called with each fresh view.
     pub fn note(&mut self, view: &View, now: u64) {
-        if !view.own_leads {
-            self.leads = None;
-        } else if self.leads.is_none_or(|(term, _)| term != view.term) {
-            self.leads = Some((view.term, now));
+        if !view.own_leads || self.leads.is_none_or(|(term, _)| term != view.term) {
+            (self.leads, self.inherited) = (view.own_leads.then_some((view.term, now)), false);
         }
+        self.take_back(view, now);
+        self.handovers.note(view, self.out.is_some(), now);
+        if view.own_leads && !self.knows_every_token(now) && self.handovers.received(view) {
+            // The predecessor's last token may have come back a moment ago.
+            (self.inherited, self.freed_at) = (true, Some(now));
+        }
+    }
+
+    /// Ends the token if its member is back.
+    fn take_back(&mut self, view: &View, now: u64) {
         let Some(token) = &mut self.out else { return };
         let admitted = view.member(token.member).is_some_and(|m| m.admitted);
         let was_admitted = std::mem::replace(&mut token.admitted, admitted);
@@ -141,6 +153,28 @@ impl Tokens {
         self.leads.map_or(0, |(_, since)| now.saturating_sub(since))
     }
 
+    /// Whether no token of an earlier executor can be valid any more.
+    fn knows_every_token(&self, now: u64) -> bool {
+        self.inherited || self.led_ms(now) >= TOKEN_MS
+    }
+
+    /// Whether only the report of its predecessor lets this executor grant tokens already.
+    pub fn relies_on_handover(&self, now: u64) -> bool {
+        self.inherited && self.led_ms(now) < TOKEN_MS
+    }
+
+    /// The local executor is about to move leadership to a member.
+    pub fn hand_over(&mut self, to: MemberId, now: u64) {
+        if let Some((term, _)) = self.leads.filter(|_| self.knows_every_token(now)) {
+            self.handovers.begin(Handover { term, to }, now);
+        }
+    }
+
+    /// The last planned leader change after which no token was out, for the local observation.
+    pub const fn handover(&self) -> Option<Handover> {
+        self.handovers.completed()
+    }
+
     /// Delays a step while a host may evict an alive member, or may just have done so. The site that has permitted the
     /// eviction sees that a step is due and forbids it again. If it cannot, only steps that do not rely on that member
     /// proceed, after as long as a token is valid.
@@ -174,6 +208,10 @@ impl Tokens {
     ) -> Result<DrainGrant, Reason> {
         i11_quorum_lost_hands_off(view)?;
         i8_only_the_executor(view)?;
+        // It has reported that it grants none in this term any more.
+        if let Some(Handover { to, .. }) = self.handover().filter(|handover| handover.term == view.term) {
+            return Err(Reason::new(Code::NotExecutor).member(to).maybe_site(view.site_of(to)));
+        }
         let known = view.member(request.member);
         let m = known.ok_or_else(|| Reason::new(Code::IdRemoved).member(request.member))?;
         let voters = view.voters().count();
@@ -205,9 +243,8 @@ impl Tokens {
 
     fn margin(&self, view: &View, m: &MemberView, now: u64) -> Result<(), Reason> {
         // The previous executor may have granted a token just before it lost leadership.
-        let led = self.led_ms(now);
-        if led < TOKEN_MS {
-            return Err(Reason::new(Code::TokenUnsure).numbers(led, TOKEN_MS));
+        if !self.knows_every_token(now) {
+            return Err(Reason::new(Code::TokenUnsure).numbers(self.led_ms(now), TOKEN_MS));
         }
         let about = |code: Code| Reason::new(code).member(m.id).maybe_site(m.site());
         // The alive voters are a quorum without it (rule I11).

@@ -5,6 +5,7 @@ pub mod agreement;
 pub mod alarm;
 pub mod check;
 pub mod disruption;
+mod handover;
 pub mod hibernation;
 pub mod loss;
 pub mod placement;

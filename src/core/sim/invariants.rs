@@ -32,7 +32,9 @@ pub fn after_event(w: &mut World) {
             once(w, name, text);
         }
     }
-    if let Some((before, after)) = change {
+    // The members of a second cluster are no change of the first one's; rule I7 judges that there is one.
+    let known = |conf: &Conf| w.clusters.last().is_some_and(|c| conf.voters().all(|at| at < c.nodes.len()));
+    if let Some((before, after)) = change.filter(|(before, _)| known(before)) {
         for (name, text) in [
             ("i4", i4_domain_bound(w, &before, &after)),
             ("i6", i6_ids_are_used_once(w)),

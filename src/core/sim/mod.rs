@@ -38,6 +38,7 @@ mod space;
 mod strike;
 #[cfg(test)]
 mod tests;
+mod tokens;
 pub mod truth;
 mod versions;
 pub mod world;

@@ -115,6 +115,7 @@ impl World {
                 self.count(Code::find(reason).and_then(Code::rule));
                 self.note(|| format!("counts {reason}"), Some(s));
             }
+            Note::Granted(granted) => self.judge_token(s, agent.boot, granted),
             Note::Rejected(kind, violation) => {
                 self.violate("check", format!("the check refused the planned {kind}: {violation}"));
             }

@@ -46,6 +46,7 @@ pub struct Truth {
     pub(super) conf: Option<Arc<Conf>>,
     pub(super) changed_at: u64,
     pub(super) freed: Vec<(PeerUrl, u64)>,
+    pub(super) tokens: Vec<super::tokens::Usable>,
     pub(super) told: [bool; 24],
 }
 
@@ -68,6 +69,7 @@ impl Truth {
             conf: None,
             changed_at: 0,
             freed: Vec::new(),
+            tokens: Vec::new(),
             told: [false; 24],
         }
     }

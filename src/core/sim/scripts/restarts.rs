@@ -82,6 +82,45 @@ fn restarted_agents_go_on_from_what_members_run_with() {
     assert_eq!(play.restarts().len(), 5);
 }
 
+/// Three voters that are due for one restart each, at the moment at which the last one has given up leadership.
+fn handed_over() -> (Play, String) {
+    let (mut play, mut spec) = (Play::three(&THREE), over(&THREE));
+    play.wait(TOKEN_MS / 1_000);
+    spec["etcd"] = json!({"quotaBytes": 3_u64 << 30});
+    play.apply(&THREE, &spec);
+    play.until(60, |p| p.leader().is_some_and(|leader| leader != "east"));
+    assert_eq!(play.restarts().len(), 2);
+    let leader = play.leader().unwrap().to_owned();
+    (play, leader)
+}
+
+#[test]
+fn the_former_leader_is_restarted_without_the_wait_of_a_new_executor() {
+    let (mut play, _) = handed_over();
+    let took = play.until(60, |p| p.restarts().len() == 3);
+    assert!((5_000..8_000).contains(&took), "{took} ms: the rest between two restarts, and no more");
+}
+
+#[test]
+fn a_successor_whose_agent_was_restarted_waits_as_long_as_a_token_lives() {
+    let (mut play, leader) = handed_over();
+    play.wait(2);
+    play.restart(&leader);
+    assert!(play.until(60, |p| p.restarts().len() == 3) >= TOKEN_MS);
+}
+
+#[test]
+fn a_leader_that_was_elected_waits_as_long_as_a_token_lives() {
+    let (mut play, mut spec) = (Play::three(&THREE), over(&THREE));
+    play.wait(TOKEN_MS / 1_000);
+    play.end("east", Process::Exited);
+    play.until(10, |p| p.leader().is_some_and(|leader| leader != "east"));
+    play.returns("east");
+    spec["etcd"] = json!({"quotaBytes": 3_u64 << 30});
+    play.apply(&THREE, &spec);
+    assert!(play.until(60, |p| !p.restarts().is_empty()) >= TOKEN_MS - 1_000);
+}
+
 #[test]
 fn nobody_is_restarted_while_a_voter_is_missed() {
     let mut play = far();
