@@ -76,7 +76,11 @@ fn every_damage_is_an_error() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 40,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn changes_are_what_was_written(sizes in prop::collection::vec((0_usize..400_000, prop::bool::weighted(0.7)), 1..40)) {

@@ -9,6 +9,8 @@ use crate::{proto, v2};
 /// Number of snapshot records to remember. etcd writes one per 10,000 entries, and only the most recent committed one
 /// matters. A file with more of them must not take more memory.
 const SNAPSHOTS: usize = 1024;
+/// The field with the data of an entry.
+const DATA: u64 = 4;
 
 /// The state after the records so far.
 #[derive(Debug, Default)]
@@ -49,7 +51,11 @@ impl Replay {
                 self.metadata(Metadata { member, cluster })
             }
             Kind::Entry => {
-                let [_, term, index] = numbers(head, *complete)?;
+                let [change, term, index] = numbers(head, *complete)?;
+                // No checksum covers the type of a record, and one bit tells an entry from a state.
+                if change.unwrap_or(0) != 0 && proto::beginning(head, DATA).is_empty() {
+                    return Err(Damage::Malformed("a change of the members without data"));
+                }
                 let (Some(term), Some(index)) = (term, index) else {
                     return Err(Damage::Malformed("an entry without term and index"));
                 };
@@ -60,6 +66,9 @@ impl Replay {
             }
             Kind::State => {
                 let [term, vote, commit] = numbers(head, *complete)?.map(Option::unwrap_or_default);
+                if term == 0 || !proto::beginning(head, DATA).is_empty() {
+                    return Err(Damage::Malformed("a state without a term, or with data"));
+                }
                 self.state = State { term, vote, commit };
                 Ok(())
             }

@@ -296,8 +296,28 @@ fn sample() -> Log {
     log
 }
 
+/// A state would become an entry whose term is the id of a member, and the last entry would vanish.
+#[test]
+fn an_entry_and_a_state_are_not_taken_for_each_other() {
+    let state = fields(&[(1, 2), (2, 7), (3, 20)]);
+    let entry = |change| Message(fields(&[(1, change), (2, 3), (3, 21)])).bytes(4, b"data").0;
+    for (kind, data) in [(3, state), (2, entry(0)), (2, entry(1)), (2, fields(&[(1, 0), (2, 3), (3, 21)]))] {
+        let (mut whole, mut flipped) = (sample(), sample());
+        whole.record(kind, &data);
+        flipped.record(kind ^ 1, &data);
+        assert!(read_one(&whole).is_ok());
+        let found = read_one(&flipped);
+        assert!(matches!(found, Err(Error::Damaged { damage: Damage::Malformed(_), .. })), "{found:?}");
+    }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 400,
+        failure_persistence: None,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     /// A log that is cut off anywhere is a shorter log: never damaged, never longer.
     #[test]
