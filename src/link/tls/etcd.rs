@@ -1,15 +1,15 @@
 //! TLS for the ports of an etcd: ordinary host names, one file of roots, one leaf.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
 
+use super::parsed::{Digest, Parsed, hash};
 use super::store::Error;
 use super::{Foreign, crypto, pem};
 use crate::pki::Pair;
@@ -86,15 +86,8 @@ impl EtcdTls {
     }
 }
 
-type Digest = [u8; 32];
-
 fn hashes(texts: &[Vec<u8>]) -> Vec<Digest> {
-    let hash = |text: &Vec<u8>| {
-        let mut digest = Digest::default();
-        digest.copy_from_slice(digest::digest(&digest::SHA256, text).as_ref());
-        digest
-    };
-    texts.iter().map(hash).collect()
+    texts.iter().map(|text| hash(text)).collect()
 }
 
 impl Files {
@@ -120,12 +113,17 @@ impl Files {
 }
 
 fn own(roots: &Path, leaf: &Pair, [ca, cert, key]: [&[u8]; 3]) -> Result<ClientConfig, Error> {
-    let trusted = Arc::new(pem::roots(roots, ca)?);
-    let verifier = WebPkiServerVerifier::builder_with_provider(trusted, crypto::provider())
-        .build()
-        .map_err(|source| Error::Roots { path: roots.to_owned(), source })?;
-    let certified = pem::certified_key((&leaf.cert, cert), (&leaf.key, key))?;
-    Ok(crypto::client(verifier)?.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))))
+    static VERIFIERS: LazyLock<Parsed<WebPkiServerVerifier>> = LazyLock::new(Parsed::default);
+    static LEAVES: LazyLock<Parsed<SingleCertAndKey>> = LazyLock::new(Parsed::default);
+    let verifier = VERIFIERS.get(&[ca], || {
+        WebPkiServerVerifier::builder_with_provider(Arc::new(pem::roots(roots, ca)?), crypto::provider())
+            .build()
+            .map_err(|source| Error::Roots { path: roots.to_owned(), source })
+    })?;
+    let certified = LEAVES.get(&[cert, key], || {
+        pem::certified_key((&leaf.cert, cert), (&leaf.key, key)).map(|key| Arc::new(key.into()))
+    })?;
+    Ok(crypto::client(verifier)?.with_client_cert_resolver(certified))
 }
 
 /// A server with the leaf of an etcd's client port that accepts the same clients as that port, over HTTP/1.1;

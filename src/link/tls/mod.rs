@@ -7,6 +7,7 @@
 pub mod crypto;
 pub mod etcd;
 mod foreign;
+mod parsed;
 pub mod pem;
 pub mod provided;
 pub mod store;
