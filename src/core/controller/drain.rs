@@ -229,7 +229,8 @@ impl Controller {
             let to = self.updated(member, &from, disruption::options_for(view, member, &from, &effective));
             // A change of the membership may wait for these.
             let urgent = (&to.peer_ports, &to.trusts) != (&from.peer_ports, &from.trusts);
-            let options = (to != from).then(|| Purpose::Options { from: Box::new(from), to: Box::new(to) });
+            let now = to != from && (urgent || !self.awaits_patch(member, &from));
+            let options = now.then(|| Purpose::Options { from: Box::new(from), to: Box::new(to) });
             let defragment = || {
                 let (_, requested) = self.space.next.filter(|(next, _)| *next == member)?;
                 due(Purpose::Defragment, requested)

@@ -33,6 +33,8 @@ const GRANT_MS: u64 = 3_000;
 pub(super) struct Updating {
     /// The voter that is restarted next, once nothing blocks that.
     next: Option<MemberId>,
+    /// Nothing but time stands between the voters and their turns.
+    advances: bool,
     begun: bool,
     announced: bool,
     /// It has seen a downgrade enabled: the permission for that lasts until the change is over or rolled back.
@@ -112,6 +114,8 @@ impl Controller {
         self.take_back(view, wish);
         self.announce(view, wish);
         self.updating.next = None;
+        self.updating.advances =
+            matches!(next, Some(Ok(Move::Restart(_)) | Err(Reason { code: Code::Soaking, .. })));
         self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
         match next {
             Some(Ok(step)) => self.go_on(view, wish, step),
@@ -176,6 +180,14 @@ impl Controller {
         };
         let others = if upgrade::minor(&version) == upgrade::minor(&own.version) { due } else { own.clone() };
         EtcdOptions { version, ..others }
+    }
+
+    /// Whether a local voter is about to be restarted for a patch, so that other options need no restart of their own.
+    pub(super) fn awaits_patch(&self, member: MemberId, own: &EtcdOptions) -> bool {
+        let patch = |to: EtcdOptions| {
+            to.version != own.version && upgrade::minor(&to.version) == upgrade::minor(&own.version)
+        };
+        self.updating.advances && self.updating.next != Some(member) && self.options().is_some_and(patch)
     }
 
     /// The version that an operator has asked about, here or at another site. It becomes part of a path.

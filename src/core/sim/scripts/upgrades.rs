@@ -3,7 +3,7 @@
 use super::*;
 use crate::sim::faults::Fault;
 
-/// Three restarts, and a new executor that waits as long as a token is valid.
+/// Three restarts, by an executor that may first wait as long as a token is valid.
 const LIMIT_S: u64 = 120;
 
 fn with(version: &str, update: &Value) -> Value {
@@ -49,6 +49,19 @@ fn a_patch_shares_its_restart_with_other_settings_and_a_minor_does_not() {
     reach(&mut play, "3.7", 3 * LIMIT_S);
     play.until(LIMIT_S, |p| p.restarts().len() == 9);
     assert!(play.log(None, "Restarting: ").iter().all(|text| !text.contains("to 3.7,")));
+}
+
+#[test]
+fn other_settings_wait_for_the_soak_time_of_a_patch_but_not_for_its_pause() {
+    let mut play = Play::three(&THREE);
+    let mut spec = with("3.6.17", &json!({"soakSeconds": 45}));
+    spec["etcd"] = json!({"quotaBytes": 3_u64 << 30});
+    play.apply(&THREE, &spec);
+    reach(&mut play, "3.6.17", 2 * LIMIT_S);
+    assert_eq!(play.restarts().len(), 3);
+    spec = with("3.6.18", &json!({"pause": true}));
+    play.apply(&THREE, &spec);
+    play.until(LIMIT_S, |p| p.restarts().len() == 6 && running(p, "3.6.17") == 3);
 }
 
 #[test]
