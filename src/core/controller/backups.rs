@@ -47,7 +47,8 @@ impl Controller {
         }
         let view = self.last.view.clone();
         let assignment = self.assignment(view.as_deref());
-        let mut duty = Duty { leader: self.backed_up(&assignment.role), assignment, ..Duty::default() };
+        let mut duty =
+            Duty { leader: self.backed_up(&assignment.role, view.as_deref()), assignment, ..Duty::default() };
         if let Some((view, own)) = view.as_deref().zip(self.facts.backups.as_ref()) {
             let others = || backup::reachable(view).filter(|(site, _)| **site != view.me);
             // An older agent may report the backups of an earlier etcd of this name.
@@ -118,11 +119,15 @@ impl Controller {
         }
     }
 
-    /// The member that is backed up, if it answers as leader or is being sealed.
-    fn backed_up(&self, role: &Role) -> Option<Leader> {
+    /// The member that is backed up, if it answers as a leader whose data are not in doubt, or is being sealed.
+    fn backed_up(&self, role: &Role, view: Option<&View>) -> Option<Leader> {
         let Role::Save(slot) = role else { return None };
         let sealing = self.sealing().is_some();
         let status = self.look.status(slot).filter(|_| sealing || self.look.leading() == Some(slot))?;
+        let alone = view.is_some_and(|view| view.voters().count() == 1);
+        if !(sealing || alone || self.look.comparisons.trust_leader((status.member, status.term), self.now)) {
+            return None;
+        }
         let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;
         Some(Leader {
             run: Run { member: status.member, term: status.term, starts: report.starts, pid: report.pid },

@@ -13,6 +13,8 @@ use super::{Command, Comparison, Controller, Hashes};
 const PACE_MS: u64 = 1_000;
 /// How old a comparison may get: a disk can corrupt the data of a healthy member, and nothing else would show it.
 const AGAIN_MS: u64 = 60 * 60 * 1_000;
+/// How long a new leader waits for a comparison before it is backed up without one: a large etcd is rarely compared.
+const UNCOMPARED_MS: u64 = 10_000;
 
 /// A member, and whether it was a voter at that time.
 type Compared = (MemberId, bool);
@@ -29,6 +31,8 @@ pub(super) struct Comparisons {
     /// later difference for a failed promotion, and remove that voter.
     equal_once: BTreeSet<MemberId>,
     under: Option<(MemberId, Term)>,
+    /// Local clock when they began.
+    since: u64,
     /// Whether etcd has found a difference: a CORRUPT alarm is active.
     alarmed: bool,
     /// The member, the method and the start of the comparison in progress.
@@ -41,6 +45,15 @@ impl Comparisons {
     pub(super) fn proven_since_alarm(&self, list: &MemberList) -> bool {
         let leads = |m: &ListedMember| self.under.is_some_and(|(leader, _)| leader == m.id);
         self.alarmed && list.iter().filter(|m| !m.learner && !leads(m)).all(|m| self.equal(m.id))
+    }
+
+    /// Whether the data of the leader may go into backups, where they replace those of the others. They may if another
+    /// voter has the same, and may not if several voters differ and none agrees.
+    pub(super) fn trust_leader(&self, leadership: (MemberId, Term), now: u64) -> bool {
+        let voters = || self.checks.values().filter(|check| check.as_voter);
+        let waited = now.saturating_sub(self.since) >= UNCOMPARED_MS;
+        self.under == Some(leadership)
+            && (voters().any(|check| check.equal) || (waited && voters().count() < 2))
     }
 
     fn equal(&self, member: MemberId) -> bool {
@@ -70,7 +83,7 @@ impl Controller {
         // Results from before etcd found a difference prove nothing any more.
         if all.under != leadership || (alarmed && !all.alarmed) {
             let equal_once = std::mem::take(&mut all.equal_once);
-            *all = Comparisons { under: leadership, equal_once, ..Comparisons::default() };
+            *all = Comparisons { under: leadership, since: now, equal_once, ..Comparisons::default() };
         }
         all.alarmed = alarmed;
         let alive = |id: MemberId| view.and_then(|view| view.member(id)).is_some_and(|m| m.life.alive());
@@ -150,4 +163,27 @@ impl Controller {
             self.event("DivergentData", format!("data of member {member} differ at revision {revision}"));
         }
     }
+}
+
+#[test]
+fn a_leader_is_backed_up_unless_its_data_are_in_doubt() {
+    let leadership = (MemberId(1), Term(7));
+    let trusted = |results: &[bool], now: u64| {
+        let check = |(member, equal): (u64, &bool)| {
+            let (member, revision) = (MemberId(member), crate::id::Revision(5));
+            (
+                (member, true),
+                DataCheck { member, revision, equal: *equal, as_voter: true, was_equal: false, other: None },
+            )
+        };
+        let checks = (2..).zip(results).map(check).collect();
+        let all = Comparisons { checks, under: Some(leadership), since: 1_000, ..Comparisons::default() };
+        assert!(!all.trust_leader((MemberId(1), Term(8)), now), "the results of an earlier leadership");
+        all.trust_leader(leadership, now)
+    };
+    let (early, late) = (999 + UNCOMPARED_MS, 1_000 + UNCOMPARED_MS);
+    assert!(trusted(&[true], early) && trusted(&[false, true], early));
+    assert!(!trusted(&[], early) && !trusted(&[false], early));
+    assert!(trusted(&[], late) && trusted(&[false], late));
+    assert!(!trusted(&[false, false], late));
 }
