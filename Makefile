@@ -1,7 +1,8 @@
-# The front door: `make` prints what there is. Each target says what it needs and installs it (e2e/stack/setup.sh).
+# `make` prints what there is. Each target installs what it needs (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test operations day2 compat scenarios reports bad-input hostile test-snapshot test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-stall bench-backup fuzz lint fmt gen check-gen etcd images \
-  kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
+.PHONY: help check test test-all measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
+  test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-stall bench-backup fuzz fmt gen check-gen etcd \
+  images kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
 # Arguments of the program behind a target, the number of simulated histories, the minors of etcd to build.
 ARGS ?=
@@ -11,81 +12,40 @@ MINORS ?= 3.5 3.6 3.7
 MIN ?= 20
 # How long `make fuzz` goes on.
 SECONDS ?= 600
+# Adds one of eight slices of all cases on this machine to the gate: make test SLICE=3.
+SLICE ?=
 # The clusters of kubernetes-up, and how many nodes each has.
 CLUSTERS ?= east west north
 NODES ?= 1
 
-help: ## This list
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-22s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+help:
+	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-22s %s\n", $$1, $$2 }' \
+	  $(firstword $(MAKEFILE_LIST))
+
+##@ For daily work (docs/contributing/testing.md)
+
+check: ## Unit tests of the decisions and of every crate with uncommitted changes
+	@e2e/stack/check.sh $(ARGS)
+
+test: ## All unit tests and the quick cases, with a real etcd. Any one case: make test ARGS=membership::replace::wiped
+	@QUORATE_SLICE=$(SLICE) e2e/stack/test.sh gate $(ARGS)
+
+test-all: ## Every test, also in Kubernetes; hours. One case there: make test-all ARGS=losses::a_pod_is_deleted
+	@e2e/stack/test-all.sh $(ARGS)
+
+measure: ## Every figure that has a limit, on an idle machine. One measurement: make measure ARGS=day2
+	@e2e/stack/measure.sh $(ARGS)
+
+lint: ## Format, clippy, licences, banned crates, purity of core, generated files
+	@e2e/stack/lint.sh $(ARGS)
+
+##@ Building and trying
 
 setup: ## Install what building, testing and linting need (apt for system packages, a cache for the tools)
 	@e2e/stack/setup.sh >/dev/null
 
 demo: ## Three sites with a real etcd on this machine: make demo ARGS="--once -o json"
 	@e2e/stack/demo.sh $(ARGS)
-
-test: ## Every test, with a real etcd; the last line is JSON. A part: make test ARGS="-E 'test(ballot)'"
-	@e2e/stack/test.sh $(ARGS)
-
-operations: ## Every operation on every minor of etcd, with a writer: make operations ARGS="-E 'test(swap)'"
-	@e2e/stack/suite.sh operations $(ARGS)
-
-day2: ## Planned work on a running etcd, with a writer and a lease holder; the last line is JSON
-	@e2e/stack/suite.sh day2 $(ARGS)
-
-compat: ## The released program at one site and today's at the others; the last line is JSON
-	@e2e/stack/suite.sh compat $(ARGS)
-
-scenarios: ## The failures of the scenario list on every minor: make scenarios ARGS="-E 'test(s41)'"
-	@e2e/stack/suite.sh scenarios $(ARGS)
-
-reports: ## Problems that users of etcd have reported, on every minor; the last line is JSON
-	@e2e/stack/suite.sh reports $(ARGS)
-
-bad-input: ## Trust and bad input against running binaries
-	@e2e/stack/suite.sh bad-input $(ARGS)
-
-hostile: ## An attacker with the certificate of one site; the last line is JSON
-	@e2e/stack/suite.sh hostile $(ARGS)
-
-test-snapshot: ## Backups on every minor and with every kind of store; the last line is JSON
-	@e2e/stack/snapshot.sh $(ARGS)
-
-test-backup: ## The same, and the backups that federations make by themselves; the last line is JSON
-	@e2e/stack/snapshot.sh --federations $(ARGS)
-
-test-core: ## Only the decisions: under a minute once built
-	@tools=$$(e2e/stack/setup.sh build nextest) && PATH="$$tools:$$PATH" cargo nextest run -p quorate-core --all-features $(ARGS)
-
-sim: ## N simulated histories with faults: make sim N=20000 ARGS="--seed 42 --trace"
-	@cargo run --release -p quorate-sim --bin quorate-sim -- --histories $(N) $(ARGS)
-
-mutants: ## Which mistakes in the decisions no test would notice; everything anew: ARGS=--all; the last line is JSON
-	@e2e/stack/proof.sh mutants $(ARGS)
-
-exhaustive: ## Every small cluster with every desired state: each step keeps the rules, each plan ends; the last line is JSON
-	@e2e/stack/proof.sh exhaustive
-
-chaos: ## Five sites with a real etcd under faults: make chaos MIN=20 SEED=42
-	@e2e/stack/chaos.sh --minutes $(MIN) $(if $(SEED),--seed $(SEED)) $(ARGS)
-
-bench-plan: ## How long the planner takes for a decision
-	@cargo run --release -p quorate-sim --bin quorate-bench-plan -- $(ARGS)
-
-bench-agent: ## One agent with 1,000 idle federations, a quarter of an hour; short: ARGS="--federations 50 --settle 30 --measure 60"
-	@e2e/bench_agent/run.sh $(ARGS)
-
-bench-stall: ## A large etcd with quorate beside the same one without, half an hour; short: ARGS="--mib 100 --leases 2000 --seconds 90"
-	@e2e/stack/bench-stall.sh $(ARGS)
-
-bench-backup: ## Restore, compaction, full snapshot beside those of etcd-backup-restore, half an hour; short: ARGS="-mib 100 -runs 1"
-	@e2e/stack/bench-backup.sh $(ARGS)
-
-fuzz: ## Any bytes for every parser of what comes from outside: make fuzz SECONDS=600
-	@e2e/stack/fuzz.sh $(SECONDS)
-
-lint: ## Format, clippy, licences, banned crates, purity of core, generated files; the last line is JSON
-	@e2e/stack/lint.sh $(ARGS)
 
 fmt: ## Format every Rust file
 	@cargo fmt --all
@@ -102,11 +62,8 @@ etcd: ## Build etcd into the cache: make etcd MINORS="3.5 3.6 3.7"
 images: ## Image archives of quorate, etcd and what a cluster needs, into target/images: make images ARGS="quorate pause"
 	@e2e/kubernetes/images.sh $(ARGS)
 
-dist: ## Release packages, in target/dist: programs, a Debian package, images, charts; the last line is JSON
+dist: ## Release packages, in target/dist: programs, a Debian package, images, charts
 	@e2e/stack/dist.sh $(ARGS)
-
-test-dist: ## Install and run them outside the checkout; the last line is JSON
-	@e2e/stack/test-dist.sh $(ARGS)
 
 kubernetes-up: ## Real Kubernetes clusters on this machine: make kubernetes-up CLUSTERS="east west north" NODES=1
 	@CLUSTERS="$(CLUSTERS)" NODES="$(NODES)" e2e/kubernetes/up.sh
@@ -114,20 +71,81 @@ kubernetes-up: ## Real Kubernetes clusters on this machine: make kubernetes-up C
 kubernetes-down: ## Stop them, and fail if anything is left behind
 	@e2e/kubernetes/down.sh
 
+clean: ## Remove what cargo built here (the cache outside the tree stays)
+	@cargo clean
+
+##@ Parts of make test-all and make measure, and longer searches; the last line of each is JSON
+
+operations: ## Every operation on every minor of etcd, with a writer: make operations ARGS=swap
+	@e2e/stack/test.sh operations $(ARGS)
+
+day2: ## Planned work on a running etcd, with a writer and a lease holder
+	@e2e/stack/test.sh day2 $(ARGS)
+
+compat: ## The released program at one site and today's at the others
+	@e2e/stack/test.sh compat $(ARGS)
+
+scenarios: ## The failures of the scenario list on every minor: make scenarios ARGS=s41
+	@e2e/stack/test.sh scenarios $(ARGS)
+
+reports: ## Problems that users of etcd have reported, on every minor
+	@e2e/stack/test.sh reports $(ARGS)
+
+bad-input: ## Trust and bad input against running binaries
+	@e2e/stack/test.sh bad-input $(ARGS)
+
+hostile: ## An attacker with the certificate of one site
+	@e2e/stack/test.sh hostile $(ARGS)
+
+test-snapshot: ## Backups on every minor and with every kind of store
+	@e2e/stack/test.sh snapshot $(ARGS)
+
+test-backup: ## The same, and the backups that federations make by themselves
+	@e2e/stack/test.sh backup $(ARGS)
+
+test-core: check ## The same as make check
+
+sim: ## N simulated histories with faults: make sim N=20000 ARGS="--seed 42 --trace"
+	@e2e/stack/sim.sh --histories $(N) $(ARGS)
+
+mutants: ## Which mistakes in the decisions no test would notice; everything anew: ARGS=--all
+	@e2e/stack/proof.sh mutants $(ARGS)
+
+exhaustive: ## Every small cluster with every desired state: each step keeps the rules, each plan ends
+	@e2e/stack/proof.sh exhaustive
+
+chaos: ## Five sites with a real etcd under faults: make chaos MIN=20 SEED=42
+	@e2e/stack/chaos.sh --minutes $(MIN) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+bench-plan: ## How long the planner takes for a decision
+	@e2e/stack/bench-plan.sh $(ARGS)
+
+bench-agent: ## One agent with 1,000 idle federations, a quarter of an hour; short: ARGS="--federations 50 --settle 30 --measure 60"
+	@e2e/tools/bench_agent/run.sh $(ARGS)
+
+bench-stall: ## A large etcd with quorate beside the same one without, half an hour; short: ARGS="--mib 100 --leases 2000 --seconds 90"
+	@e2e/stack/bench-stall.sh $(ARGS)
+
+bench-backup: ## Restore, compaction, full snapshot beside those of etcd-backup-restore, half an hour; short: ARGS="-mib 100 -runs 1"
+	@e2e/stack/bench-backup.sh $(ARGS)
+
+fuzz: ## Any bytes for every parser of what comes from outside: make fuzz SECONDS=600
+	@e2e/stack/fuzz.sh $(SECONDS)
+
+test-dist: ## Install and run the packages of make dist outside the checkout
+	@e2e/stack/test-dist.sh $(ARGS)
+
 e2e-kubernetes: ## Agents as pods in three real clusters, which it starts and stops: make e2e-kubernetes ARGS=losses
 	@e2e/stack/kubernetes.sh $(ARGS)
 
-e2e-kubernetes-backup: ## Backup and restore in three real clusters; the last line is JSON
+e2e-kubernetes-backup: ## Backup and restore in three real clusters
 	@e2e/stack/kubernetes.sh backups
 
-e2e-gardener: ## gardenlet's own code, of two minors of Gardener, against quorate in a real cluster; the last line is JSON
+e2e-gardener: ## gardenlet's own code, of two minors of Gardener, against quorate in a real cluster
 	@e2e/stack/gardener.sh $(ARGS)
 
-test-rbac: ## All cases of e2e-kubernetes, and then whether the agents used exactly what the chart permits; the last line is JSON
+test-rbac: ## All cases of e2e-kubernetes, and then whether the agents used exactly what the chart permits
 	@QUORATE_RIGHTS=1 e2e/stack/kubernetes.sh
 
-lint-charts: ## The charts under real helm: lint, schema, goldens, permissions, alerts; the last line is JSON
+lint-charts: ## The charts under real helm: lint, schema, goldens, permissions, alerts
 	@e2e/charts/lint.sh
-
-clean: ## Remove what cargo built here (the cache outside the tree stays)
-	@cargo clean

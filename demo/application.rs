@@ -13,8 +13,8 @@ use quorate_link::tls::EtcdTls;
 use tokio::process::Command;
 
 use super::FEDERATION;
-use super::mesh::{Mesh, NAMESPACE, Site};
-use super::writer::Writer;
+use quorate_harness::mesh::{Mesh, NAMESPACE, Site};
+use quorate_harness::writer::Writer;
 
 /// Refresh interval of the endpoints.
 const RENEW: Duration = Duration::from_secs(1);
@@ -27,14 +27,14 @@ printf '%s\n' "$ETCDCTL_ENDPOINTS" "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$ETCDCTL_K
 
 /// Where an application runs.
 #[derive(Debug, Clone)]
-pub struct Home {
+pub(crate) struct Home {
     quorate: PathBuf,
     state: PathBuf,
 }
 
 impl Home {
     /// On the machine of `site`.
-    pub fn at(mesh: &Mesh, site: &Site) -> Self {
+    pub(crate) fn at(mesh: &Mesh, site: &Site) -> Self {
         Self { quorate: mesh.binary().to_owned(), state: site.state() }
     }
 
@@ -57,7 +57,7 @@ impl Home {
     }
 
     /// Waits until `quorate endpoints` lists this number of voters; returns their clients.
-    pub async fn voters(&self, voters: usize, patience: Duration) -> Result<Vec<EtcdClient>> {
+    pub(crate) async fn voters(&self, voters: usize, patience: Duration) -> Result<Vec<EtcdClient>> {
         let clock = Clock::start();
         loop {
             match self.given().await {
@@ -93,15 +93,15 @@ impl Given {
 
 /// An application that writes.
 #[derive(Debug)]
-pub struct Application {
+pub(crate) struct Application {
     /// Its writer.
-    pub writer: Writer,
+    pub(crate) writer: Writer,
     renewal: Drain,
 }
 
 impl Application {
     /// Starts to write as soon as endpoints are known.
-    pub async fn start(home: Home, clock: Clock, patience: Duration) -> Result<Self> {
+    pub(crate) async fn start(home: Home, clock: Clock, patience: Duration) -> Result<Self> {
         let begun = clock.elapsed();
         let (given, clients) = loop {
             match home.given().await {

@@ -2,20 +2,12 @@
 //!
 //! The setup corresponds to four machines: separate processes, separate trust roots, mTLS, host names. With `--once` it
 //! runs a tour that causes failures and verifies that no acknowledged write was lost. Otherwise it stays up for
-//! experiments. The parts are public because the end-to-end tests use them too.
+//! experiments.
 
-pub mod application;
-pub mod bare;
+mod application;
 mod live;
-pub mod mesh;
-pub mod namespace;
-pub mod process;
-pub mod socket;
-pub mod story;
+mod story;
 mod tour;
-pub mod verify;
-pub mod watch;
-pub mod writer;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -23,14 +15,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_cli::cmd::demo::Args;
+use quorate_harness::mesh::{self, Mesh, Place, Plan};
+use quorate_harness::process::random_id;
+use quorate_harness::watch::Watch;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::flags::Minor;
 use tokio::signal::unix::{SignalKind, signal};
 
-use mesh::{Mesh, Place, Plan};
 use story::Story;
-pub use tour::Figures;
 
 /// The federation of the demo.
 const FEDERATION: &str = "main";
@@ -72,6 +65,12 @@ impl Stage {
         }
         Ok(zero)
     }
+
+    /// Starts to poll the agents, and to print their events.
+    fn watch(&self) -> Watch {
+        let story = self.story.clone();
+        Watch::start(&self.mesh, FEDERATION).with_events(&self.mesh, move |line| story.say(line))
+    }
 }
 
 /// Runs the demo with this program as quorate.
@@ -94,6 +93,7 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let plan = Plan {
+        id: random_id().to_string(),
         sites: Place::on_loopback(&args.sites, args.network),
         binary: quorate,
         etcd: etcd.clone(),

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::application::{Application, Home};
-use super::mesh::{NAMESPACE, Site};
-use super::watch::{Watch, settled, table};
 use super::{FEDERATION, Stage};
+use quorate_harness::mesh::{NAMESPACE, Site};
+use quorate_harness::watch::{settled, table};
 
 const SETTLED: Duration = Duration::from_mins(3);
 const LINE_EVERY: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
     let Stage { mesh, sites, story, clock, .. } = stage;
     story.chapter("four sites, each with its own agent, trust roots and state folder");
     stage.raise().await?;
-    let watch = Watch::start(mesh, FEDERATION, Some(story));
+    let watch = stage.watch();
     let home = Home::at(mesh, mesh.site(sites.first().context("no sites")?)?);
     let Application { writer, .. } = &Application::start(home, *clock, SETTLED).await?;
     let statuses =

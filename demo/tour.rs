@@ -13,13 +13,13 @@ use quorate_link::etcd::EtcdClient;
 use serde::Serialize;
 
 use super::application::{Application, Home};
-use super::bare::{Bare, Timers};
-use super::mesh::{Site, wipe};
-use super::process::Kind;
-use super::verify::verify;
-use super::watch::{Statuses, Watch, member_ids, settled, table};
-use super::writer::{self, Gap, Writer, ms};
-use super::{FEDERATION, Stage, UP};
+use super::{Stage, UP};
+use quorate_harness::bare::{Bare, Timers};
+use quorate_harness::mesh::{Site, wipe};
+use quorate_harness::process::Kind;
+use quorate_harness::verify::verify;
+use quorate_harness::watch::{Statuses, Watch, member_ids, settled, table};
+use quorate_harness::writer::{self, Gap, Writer, ms};
 
 /// How often the leader's site is killed, and the leader of the bare cluster: elections take a random time.
 const ROUNDS: usize = 9;
@@ -37,7 +37,7 @@ const IN_FLIGHT: Duration = Duration::from_millis(300);
 
 /// The figures in the JSON output. The first twelve are guaranteed, in this order.
 #[derive(Debug, Default, Serialize)]
-pub struct Figures {
+struct Figures {
     etcd: String,
     acknowledged: usize,
     lost: usize,
@@ -98,7 +98,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
     Box::pin(tour.move_everything()).await?;
     let good = tour.prove().await? & Box::pin(tour.disaster()).await?;
     tour.figures.seconds = stage.clock.elapsed().saturating_sub(begun).as_secs();
-    tour.summary();
+    tour.summary()?;
     tour.watch.stop().await;
     stage.story.result(&tour.figures);
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -110,7 +110,7 @@ async fn begin(stage: &Stage) -> Result<Tour<'_>> {
     story.chapter("four sites, each with its own agent, trust roots and state folder");
     let zero = stage.raise().await?;
     story.chapter("bootstrap: one ballot, one seed, then learner by learner to three voters");
-    let watch = Watch::start(&stage.mesh, FEDERATION, Some(story));
+    let watch = stage.watch();
     let home = Home::at(&stage.mesh, stage.mesh.site(stage.sites.last().context("no sites")?)?);
     let application = Application::start(home.clone(), stage.clock, QUORATE).await?;
     let figures = Figures { etcd: stage.version.clone(), ..Figures::default() };
@@ -353,31 +353,39 @@ impl<'a> Tour<'a> {
         Ok(proof.lost == 0 && ids.len() == 1)
     }
 
-    fn summary(&self) {
-        let f = &self.figures;
+    fn summary(&self) -> Result<()> {
+        let (f, limits) = (&self.figures, quorate_verdict::limits::section("demo")?);
+        let limit = |figure| limits.limit(figure).map(quorate_verdict::limits::Limit::number);
         let story = &self.stage.story;
         story.chapter(&format!("etcd {}, {} s; targets in brackets", f.etcd, f.seconds));
         let rows = [
-            ("lost acknowledged writes", format!("{} of {} [0]", f.lost, f.acknowledged)),
-            ("cluster ids ever seen", format!("{} [1]", f.cluster_ids)),
-            ("first acknowledged write", format!("{} ms [5000]", f.quorate_ms)),
-            ("three settled voters", format!("{} ms [25000]", f.voters_ms)),
+            ("lost acknowledged writes", format!("{} of {} [{}]", f.lost, f.acknowledged, limit("lost")?)),
+            ("cluster ids ever seen", format!("{} [{}]", f.cluster_ids, limit("cluster_ids")?)),
+            ("first acknowledged write", format!("{} ms [{}]", f.quorate_ms, limit("quorate_ms")?)),
+            ("three settled voters", format!("{} ms [{}]", f.voters_ms, limit("voters_ms")?)),
             (
                 "from data loss to three settled voters",
                 format!(
-                    "{} ms [20000] (follower {}, leader {})",
-                    f.replace_ms, f.replaced_follower_ms, f.replaced_leader_ms
+                    "{} ms [{}] (follower {}, leader {})",
+                    f.replace_ms,
+                    limit("replace_ms")?,
+                    f.replaced_follower_ms,
+                    f.replaced_leader_ms
                 ),
             ),
             (
                 "longest gap in planned changes",
-                format!("{} ms [300] {:?}", f.planned_gap_ms, f.planned_gaps_ms),
+                format!("{} ms [{}] {:?}", f.planned_gap_ms, limit("planned_gap_ms")?, f.planned_gaps_ms),
             ),
             (
                 "gap when the leader's site fails",
                 format!(
-                    "{} ms, bare etcd {} ms [1.2 x] (medians of {:?} and {:?})",
-                    f.failover_gap_ms, f.failover_bare_ms, f.failover_gaps_ms, f.failover_bare_gaps_ms
+                    "{} ms, bare etcd {} ms [{} x] (medians of {:?} and {:?})",
+                    f.failover_gap_ms,
+                    f.failover_bare_ms,
+                    limit("failover_gap_ms")?,
+                    f.failover_gaps_ms,
+                    f.failover_bare_gaps_ms
                 ),
             ),
         ];
@@ -386,11 +394,17 @@ impl<'a> Tour<'a> {
             (
                 "everything moved to two other sites",
                 format!(
-                    "gap {} ms [300], {} ms in total, {} ms with six voters",
-                    f.move_gap_ms, f.move_ms, f.balanced_ms
+                    "gap {} ms [{}], {} ms in total, {} ms with six voters",
+                    f.move_gap_ms,
+                    limit("move_gap_ms")?,
+                    f.move_ms,
+                    f.balanced_ms
                 ),
             ),
-            ("other sites with a backup after a minute", format!("{} [2]", f.backup_sites)),
+            (
+                "other sites with a backup after a minute",
+                format!("{} [{}]", f.backup_sites, limit("backup_sites")?),
+            ),
             (
                 "two of three disks lost at once",
                 format!("restored in {} ms, {} revisions lost", f.dr_ms, f.dr_loss_revisions),
@@ -399,6 +413,7 @@ impl<'a> Tour<'a> {
         for (what, figure) in rows {
             story.line(&format!("  {what:<38} {figure}"));
         }
+        Ok(())
     }
 }
 
@@ -428,4 +443,9 @@ fn median(values: &[u64]) -> u64 {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();
     sorted.get(sorted.len() / 2).copied().unwrap_or_default()
+}
+
+#[test]
+fn the_demo_keeps_its_json() -> Result<()> {
+    quorate_harness::released::compare("demo", &serde_json::to_string(&Figures::default())?)
 }

@@ -10,12 +10,12 @@ use quorate_core::id::Epoch;
 use quorate_link::etcd::EtcdClient;
 
 use super::{FAILOVER, SETTLED, Tour, VOTERS, ms};
-use crate::mesh;
-use crate::verify::verify;
-use crate::watch::{Statuses, settled_as};
-use crate::writer::Writer;
 use crate::{FEDERATION, UP};
 use quorate_cli::client::Client;
+use quorate_harness::mesh;
+use quorate_harness::verify::verify;
+use quorate_harness::watch::{Statuses, settled_as};
+use quorate_harness::writer::Writer;
 
 /// Time limit after the first acknowledged write, until which two other sites must hold a backup.
 const SAVED: Duration = Duration::from_mins(1);
@@ -77,7 +77,7 @@ impl Tour<'_> {
         let manifest = mesh::with_etcd(mesh::spread(FEDERATION, &shape), self.stage.minor) + more;
         self.stage.mesh.sites.iter().try_for_each(|site| site.apply(FEDERATION, &manifest))?;
         for site in &self.stage.mesh.sites {
-            if self.stage.mesh.run.of(&site.name, crate::process::Kind::Agent).is_empty() {
+            if self.stage.mesh.run.of(&site.name, quorate_harness::process::Kind::Agent).is_empty() {
                 self.stage.mesh.start(site)?;
                 self.stage.mesh.up(site, UP).await?;
             }

@@ -7,10 +7,11 @@ use anyhow::{Context as _, Result, bail};
 use quorate_core::condition::ConditionType;
 
 use super::{CALM, SETTLED, Tour, VOTERS, ms};
-use crate::mesh::{self, Site};
-use crate::process::Kind;
-use crate::watch::settled_as;
-use crate::{FEDERATION, writer};
+use crate::FEDERATION;
+use quorate_harness::mesh::{self, Site};
+use quorate_harness::process::Kind;
+use quorate_harness::watch::settled_as;
+use quorate_harness::writer;
 
 /// Time limit for a removed site to archive its data.
 const LEFT: Duration = Duration::from_secs(30);

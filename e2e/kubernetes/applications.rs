@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
+use quorate_verdict::limits;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, NAMESPACE, until};
@@ -33,13 +34,13 @@ pub(crate) const CASES: &[Case] = &[
     ("applications::whatever_the_agent_made_comes_back", healing::case),
 ];
 
-/// A figure: its name in the last line, and the longest acceptable gap, ms.
-type Figure = (&'static str, u64);
+/// The name of a figure in the last line, and in `e2e/limits.yaml`.
+type Figure = &'static str;
 
-const PLANNED: Figure = ("planned_gap_ms", 500);
-const DRAINED: Figure = ("drained_gap_ms", 500);
-const KILLED: Figure = ("killed_gap_ms", 3_000);
-const LEADER_OFF: Figure = ("leader_cluster_off_gap_ms", 5_000);
+const PLANNED: Figure = "planned_gap_ms";
+const DRAINED: Figure = "drained_gap_ms";
+const KILLED: Figure = "killed_gap_ms";
+const LEADER_OFF: Figure = "leader_cluster_off_gap_ms";
 
 /// The longest gap in each cluster, ms.
 type Gaps = BTreeMap<String, u64>;
@@ -69,7 +70,7 @@ pub(crate) fn figures() -> Value {
     let found = found();
     let mut figures: Value = [PLANNED, DRAINED, KILLED, LEADER_OFF]
         .into_iter()
-        .map(|(name, _)| (name.to_owned(), json!(found.gaps.get(name).cloned().unwrap_or_default())))
+        .map(|name| (name.to_owned(), json!(found.gaps.get(name).cloned().unwrap_or_default())))
         .collect();
     if let Some(healing) = &found.healing {
         figures["kinds"] = json!(healing.kinds);
@@ -126,9 +127,9 @@ impl<'a> Field<'a> {
         }
         for (user, begun) in self.users.iter().zip(begun).filter(|(user, _)| on(user)) {
             let gap = u64::try_from(user.progress.longest_gap(begun).as_millis())?;
-            eprintln!("{} in {}: {gap}", self.figure.0, user.cluster);
+            eprintln!("{} in {}: {gap}", self.figure, user.cluster);
             raise(&mut self.gaps, &user.cluster, gap);
-            raise(found().gaps.entry(self.figure.0).or_default(), &user.cluster, gap);
+            raise(found().gaps.entry(self.figure).or_default(), &user.cluster, gap);
         }
         result
     }
@@ -144,8 +145,8 @@ impl<'a> Field<'a> {
         }
         result?;
         ensure!(lost.is_empty(), "acknowledged objects are lost: {lost:?}");
-        let ((name, limit), gaps) = (self.figure, self.gaps);
-        ensure!(gaps.values().all(|gap| *gap <= limit), "{name} is {gaps:?}, and the limit is {limit}");
+        let misses = limits::section("applications")?.misses(&json!({self.figure: self.gaps}), true);
+        ensure!(misses.is_empty(), "{}", misses.join("; "));
         Ok(Measured::default())
     }
 }

@@ -43,7 +43,7 @@ impl Clusters {
     /// What `e2e/stack/kubernetes.sh` has put into the environment; none if no clusters are up for a test.
     pub(crate) fn of_environment() -> Option<Self> {
         let path = |name: &str| std::env::var_os(name).map(PathBuf::from);
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?.to_owned();
+        let root = quorate_plain_etcd::in_checkout("");
         Some(Self {
             kubeconfig: path("QUORATE_KUBECONFIG")?,
             kubectl: path("QUORATE_KUBECTL")?,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use quorate_e2e::page::{self, Runner};
+use quorate_harness::page::{self, Runner};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};

@@ -51,7 +51,7 @@ static_dev() {
   local log=$work/cargo.log command out=$work/static
   say "images: linking a static quorate (debug)"
   touch "$root/src/cli/main.rs"
-  (cd "$root" && CARGO_TERM_COLOR=never cargo build --locked --workspace --all-features --bins --test kubernetes --verbose 2>"$log") ||
+  (cd "$root" && CARGO_TERM_COLOR=never cargo build --locked "${whole[@]}" --bin quorate --verbose 2>"$log") ||
     die "images: building quorate failed: $(tail -n 20 "$log")"
   command=$(sed -n 's/^ *Running `\(.*--crate-name quorate .*\)`$/\1/p' "$log")
   [[ -n $command ]] || die "images: cargo does not say how it links quorate; see $0"

@@ -140,7 +140,7 @@ pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
         clusters[0].quorate(&arguments).await.map(Some)
     })
     .await?;
-    quorate_e2e::released::compare("mesh-connect", &output)
+    quorate_harness::released::compare("mesh-connect", &output)
 }
 
 /// The federation of most cases, with a voter in each cluster.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_e2e::net;
-use quorate_e2e::progress::Progress;
+use quorate_harness::net;
+use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;

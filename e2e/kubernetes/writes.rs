@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_demo::verify::verify;
+use quorate_harness::verify::verify;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::Pair;

@@ -2,7 +2,6 @@
 //! seven voters at five sites. The last line is JSON.
 
 use std::hint::black_box;
-use std::process::ExitCode;
 
 use quorate_core::membership::plan;
 use quorate_core::sim::history::play_with;
@@ -28,7 +27,7 @@ fn collect() -> Vec<(quorate_core::federation::view::View, quorate_core::federat
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
-fn main() -> ExitCode {
+fn main() {
     let views = collect();
     let mut times: Vec<f64> = Vec::with_capacity(views.len());
     for (view, wish) in &views {
@@ -47,5 +46,4 @@ fn main() -> ExitCode {
         "views": views.len(),
     });
     println!("{line}");
-    if views.len() >= VIEWS { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

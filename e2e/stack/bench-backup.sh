@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # bench-backup.sh ARGS...: compares restore, compaction and full snapshots with those of etcd-backup-restore;
 # QUORATE_EBR may name another etcdbrctl than the one that is built here. Everything except quorate's spool files is in
-# memory, about 12 GiB. The last line on stdout is one JSON object.
+# memory, about 12 GiB. The last line on stdout is one JSON object, and exit code 0 means that the limits hold.
 # ARGS: -mib 1024 -revisions 200000 -runs 5.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -14,4 +14,4 @@ program=$("$stack/build.sh" bench-backup)/bench-backup
 peer=${QUORATE_EBR:-$("$stack/build.sh" etcdbrctl)/etcdbrctl}
 folder=$(mktemp -d /dev/shm/quorate-backup.XXXXXX)
 trap 'rm -rf "$folder"' EXIT
-"$program" -folder "$folder" -quorate "$quorate" -etcdbrctl "$peer" "$@"
+judged bench-backup "$program" -folder "$folder" -quorate "$quorate" -etcdbrctl "$peer" "$@"

@@ -7,8 +7,7 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build network >/dev/null
 cd "$root"
 say "chaos: building"
-# The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
-cargo build --workspace --all-features --bins >&2
+build quorate quorate-chaos
 target=$(target_dir)
 linear=$("$stack/build.sh" linear)
 # In a separate mount namespace, so that the disks of the sites vanish with it.

@@ -18,7 +18,7 @@ etcd=$("$stack/etcd.sh" "$minor")
 cd "$root"
 if [[ -z ${QUORATE_BIN:-} ]]; then
   say "demo: building quorate"
-  cargo build -p quorate -p quorate-demo --bins >&2
+  build quorate quorate-demo
   QUORATE_BIN=$(target_dir)/debug/quorate
 fi
 # Flushes the output of the build to the disk first: it would cause fsyncs of a second and more in the demo.

@@ -6,8 +6,7 @@ source "$(dirname "$0")/lib.sh"
 
 "$stack/setup.sh" build >&2
 cd "$root"
-# The whole workspace, as the tests build it: a part alone would be built again, with other features.
-cargo build --quiet --workspace --all-features --bins
+build quorate-generate -- --quiet
 generate() { "$(target_dir)/debug/quorate-generate" "$1"; }
 
 if [[ ${1:-} != --check ]]; then

@@ -9,9 +9,8 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build cluster >/dev/null
 cd "$root"
 say "kubernetes: building"
-# The whole workspace, as `make test` builds it: a part alone would be rebuilt with other features of its dependencies.
-cargo build --workspace --all-features --bins --test kubernetes >&2
-program=$(cargo build -q --workspace --all-features --test kubernetes --message-format=json |
+build quorate quorate-verdict -- --test kubernetes
+program=$(cargo build -q "${whole[@]}" --test kubernetes --message-format=json |
   sed -n 's/.*"executable":"\([^"]*\/kubernetes-[0-9a-f]*\)".*/\1/p' | tail -n 1)
 [[ -x $program ]] || die "kubernetes: the test program was not built"
 QUORATE_PROFILE=${QUORATE_PROFILE:-dev}

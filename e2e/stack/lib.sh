@@ -62,3 +62,33 @@ cases_at_once() { printf %d $((3 * $(getconf _NPROCESSORS_ONLN))); }
 target_dir() {
   (cd "$root" && cargo metadata --no-deps --format-version 1) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'
 }
+
+# Every debug build selects the whole workspace: a part alone would get other features, and be compiled again.
+whole=(--workspace --all-features)
+
+# build PROGRAM... [-- OPTION...]: builds these programs, and further targets that the options of cargo name.
+build() {
+  local targets=()
+  while [[ $# -gt 0 && $1 != -- ]]; do
+    targets+=(--bin "$1")
+    shift
+  done
+  (cd "$root" && cargo build "${whole[@]}" "${targets[@]}" "${@:2}" >&2)
+}
+
+# judged SECTION COMMAND...: runs a command whose last line is JSON, and holds it to that section of e2e/limits.yaml.
+judged() {
+  build quorate-verdict && "${@:2}" | "$(target_dir)/debug/quorate-verdict" figures "$1"
+}
+
+# step COMMAND...: runs one of several commands. Its failure does not hide the others: end_of_steps reports it.
+failed_steps=()
+step() {
+  local start=$SECONDS
+  say "=== $*"
+  "$@" </dev/null || failed_steps+=("$*")
+  say "=== $*: $((SECONDS - start)) s"
+}
+end_of_steps() {
+  [[ ${#failed_steps[@]} -eq 0 ]] || die "failed: $(printf '%s; ' "${failed_steps[@]}")"
+}

@@ -27,7 +27,7 @@ check_one_crypto() {
 # The compiler forbids it as well, in each crate that inherits the lints: this checks that each one does.
 check_no_unsafe() {
   local file found=0
-  for file in src/*/Cargo.toml demo/Cargo.toml e2e/Cargo.toml e2e/*/Cargo.toml; do
+  for file in src/*/Cargo.toml demo/Cargo.toml e2e/*/Cargo.toml; do
     grep -A 1 '^\[lints\]' "$file" | grep -q '^workspace = true' || { echo "$file: no [lints] workspace = true"; found=1; }
   done
   ! rust_files | xargs grep -nE '\bunsafe +(fn|impl|trait|extern)\b|\bunsafe *\{|#!?\[unsafe\(|(allow|warn|expect)\(unsafe_code' || found=1
@@ -68,7 +68,7 @@ check_file_size() {
 
 check_scripts() {
   local scripts=() file
-  for file in .ci/run e2e/stack/*.sh; do
+  for file in .ci/run e2e/stack/*.sh e2e/tools/*/*.sh; do
     bash -n "$file" || return 1
     scripts+=("$file")
   done

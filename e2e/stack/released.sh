@@ -5,7 +5,7 @@ source "$(dirname "$0")/lib.sh"
 
 commit=472be08
 
-build() { # FOLDER
+compile() { # FOLDER
   local target crate
   git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || die "this checkout lacks commit $commit: git fetch --unshallow"
   say "building quorate of commit $commit, minutes the first time"
@@ -26,5 +26,5 @@ build() { # FOLDER
 }
 
 "$stack/setup.sh" build >&2
-keep "quorate-$commit" build
+keep "quorate-$commit" compile
 printf '%s\n' "$(cache_dir)/quorate-$commit/quorate"

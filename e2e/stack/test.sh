@@ -1,73 +1,71 @@
 #!/usr/bin/env bash
-# test.sh ARGS...: every test of the workspace: the doc tests, then nextest with a real etcd. The last line on stdout is
-# one JSON object with the totals. ARGS go to nextest, to run a part of the tests; without them a skipped test is a
-# failure, since a suite that silently leaves something out proves less than it claims.
+# test.sh SUITE [NAME | OPTIONS...]: runs tests on this machine. The last line on stdout is one JSON object, and the exit
+# code is 0 only if its figures keep the limits of e2e/limits.yaml.
+#
+# SUITE is `gate` (unit tests and the quick cases), `all` (every case on one minor of etcd), or one of the suites in
+# e2e/harness/case.rs, on all minors. NAME selects the tests whose names contain it; OPTIONS go to nextest.
+# QUORATE_MINORS names other minors, QUORATE_JOBS the number of parallel tests.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-[[ -z ${CI:-} ]] || export INSTA_UPDATE=no NEXTEST_PROFILE=${NEXTEST_PROFILE:-ci}
-[[ ! -t 2 ]] || export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-always} # the pipes below would take the colours away
-
+suite=$1
+shift
+[[ $(id -u) -eq 0 ]] || die "test: the cases make network namespaces, which needs root; make check runs without"
+[[ -z ${CI:-} ]] || export INSTA_UPDATE=no
 tools=$("$stack/setup.sh" build network nextest)
 export PATH="$tools:$PATH"
-# Some cases need another minor, in a network without downloads.
-for minor in 3.5 3.7; do
+cd "$root"
+target=$(target_dir)
+
+# A name selects from all cases, not only from those of the gate.
+[[ $suite != gate || $# -eq 0 || $1 == -* ]] || suite=all
+export QUORATE_SUITE=$suite
+profile=default jobs=$(cases_at_once) programs=(--test cases) filter='all()'
+backups='package(=quorate-cases) | package(=quorate-snapshot) | (package(=quorate-link) & (binary(backup) | binary(database)))'
+case $suite in
+  gate | all) [[ $# -gt 0 && $1 != -* ]] || programs=(--tests) ;;
+  snapshot) programs=(--tests) filter=$backups ;;
+  backup) programs=(--tests) filter="$backups | ((package(=quorate-core) | package(=quorate-agent)) & test(/backup|recovery/))" ;;
+  # It measures gaps, which more cases on the same processors would lengthen.
+  day2) profile=measure jobs=$((jobs * 2 / 3)) ;;
+esac
+
+list() { cargo nextest list "${whole[@]}" "${programs[@]}" --cargo-quiet --message-format oneline "$@"; }
+# Several -E of nextest are a union, so that the selection of a suite has to be its default filter.
+selection=(--config-file "$root/.config/nextest.toml")
+if [[ $filter != 'all()' ]]; then
+  mkdir -p "$target/nextest"
+  selection=(--config-file "$target/nextest/$suite.toml")
+  sed "s#^\[profile.default\]\$#&\ndefault-filter = '$filter'#" .config/nextest.toml >"${selection[1]}"
+fi
+
+say "test: building"
+build quorate quorate-verdict -- "${programs[@]}"
+names=$(list "${selection[@]}" "$@")
+if [[ -z $names && $suite == all ]]; then
+  say "test: no case has that name; building the unit tests"
+  programs=(--tests)
+  names=$(list "${selection[@]}" "$@")
+fi
+[[ -n $names ]] || die "test: no test of $suite matches: $*"
+
+# What the selected tests start has to exist beforehand: their networks reach no registry.
+needs() { grep -qE "$1" <<<"$names"; }
+! needs ' compat::mixed_versions::' || "$stack/released.sh" >/dev/null
+! needs ' cli::demo::| compat::mixed_versions::' || build quorate quorate-demo
+! needs ' maintenance::upgrade::(patch|ladder|lost_disk|checks)::' || "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
+! needs ' (snapshot|backup)::|^quorate-(snapshot|link)' || "$stack/build.sh" gofakes3 bbolt >/dev/null
+! needs 'moto|azurite| snapshot::buckets::' || "$stack/store-server.sh" --install moto azurite >/dev/null
+for minor in 3.5 3.6 3.7; do
   "$stack/etcd.sh" --tools "$minor" >/dev/null
 done
-# An S3 server, and a checker for databases in backups.
-"$stack/build.sh" gofakes3 bbolt >/dev/null
-QUORATE_ETCD_DIR=$("$stack/etcd.sh" --tools 3.6)
-export QUORATE_ETCD_DIR
-cd "$root"
 
-# The end-to-end tests run the real binary, which a test build alone would not make.
-say "test: building"
-cargo build --workspace --all-features --bins
-QUORATE_BIN=$(target_dir)/debug/quorate
-export QUORATE_BIN
-
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+skipped=$(list "${selection[@]}" --run-ignored ignored-only "$@" | grep -c . || true)
+report=$target/nextest/$profile/junit.xml
+rm -f "$report"
 code=0
-if [[ $# -eq 0 ]]; then
-  say "test: doc tests"
-  cargo test --doc --workspace --all-features --no-fail-fast 2>&1 | tee -a "$log" || code=1
-fi
-say "test: nextest"
-# Fewer at a time than in the suites: tests that fill a processor run among those that wait for timers.
-cargo nextest run --workspace --all-features --test-threads "${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}" "$@" 2>&1 | tee -a "$log" || code=1
-
-# Totals from the lines with which both runners close:
-#   test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.50s
-#   Summary [   1.200s] 12/15 tests run: 10 passed (1 slow), 2 failed, 1 timed out, 4 skipped
-# A test that nextest meant to run and did not reach has failed too.
-totals=$(sed $'s/\x1b\\[[0-9;]*m//g' "$log" | awk '
-  function number(what) { return match($0, "[0-9]+ " what) ? substr($0, RSTART, RLENGTH) + 0 : 0 }
-  /^test result: / {
-    passed += number("passed"); failed += number("failed"); skipped += number("ignored")
-    if (match($0, "finished in [0-9.]+")) seconds += substr($0, RSTART + 12, RLENGTH - 12)
-  }
-  /^ *Summary \[ *[0-9.]+s\]/ {
-    match($0, "[0-9]+ tests? run:"); run = substr($0, RSTART) + 0
-    ok = number("passed"); passed += ok; failed += run - ok; skipped += number("skipped")
-    match($0, "[0-9.]+s"); seconds += substr($0, RSTART, RLENGTH - 1)
-    if (match($0, "[0-9]+/[0-9]+ tests? run:")) {
-      split(substr($0, RSTART), part, "/"); failed += part[2] - part[1]
-    }
-  }
-  END { printf "%d %d %d %.1f\n", passed, failed, skipped, seconds }')
-read -r passed failed skipped seconds <<<"$totals"
-
-[[ $failed -eq 0 ]] || code=1
-[[ $code -eq 0 || $failed -gt 0 ]] || failed=1 # a runner that failed before any test did, at a compile error for one
-if [[ $# -eq 0 && $skipped -gt 0 ]]; then
-  say "test: $skipped skipped, which counts as failed"
-  code=1
-fi
-if [[ $passed -eq 0 ]]; then
-  say "test: no test passed"
-  code=1
-fi
-printf 'total: %d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
-printf '{"passed":%d,"failed":%d,"skipped":%d,"seconds":%s}\n' "$passed" "$failed" "$skipped" "$seconds"
+QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} cargo nextest run "${whole[@]}" "${programs[@]}" "${selection[@]}" \
+  --profile "$profile" --test-threads "${QUORATE_JOBS:-$jobs}" "$@" >&2 || code=1
+"$target/debug/quorate-verdict" tests "$suite" "$report" --skipped "$skipped" \
+  --pending "$(grep -c . e2e/cases/pending.txt)" ${1:+--partial} || code=1
 exit "$code"

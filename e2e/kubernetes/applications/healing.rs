@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_link::clock::Clock;
+use quorate_verdict::limits;
 use serde_json::{Value, json};
 
 use super::{HEALED, found};
@@ -13,7 +14,9 @@ use crate::cluster::{Cluster, NAMESPACE, until};
 use crate::mesh::{self, MAIN};
 
 /// How long an object may be missing.
-const LIMIT: Duration = Duration::from_secs(15);
+fn limit() -> Result<Duration> {
+    Ok(Duration::from_secs_f64(limits::section("applications")?.limit("slowest_heal_s")?.number()))
+}
 
 /// How many kinds were deleted, and how many were created again in time.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,7 +73,7 @@ async fn delete(cluster: &Cluster, kind: (&str, &str)) -> Result<Duration> {
     cluster.kubectl(&release.concat()).await?;
     let clock = Clock::start();
     cluster.kubectl(&[&["delete", kind.0, "-n", NAMESPACE, "--wait=false"], &names[..]].concat()).await?;
-    let back = until("their return", LIMIT, async || {
+    let back = until("their return", limit()?, async || {
         let after = objects(cluster, kind).await?;
         let new = |old: &Value| {
             let same = |now: &&Value| now["metadata"]["labels"] == old["metadata"]["labels"];
@@ -127,7 +130,7 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         }
         let after = mesh::status(west, MAIN).await?;
         ensure!(after["clusterId"] == before["clusterId"], "another etcd has taken its place");
-        ensure!(away.is_empty(), "not back within {LIMIT:?}: {away:#?}");
+        ensure!(away.is_empty(), "not back within {:?}: {away:#?}", limit()?);
         Ok(Measured::default())
     }
     .boxed_local()

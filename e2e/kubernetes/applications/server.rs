@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use quorate_e2e::progress::Progress;
+use quorate_harness::progress::Progress;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use tokio::process::Command;

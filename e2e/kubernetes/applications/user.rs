@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams, ObjectMeta, PostParams};
 use kube::core::PartialObjectMeta;
 use kube::runtime::{WatchStreamExt as _, watcher};
-use quorate_e2e::progress::Progress;
+use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use tokio::time::MissedTickBehavior;

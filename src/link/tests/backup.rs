@@ -2,9 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-#[path = "../../snapshot/tests/etcd/mod.rs"]
-mod etcd;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +28,7 @@ use rand::RngExt as _;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use etcd::Etcd;
+use quorate_plain_etcd::Etcd;
 
 struct Quiet;
 

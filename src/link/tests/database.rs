@@ -2,9 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-#[path = "../../snapshot/tests/etcd/mod.rs"]
-mod etcd;
-
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +11,7 @@ use quorate_link::backup::full::to_file;
 use quorate_link::etcd::EtcdClient;
 use quorate_snapshot::inspect::inspect;
 
-use etcd::Etcd;
+use quorate_plain_etcd::Etcd;
 
 /// Of 1 MB each: more than the 64 MiB from which on the file is read.
 const KEYS: usize = 90;

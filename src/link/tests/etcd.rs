@@ -14,22 +14,12 @@ use quorate_link::etcd::flags::{ClientTls, PeerTls, Start};
 use quorate_link::etcd::{Error, EtcdClient, Flags, Minor, PeerPort, Refused, Unknown, peer_port};
 use quorate_link::pki::{Leaf, Pair, Root, SitePki, peer_common_name};
 use quorate_link::tls::{EtcdTls, crypto};
+use quorate_plain_etcd::{free_port, programs};
 use tokio::process::{Child, Command};
-
-#[path = "../../../e2e/port.rs"]
-mod port;
 
 /// For a hash of a few keys.
 const LIMIT: Duration = Duration::from_secs(10);
 const UID: &str = "6f0c8d1e-0000-4000-8000-000000000001";
-
-/// A folder with the `etcd` of this minor, from the script that all tests use.
-fn etcd(minor: Minor) -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../e2e/stack/etcd.sh");
-    let output = std::process::Command::new("bash").arg(script).arg(minor.to_string()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    PathBuf::from(String::from_utf8(output.stdout).unwrap().trim()).join("etcd")
-}
 
 /// One site with its certificates, on this machine.
 struct Site {
@@ -55,7 +45,7 @@ impl Site {
         let pki = SitePki::init(folder.path(), "east", "quorate.test").unwrap();
         std::fs::write(folder.path().join("clients.crt"), pki.client_bundle(&["east"], &["east"]).unwrap())
             .unwrap();
-        Self { folder, pki, minor, program: etcd(minor) }
+        Self { folder, pki, minor, program: programs(&minor.to_string()).join("etcd") }
     }
 
     fn pair(&self, name: &str, leaf: &Leaf) -> Pair {
@@ -79,7 +69,7 @@ impl Site {
     async fn start(&self, slot: &str, peer_url: &str, start: Start) -> Member {
         let name = format!("{slot}-0a1b2c3d");
         let peer_port = peer_url.rsplit(':').next().unwrap();
-        let endpoint = format!("https://127.0.0.1:{}", port::free_port());
+        let endpoint = format!("https://127.0.0.1:{}", free_port());
         let uid = || UID.to_owned();
         let flags = Flags {
             minor: self.minor,
@@ -91,7 +81,7 @@ impl Site {
             listen_peer: vec![format!("https://127.0.0.1:{peer_port}")],
             client_urls: vec![endpoint.clone()],
             listen_client: vec![endpoint.clone()],
-            listen_metrics: Some(format!("http://127.0.0.1:{}", port::free_port())),
+            listen_metrics: Some(format!("http://127.0.0.1:{}", free_port())),
             peer_tls: PeerTls {
                 server: self.pair(
                     &format!("{slot}-peer-server"),
@@ -172,7 +162,7 @@ impl Member {
 }
 
 fn peer_url() -> String {
-    format!("https://localhost:{}", port::free_port())
+    format!("https://localhost:{}", free_port())
 }
 
 #[track_caller]

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod etcd;
-
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -11,7 +9,7 @@ use quorate_snapshot::Error;
 use quorate_snapshot::inspect::{Facts, inspect};
 use quorate_snapshot::seal::SEAL;
 
-use etcd::Etcd;
+use quorate_plain_etcd::Etcd;
 
 /// Takes a snapshot and reads it. Its HashKV must equal that of the live etcd.
 fn snapshot(etcd: &Etcd, file: &Path) -> Facts {

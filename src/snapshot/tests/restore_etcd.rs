@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod etcd;
-
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +13,7 @@ use quorate_snapshot::inspect::{Member, inspect};
 use quorate_snapshot::restore::{BUMP, Order, Refused, Whom, restore};
 use quorate_snapshot::wal;
 
-use etcd::{Etcd, Who, peer_url, programs, soon};
+use quorate_plain_etcd::{Etcd, Who, peer_url, programs, soon};
 
 fn chain(file: &Path) -> Chain {
     let file = Arc::new(File::open(file).unwrap());
@@ -76,7 +74,7 @@ fn restored_etcds_have_the_same_data(minor: &str) {
             "/v3/kv/range",
             r#"{"key":"AA==","range_end":"AA==","count_only":true,"serializable":true}"#,
         )
-        .and_then(|answer| etcd::number(&answer, "count"))
+        .and_then(|answer| quorate_plain_etcd::number(&answer, "count"))
     };
     assert!(soon(|| count(&two) == count(&one)), "{:?} of {:?}", count(&two), count(&one));
     let id = alone_id(&one);
@@ -122,7 +120,9 @@ fn without_the_raft_snapshot_a_learner_stays_empty() {
     let members = format!("one={peer},two={second}");
     let two = Etcd::member("3.6", &path("two"), &Who { name: "two", peer: &second, cluster: &members });
     let status = |etcd: &Etcd, field: &str| {
-        etcd.call("/v3/maintenance/status", "{}").and_then(|status| etcd::number(&status, field)).unwrap_or(0)
+        etcd.call("/v3/maintenance/status", "{}")
+            .and_then(|status| quorate_plain_etcd::number(&status, field))
+            .unwrap_or(0)
     };
     let all = status(&one, "raftIndex");
     assert!(soon(|| status(&two, "raftAppliedIndex") >= all), "it never caught up");

@@ -2,11 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod etcd;
-
 use quorate_snapshot::{v2, wal};
 
-use etcd::{Etcd, Who, number};
+use quorate_plain_etcd::{Etcd, Who, number, peer_url};
 
 fn facts_are_those_of_etcd(minor: &str) {
     let folder = tempfile::tempdir().unwrap();
@@ -69,7 +67,7 @@ fn etcd_3_7_log() {
 fn etcd_3_5_keys_of_the_v2_api_are_found_in_the_log_and_then_in_the_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let who = Who { name: "one", peer: &etcd::peer_url(), cluster: "" };
+    let who = Who { name: "one", peer: &peer_url(), cluster: "" };
     let etcd = Etcd::with("3.5", &data, &who, &["--enable-v2"]);
     let found = || v2::find(&data.join("member")).unwrap();
     let past_a_snapshot = || {

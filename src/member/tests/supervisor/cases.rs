@@ -442,7 +442,7 @@ async fn borrowed() {
     member.until("awaiting a grant", |report| report.process == Process::AwaitingGrant).await;
     let user = Pair::at(site.state.path(), "user");
     site.pki.ensure(&Leaf::User { name: "ann".into() }, &user).unwrap();
-    let port = crate::port::free_port();
+    let port = quorate_plain_etcd::free_port();
     let path = "/snapshot/full?final=true";
 
     let (replies, sent) = mpsc::channel(1);

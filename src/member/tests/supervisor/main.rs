@@ -6,8 +6,6 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod cases;
-#[path = "../../../../e2e/port.rs"]
-mod port;
 mod site;
 
 use std::path::Path;

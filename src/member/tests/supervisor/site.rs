@@ -59,13 +59,6 @@ pub(crate) fn uid() -> Uid {
     Uid(0x6f0c_8d1e << 96 | 1)
 }
 
-fn etcd_dir(minor: &str) -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../e2e/stack/etcd.sh");
-    let output = Command::new("bash").arg(script).arg(minor).output().unwrap();
-    assert!(output.status.success(), "no etcd {minor}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap().trim().into()
-}
-
 /// One slot: its volume, its supervisor process, and the requests of an agent to it.
 pub(crate) struct Member {
     pub(crate) options: Options,
@@ -96,11 +89,11 @@ impl Member {
         let volume = folder.join("members").join(&slot_name);
         let certificates = Certificates::in_folder(&volume.join("pki"));
         let ports = MemberPorts {
-            member: crate::port::free_port(),
-            http: crate::port::free_port(),
-            client: crate::port::free_port(),
-            peer: crate::port::free_port(),
-            metrics: crate::port::free_port(),
+            member: quorate_plain_etcd::free_port(),
+            http: quorate_plain_etcd::free_port(),
+            client: quorate_plain_etcd::free_port(),
+            peer: quorate_plain_etcd::free_port(),
+            metrics: quorate_plain_etcd::free_port(),
         };
         let uid_text = uid().to_string();
         for (leaf, pair) in [
@@ -130,7 +123,7 @@ impl Member {
             federation: FederationKey { namespace: ObjectName::new("etcd").unwrap(), name },
             uid: uid(),
             slot,
-            etcd_dir: etcd_dir(minor),
+            etcd_dir: quorate_plain_etcd::programs(minor),
             bind: HOST,
             ports,
             peer_url: PeerUrl(format!("https://localhost:{}", ports.peer).into()),

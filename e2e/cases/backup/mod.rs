@@ -1,0 +1,23 @@
+//! The backups that a federation makes by itself, and the recovery from them.
+
+mod audit;
+mod automatic;
+mod bucket;
+mod busy;
+mod history;
+mod large;
+mod leases;
+mod recovery;
+
+use quorate_harness::case::Cases;
+
+pub(crate) const CASES: &[Cases] = &[
+    audit::CASES,
+    automatic::CASES,
+    bucket::CASES,
+    busy::CASES,
+    history::CASES,
+    large::CASES,
+    leases::CASES,
+    recovery::CASES,
+];

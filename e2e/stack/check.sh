@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# check.sh [NAME | OPTIONS...]: the unit tests of the decisions (src/core), and of every other crate with uncommitted
+# changes. It starts no agent and needs no root. NAME and OPTIONS go to nextest. The last line on stdout is JSON.
+# shellcheck source=e2e/stack/lib.sh
+source "$(dirname "$0")/lib.sh"
+
+tools=$("$stack/setup.sh" build nextest)
+export PATH="$tools:$PATH"
+cd "$root"
+target=$(target_dir)
+
+packages=(-p quorate-core)
+for manifest in src/*/Cargo.toml; do
+  [[ $manifest != src/core/* && -n $(git status --porcelain -- "$(dirname "$manifest")") ]] || continue
+  packages+=(-p "$(sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$manifest")")
+done
+say "check: ${packages[*]}"
+build quorate-verdict
+report=$target/nextest/default/junit.xml
+rm -f "$report"
+code=0
+# quorate-tools has no library, so nothing of it is built. It depends on nearly everything, which gives the dependencies
+# the features that they have in the other commands.
+cargo nextest run "${packages[@]}" -p quorate-tools --all-features --lib "$@" >&2 || code=1
+"$target/debug/quorate-verdict" tests check "$report" || code=1
+exit "$code"

@@ -1,0 +1,178 @@
+//! `quorate-bench-agent`: measures what one agent with many idle federations uses, and how soon it reports a change.
+//! `run.sh` creates the network and the API server, and starts this program. The last line is JSON.
+
+mod agent;
+mod client_port;
+mod cluster;
+mod fleet;
+mod member;
+mod peer_port;
+mod site;
+mod status;
+mod supervisor;
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Parser as _;
+use quorate_link::clock::Clock;
+use quorate_link::drain::Drain;
+use serde_json::json;
+
+use agent::Agent;
+use fleet::{Federation, SITES};
+use member::Members;
+use site::Peer;
+use status::Shown;
+
+/// Time between two changes of members during the measurement.
+const PACE: Duration = Duration::from_secs(4);
+
+/// What an agent with many idle federations costs
+#[derive(Debug, clap::Parser)]
+struct Options {
+    /// How many federations
+    #[arg(long, default_value_t = 1_000)]
+    federations: usize,
+    /// Seconds before the measurement, from the start of the agent
+    #[arg(long, default_value_t = 300)]
+    settle: u64,
+    /// Seconds of the measurement
+    #[arg(long, default_value_t = 600)]
+    measure: u64,
+    /// An empty folder for everything that is written
+    #[arg(long)]
+    folder: PathBuf,
+    /// The measured program
+    #[arg(long)]
+    quorate: PathBuf,
+    /// The way to the API server for the agent
+    #[arg(long)]
+    kubeconfig: PathBuf,
+    /// Where the API server notes what the agent asks for, a line for each request
+    #[arg(long)]
+    audit: PathBuf,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    quorate_link::tls::crypto::install();
+    let options = Options::parse();
+    let drain = Drain::new();
+    drain.on_signals()?;
+    let result = tokio::select! {
+        result = Box::pin(run(&options, &drain)) => result,
+        () = drain.signalled() => Err(anyhow::anyhow!("ended by a signal")),
+    };
+    drain.finish(Duration::from_secs(5)).await;
+    result
+}
+
+async fn run(options: &Options, drain: &Drain) -> Result<()> {
+    let Options { federations, settle, folder, .. } = options;
+    let clock = Clock::start();
+    let fleet = (0..*federations).map(Federation::new).collect::<Result<Vec<_>>>()?;
+    let fleet = Arc::new(fleet);
+    write_hosts(&fleet, folder)?;
+    let pki = site::found_mesh(folder)?;
+    // From KUBECONFIG. It is not the user of the agent, whose requests are counted.
+    let client = kube::Client::try_default().await?;
+    cluster::furnish(&client, &fleet).await?;
+    eprintln!("{federations} federations are declared after {} s", clock.elapsed().as_secs());
+
+    let members = Members::new(Arc::clone(&fleet), pki.clone(), folder);
+    members.listen(drain).await?;
+    let mut peers = Vec::new();
+    for (site, pki) in pki.iter().enumerate().skip(1) {
+        peers.push(Peer::start(site, folder, pki, &fleet, drain).await?);
+    }
+    let shown = Shown::default();
+    let course = async {
+        let mut agent = Agent::start(options)?;
+        settled(&mut agent, &shown, options, Duration::from_secs(*settle)).await?;
+        ensure!(peers.iter().all(Peer::hears), "the agent does not reach both other sites");
+        measure(&agent, &fleet, &shown, options).await
+    };
+    tokio::select! {
+        ended = shown.clone().follow(client.clone()) => ended.and(Err(anyhow::anyhow!("no more statuses"))),
+        ended = cluster::run_pods(client.clone()) => ended.and(Err(anyhow::anyhow!("no more pods"))),
+        measured = course => measured,
+    }
+}
+
+/// Writes a hosts file that leads from members to their Services, like the cluster's DNS. `run.sh` has mounted it.
+fn write_hosts(fleet: &[Federation], folder: &Path) -> Result<()> {
+    let mut text = String::from("127.0.0.1 localhost\n");
+    for member in fleet.iter().flat_map(|federation| &federation.members) {
+        writeln!(text, "{} {}", member.address, fleet::host(&member.name))?;
+    }
+    Ok(std::fs::write(folder.join("hosts"), text)?)
+}
+
+/// Waits until the agent has found its federations and is idle.
+async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Duration) -> Result<()> {
+    let clock = Clock::start();
+    loop {
+        tokio::time::sleep(Duration::from_secs(10).min(settle)).await;
+        agent.check()?;
+        let (calm, other) = shown.calm();
+        let (seconds, cpu, rss) = (clock.elapsed().as_secs(), agent.cpu_seconds()?, agent.rss_mib()?);
+        let other = other.unwrap_or_default();
+        eprintln!("{seconds} s: {calm} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
+        if clock.elapsed() >= settle {
+            ensure!(calm == options.federations, "after {seconds} s only {calm} are idle; {other}");
+            return Ok(());
+        }
+    }
+}
+
+/// Stops and restarts members, one at a time, and measures the agent meanwhile.
+async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &Options) -> Result<()> {
+    let requests = || -> Result<usize> { Ok(std::fs::read_to_string(&options.audit)?.lines().count()) };
+    let complaints = Agent::complaints(&options.folder)?;
+    let (clock, cpu, asked) = (Clock::start(), agent.cpu_seconds()?, requests()?);
+    let (mut rss, mut times) = (0_f64, Vec::new());
+    // Only followers are stopped. A third of them are at the agent's site.
+    let changing = fleet.iter().enumerate().cycle().map(|(number, federation)| {
+        let site = (federation.leader + 1 + number / SITES.len() % 2) % SITES.len();
+        (federation, &federation.members[site])
+    });
+    for (federation, member) in changing.step_by(7) {
+        for runs in [false, true] {
+            member.runs.send_replace(runs);
+            let took = shown.until(federation.manifest.key.name.as_str(), &member.name, runs).await?;
+            times.push(took);
+            rss = rss.max(agent.rss_mib()?);
+            tokio::time::sleep(PACE).await;
+        }
+        if clock.elapsed() >= Duration::from_secs(options.measure) {
+            break;
+        }
+    }
+    let seconds = clock.elapsed().as_secs_f64();
+    let cores = (agent.cpu_seconds()? - cpu) / seconds;
+    let asked = f64::from(u32::try_from(requests()? - asked)?) / seconds;
+    times.sort_unstable();
+    let at = |percent: usize| times.get((times.len() - 1) * percent / 100).copied().unwrap_or(u64::MAX);
+    let complaints = Agent::complaints(&options.folder)? - complaints;
+    eprintln!(
+        "{seconds:.0} s, {} changes seen after {} ms (median), {} ms (95 %), {} ms (worst); {complaints} complaints",
+        times.len(),
+        at(50),
+        at(95),
+        at(100),
+    );
+    let round = |value: f64, digits: f64| (value * digits).round() / digits;
+    let line = json!({
+        "federations": options.federations,
+        "cpu_cores": round(cores, 1_000.0),
+        "rss_mib": round(rss, 10.0),
+        "api_requests_per_s": round(asked, 100.0),
+        "status_ms": at(100),
+    });
+    println!("{line}");
+    Ok(())
+}
