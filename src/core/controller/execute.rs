@@ -121,6 +121,11 @@ impl Controller {
         self.run.current.as_ref()?.machine.intent()
     }
 
+    /// The observation on which that intent was judged.
+    pub fn judged_on(&self) -> Option<&View> {
+        self.run.current.as_ref()?.machine.judged_on()
+    }
+
     /// Starts a run if this agent has something to execute.
     pub(super) fn execute(&mut self, view: &View, wish: &Wish) {
         let now = self.now;

@@ -94,6 +94,11 @@ impl Executor {
         self.intent.as_ref()
     }
 
+    /// The observation on which that intent was judged.
+    pub fn judged_on(&self) -> Option<&View> {
+        self.look.as_ref().map(|look| &look.view)
+    }
+
     /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
     pub fn step(&mut self, answer: Answer) -> Effect {
         let state = std::mem::replace(&mut self.state, State::Finished);

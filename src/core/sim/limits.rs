@@ -57,10 +57,11 @@ impl World {
             || (record && !node.running)
     }
 
-    /// Whether an agent has not learnt yet that the loss of a member was taken back.
+    /// Whether an agent has not learnt yet that the loss of a member was taken back, or has judged its running step
+    /// before it learnt that.
     pub(super) fn believed_lost(&self, id: crate::id::MemberId) -> bool {
-        let mut views =
-            self.sites.iter().flat_map(|site| &site.agents).filter_map(|agent| agent.controller.view());
+        let controllers = self.sites.iter().flat_map(|site| &site.agents).map(|agent| &agent.controller);
+        let mut views = controllers.flat_map(|c| c.view().into_iter().chain(c.judged_on()));
         views.any(|view| view.member(id).is_some_and(|member| member.life.dead()))
     }
 
