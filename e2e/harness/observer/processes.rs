@@ -26,8 +26,9 @@ impl Seen {
         (self.sizes, self.least_margin, self.missing) = (Vec::new(), None, BTreeSet::new());
     }
 
-    /// A status is older than the current list of processes, so it is compared with the previous one.
-    fn note(&mut self, status: &Status) {
+    /// A status is older than the current list of processes, so it is compared with the previous one. For the same
+    /// reason it can still list a member that etcd has `removed`, and that has ended therefore: that is no voter.
+    fn note(&mut self, status: &Status, removed: impl Fn(&str) -> bool) {
         let voters = || status.members.iter().filter(|member| member.role == "voter");
         let size = (voters().count(), status.members.len() - voters().count());
         self.most_learners = self.most_learners.max(size.1);
@@ -40,7 +41,11 @@ impl Seen {
         };
         let missing: BTreeSet<String> =
             voters().map(|voter| voter.name.clone()).filter(|slot| !runs(slot)).collect();
-        let margin = Arithmetic::new(size.0, size.0 - missing.intersection(&self.missing).count()).margin();
+        let twice = |name| missing.contains(name) && self.missing.contains(name);
+        let (gone, down): (Vec<_>, Vec<_>) =
+            voters().filter(|voter| twice(&voter.name)).partition(|voter| removed(&voter.id));
+        let left = size.0 - gone.len();
+        let margin = Arithmetic::new(left, left - down.len()).margin();
         self.least_margin = Some(self.least_margin.map_or(margin, |least| least.min(margin)));
         self.missing = missing;
     }
@@ -56,7 +61,7 @@ impl Observer {
         let statuses = self.watch.statuses();
         let seen = &mut self.seen().processes;
         if let Some(status) = statuses.values().find(executes).filter(|status| !status.members.is_empty()) {
-            seen.note(status);
+            seen.note(status, |id| self.removed().is_ok_and(|all| all.iter().any(|(gone, _)| gone == id)));
         }
         seen.running = running;
     }
@@ -76,5 +81,22 @@ impl Observer {
         let sizes = &self.seen().processes.sizes;
         ensure!(sizes.iter().all(|(n, _)| *n != voters), "there were {voters} voters: {sizes:?}");
         Ok(())
+    }
+}
+
+#[test]
+fn a_voter_that_has_ended_counts_unless_etcd_has_removed_it() {
+    let voter = |name: &str| quorate_core::condition::MemberStatus {
+        name: name.into(),
+        id: name.into(),
+        role: "voter".into(),
+        ..Default::default()
+    };
+    let status = Status { members: ["a", "b", "c", "d"].map(voter).into(), ..Status::default() };
+    for (removed, margin) in [("d", 1), ("none", 0)] {
+        let mut seen = Seen { running: ["a", "b", "c"].map(String::from).into(), ..Seen::default() };
+        seen.note(&status, |id| id == removed);
+        seen.note(&status, |id| id == removed);
+        assert_eq!(seen.least_margin, Some(margin));
     }
 }
