@@ -12,7 +12,7 @@ MINORS ?= 3.5 3.6 3.7
 MIN ?= 20
 # How long `make fuzz` goes on.
 SECONDS ?= 600
-# Adds one of eight slices of all cases on this machine to the gate: make test SLICE=3.
+# One of eight slices of all cases, beside the quick ones: make test SLICE=3, make e2e-kubernetes SLICE=3.
 SLICE ?=
 # The clusters of kubernetes-up, and how many nodes each has.
 CLUSTERS ?= east west north
@@ -27,10 +27,10 @@ help:
 check: ## Unit tests of the decisions and of every crate with uncommitted changes
 	@e2e/stack/check.sh $(ARGS)
 
-test: ## All unit tests and the quick cases, with a real etcd. Any one case: make test ARGS=membership::replace::wiped
+test: ## All unit tests and the quick cases, with a real etcd. Any one case: make test ARGS=membership::replace::a_wiped_follower
 	@QUORATE_SLICE=$(SLICE) e2e/stack/test.sh gate $(ARGS)
 
-test-all: ## Every test, also in Kubernetes; hours. One case there: make test-all ARGS=losses::a_pod_is_deleted
+test-all: ## Every test, also in Kubernetes; hours. One case there: make test-all ARGS=kubernetes::losses::a_pod
 	@e2e/stack/test-all.sh $(ARGS)
 
 measure: ## Every figure that has a limit, on an idle machine. One measurement: make measure ARGS=day2
@@ -135,17 +135,17 @@ fuzz: ## Any bytes for every parser of what comes from outside: make fuzz SECOND
 test-dist: ## Install and run the packages of make dist outside the checkout
 	@e2e/stack/test-dist.sh $(ARGS)
 
-e2e-kubernetes: ## Agents as pods in three real clusters, which it starts and stops: make e2e-kubernetes ARGS=losses
-	@e2e/stack/kubernetes.sh $(ARGS)
+e2e-kubernetes: ## Agents as pods in three real clusters: make e2e-kubernetes ARGS=losses
+	@QUORATE_SLICE=$(SLICE) e2e/stack/kubernetes.sh $(ARGS)
 
 e2e-kubernetes-backup: ## Backup and restore in three real clusters
-	@e2e/stack/kubernetes.sh backups
+	@e2e/stack/kubernetes.sh kubernetes::backups::
 
 e2e-gardener: ## gardenlet's own code, of two minors of Gardener, against quorate in a real cluster
 	@e2e/stack/gardener.sh $(ARGS)
 
-test-rbac: ## All cases of e2e-kubernetes, and then whether the agents used exactly what the chart permits
-	@QUORATE_RIGHTS=1 e2e/stack/kubernetes.sh
+test-rbac: ## All cases of e2e-kubernetes on new clusters, and then whether the agents used exactly what the chart permits
+	@e2e/kubernetes/down.sh && e2e/stack/kubernetes.sh
 
 lint-charts: ## The charts under real helm: lint, schema, goldens, permissions, alerts
 	@e2e/charts/lint.sh

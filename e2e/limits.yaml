@@ -39,7 +39,15 @@
     - {figure: wake_s, at_most: 15, what: from the end of a hibernation to the next write}
     - {figure: cluster_ids, at_most: 1, what: etcd clusters that a case has seen}
 
+- name: kubernetes
+  command: make e2e-kubernetes
+  conditions: a debug build in three Kubernetes clusters on one machine, up to three cases at a time on two cores
+  limits:
+    - {figure: gaps_ms, at_most: 5000, what: "longest time without a write in any case, also when a member or a cluster is lost"}
+    - {figure: quorate_s, at_most: 60, what: from the manifest in three clusters to three settled voters}
+
 - name: applications
+  suite: kubernetes
   command: make e2e-kubernetes ARGS=applications
   conditions: a kube-apiserver in each of three Kubernetes clusters on one idle machine uses the etcd
   limits:

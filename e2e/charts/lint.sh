@@ -5,8 +5,8 @@
 # file names values that come before it. Progress is on stderr; the last line on stdout is one JSON object. Takes root.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
-# shellcheck source=e2e/kubernetes/alone.sh
-source "$here/alone.sh"
+# shellcheck source=e2e/kubernetes/bare.sh
+source "$here/bare.sh"
 cd "$root"
 need_root
 
@@ -18,7 +18,7 @@ kubernetes=1.33.0
 helm=$("$stack/build.sh" helm)/helm
 promtool=$("$stack/build.sh" promtool)/promtool
 work=$(mktemp -d)
-trap 'alone_down "$work/cluster" quorate-charts; rm -rf "$work"' EXIT
+trap 'bare_down "$work/cluster" quorate-charts; rm -rf "$work"' EXIT
 # Ignores the plugins and repositories of the user who runs this.
 export HELM_CONFIG_HOME=$work/config HELM_CACHE_HOME=$work/cache HELM_DATA_HOME=$work/data KUBECONFIG=/dev/null
 
@@ -74,7 +74,7 @@ check_taken() { # FILE
     /^---/ { flush() }
     { object = object $0 "\n" }
     END { flush() }' "$samples/golden/$(basename "$1")" >"$work/objects"
-  alone_kubectl apply --dry-run=server -f "$work/objects"
+  bare_kubectl apply --dry-run=server -f "$work/objects"
 }
 
 # Every value with its default, as `path<TAB>JSON`: helm itself reads them.
@@ -230,9 +230,9 @@ count lint "promtool check rules" "$promtool" check rules "$alerts" "$chart/file
 count lint "promtool test rules" "$promtool" test rules "$samples/alerts.yaml"
 
 say "an API server looks at what is rendered"
-alone_up "$work/cluster" quorate-charts
-for name in quorate-system etcd tenants; do alone_kubectl create namespace "$name" >/dev/null; done
-alone_kubectl apply --server-side -f charts/quorate-crds/templates >/dev/null
+bare_up "$work/cluster" quorate-charts
+for name in quorate-system etcd tenants; do bare_kubectl create namespace "$name" >/dev/null; done
+bare_kubectl apply --server-side -f charts/quorate-crds/templates >/dev/null
 for file in "$samples"/good/*.yaml; do
   count taken "an API server takes what $file renders" check_taken "$file"
 done

@@ -16,7 +16,7 @@ use serde_json::Value;
 pub const ALL: &[Minor] = &[Minor::V3_5, Minor::V3_6, Minor::V3_7];
 
 /// So many consecutive slices contain every case.
-const SLICES: usize = 8;
+pub const SLICES: usize = 8;
 
 /// What a case has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -18,7 +18,7 @@ pub enum Runner {
     PlainEtcd,
     /// `e2e/cases/snapshot/several_hosts.rs`.
     ThreeHosts,
-    /// `e2e/kubernetes/how_to.rs`.
+    /// `e2e/kubernetes/cases/how_to.rs`.
     Kubernetes,
 }
 

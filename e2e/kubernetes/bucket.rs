@@ -5,9 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, SYSTEM, until};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh;
-use crate::ports::BUCKET_PORT;
 
 /// Where the federation of a case has its backups.
 pub(crate) const PLACE: &str = "s3://backups/main";
@@ -21,43 +20,66 @@ const STORED: Duration = Duration::from_mins(3);
 /// What the tools of the provider read from their environment.
 pub(crate) type Environment = Vec<(&'static str, String)>;
 
-/// For the server in this cluster.
-pub(crate) fn environment(home: &Cluster) -> Environment {
-    vec![
-        ("AWS_ENDPOINT", format!("http://{}:{BUCKET_PORT}", home.node())),
-        ("AWS_ALLOW_HTTP", "true".to_owned()),
-        ("AWS_REGION", "us-east-1".to_owned()),
-        ("AWS_ACCESS_KEY_ID", "test".to_owned()),
-        ("AWS_SECRET_ACCESS_KEY", "test".to_owned()),
-    ]
+/// The server of a case.
+pub(crate) struct Bucket<'a> {
+    home: &'a Cluster,
+    /// Where it is, from every cluster.
+    pub(crate) address: String,
 }
 
-/// Where the server is, from every cluster.
-pub(crate) fn address(home: &Cluster) -> String {
-    format!("{}:{BUCKET_PORT}", home.node())
-}
-
-/// Starts the server in one cluster.
-pub(crate) async fn start(home: &Cluster) -> Result<()> {
-    let labels = json!({"app": "bucket"});
-    let container = json!({
-        "name": "s3", "image": "quorate.test/gofakes3:1",
-        "args": ["-quiet", "-backend", "memory", "-initialbucket", "backups", "-host", "0.0.0.0:9000"],
-        "readinessProbe": {"tcpSocket": {"port": 9000}, "periodSeconds": 1},
-    });
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "bucket", "namespace": "default", "labels": labels},
-        "spec": {"containers": [container]},
-    });
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "bucket", "namespace": "default"},
-        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 9000, "nodePort": BUCKET_PORT}]},
-    });
-    for object in [pod, service] {
-        home.apply(&object.to_string()).await?;
+impl<'a> Bucket<'a> {
+    /// Starts it in one cluster.
+    pub(crate) async fn start(home: &'a Cluster) -> Result<Self> {
+        let labels = json!({"app": "bucket"});
+        let container = json!({
+            "name": "s3", "image": "quorate.test/gofakes3:1",
+            "args": ["-quiet", "-backend", "memory", "-initialbucket", "backups", "-host", "0.0.0.0:9000"],
+            "readinessProbe": {"tcpSocket": {"port": 9000}, "periodSeconds": 1},
+            "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+        });
+        let user =
+            json!({"runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": {"type": "RuntimeDefault"}});
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "bucket", "namespace": namespace(), "labels": labels},
+            "spec": {"containers": [container], "securityContext": user},
+        });
+        home.apply(&pod.to_string()).await?;
+        let address = home.expose("bucket", &labels, 9000).await?;
+        home.kubectl(&["wait", "--for=condition=Ready", "pod/bucket", "-n", namespace(), "--timeout=120s"])
+            .await?;
+        Ok(Self { home, address })
     }
-    let wait = ["wait", "--for=condition=Ready", "pod/bucket", "-n", "default", "--timeout=120s"];
-    home.kubectl(&wait).await.map(drop)
+
+    /// What its clients need.
+    pub(crate) fn environment(&self) -> Environment {
+        vec![
+            ("AWS_ENDPOINT", format!("http://{}", self.address)),
+            ("AWS_ALLOW_HTTP", "true".to_owned()),
+            ("AWS_REGION", "us-east-1".to_owned()),
+            ("AWS_ACCESS_KEY_ID", "test".to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", "test".to_owned()),
+        ]
+    }
+
+    /// Gives its credentials to the agents of these clusters.
+    pub(crate) async fn give_to(&self, clusters: &[Cluster]) -> Result<()> {
+        for cluster in clusters {
+            secret(cluster, SYSTEM, SECRET, self.environment()).await?;
+        }
+        mesh::change_values(clusters, |values| values["backups"] = json!({"credentials": SECRET})).await
+    }
+
+    /// Waits until the backup at a place in the bucket contains everything up to a revision.
+    pub(crate) async fn stored(&self, place: &str, revision: i64) -> Result<()> {
+        let (list, environment) = (["snapshot", "list", place, "-o", "json"], self.environment());
+        until(&format!("revision {revision} in {place}"), STORED, async || {
+            let files: Vec<Value> =
+                serde_json::from_str(&self.home.quorate_with(&list, &environment).await?)?;
+            let last = files.iter().filter_map(|file| file["lastRevision"].as_i64()).max();
+            Ok(last.is_some_and(|last| last >= revision).then_some(()))
+        })
+        .await
+    }
 }
 
 /// Puts credentials into a Secret.
@@ -71,30 +93,6 @@ pub(crate) async fn secret(
     let metadata = json!({"name": name, "namespace": namespace});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data});
     cluster.apply(&secret.to_string()).await
-}
-
-/// Starts the server in one cluster, and gives its credentials to the agents of all.
-pub(crate) async fn serve(clusters: &[Cluster], home: &Cluster) -> Result<()> {
-    start(home).await?;
-    for cluster in clusters {
-        secret(cluster, SYSTEM, SECRET, environment(home)).await?;
-        let mut values = mesh::values_beside(clusters, cluster);
-        values["backups"] = json!({"credentials": SECRET});
-        mesh::release(cluster, SYSTEM, "quorate", &values).await?;
-    }
-    Ok(())
-}
-
-/// Waits until the backup at a place in the bucket contains everything up to a revision.
-pub(crate) async fn stored(home: &Cluster, place: &str, revision: i64) -> Result<()> {
-    let environment = environment(home);
-    until(&format!("revision {revision} in {place}"), STORED, async || {
-        let text = home.quorate_with(&["snapshot", "list", place, "-o", "json"], &environment).await?;
-        let files: Vec<Value> = serde_json::from_str(&text)?;
-        let last = files.iter().filter_map(|file| file["lastRevision"].as_i64()).max();
-        Ok(last.is_some_and(|last| last >= revision).then_some(()))
-    })
-    .await
 }
 
 /// Runs the drill of the documentation as a Job, with the images of the tests; its result.
@@ -111,6 +109,7 @@ pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
         Ok(text.replace(theirs, ours))
     })?;
     cluster.apply(&text).await?;
+    cluster.kubectl(&["delete", "job/drill", "-n", SYSTEM, "--ignore-not-found"]).await?;
     cluster.kubectl(&["create", "job", "--from=cronjob/etcd-drill", "drill", "-n", SYSTEM]).await?;
     let ended = until("the end of the drill", SOON, async || {
         let job = cluster.get(SYSTEM, "job", "drill").await?.context("no Job")?;

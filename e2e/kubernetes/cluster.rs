@@ -2,19 +2,35 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
 use quorate_link::clock::Clock;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 /// The namespace of the agents.
 pub(crate) const SYSTEM: &str = "quorate-system";
-/// The namespace of the federations.
-pub(crate) const NAMESPACE: &str = "etcd";
+/// How long an API server may take to answer a read.
+const ANSWER: Duration = Duration::from_secs(30);
+
+static NAMESPACE: OnceLock<String> = OnceLock::new();
+
+/// Names the namespace of the case that this process runs.
+pub(crate) fn set_namespace(name: String) -> Result<()> {
+    NAMESPACE.set(name).ok().context("each case needs its own process: run them with make e2e-kubernetes")
+}
+
+/// The namespace of the case, which it has in every cluster.
+pub(crate) fn namespace() -> &'static str {
+    NAMESPACE.get().map_or("default", String::as_str)
+}
 
 /// The clusters, and the programs that speak to them.
 #[derive(Debug, Clone)]
@@ -53,6 +69,11 @@ impl Clusters {
         })
     }
 
+    /// The same programs with another kubeconfig.
+    pub(crate) fn with_kubeconfig(&self, kubeconfig: PathBuf) -> Self {
+        Self { kubeconfig, ..self.clone() }
+    }
+
     /// One of them.
     pub(crate) fn cluster(&self, name: &str, index: u8, nodes: u8) -> Cluster {
         Cluster { all: self.clone(), name: name.to_owned(), index, nodes }
@@ -73,11 +94,6 @@ impl Cluster {
     /// Its zones, as its nodes are labelled.
     pub(crate) fn zones(&self) -> Vec<String> {
         "abc".chars().take(self.nodes.into()).map(|zone| format!("{}-{zone}", self.name)).collect()
-    }
-
-    /// Specs with the verdict that each must get.
-    pub(crate) fn testdata(&self) -> PathBuf {
-        self.file("src/api/testdata")
     }
 
     /// A chart of the project, or the packed one of `make dist` that is tested.
@@ -119,12 +135,12 @@ impl Cluster {
 
     /// The same with more in its environment.
     pub(crate) async fn quorate_with(&self, args: &[&str], more: &[(&str, String)]) -> Result<String> {
-        let mut command = Command::new(&self.all.quorate);
+        let mut command = self.program();
         // It calls kubectl, as every plugin of kubectl may.
         let here = self.all.kubectl.parent().map(Path::to_owned).into_iter();
         let paths = std::env::var_os("PATH").unwrap_or_default();
         let paths = std::env::join_paths(here.chain(std::env::split_paths(&paths)))?;
-        command.env("KUBECONFIG", &self.all.kubeconfig).env("PATH", paths).args(args);
+        command.env("PATH", paths).args(args);
         command.envs(more.iter().map(|(name, value)| (name, value)));
         run(command, "").await.with_context(|| format!("quorate {args:?}"))
     }
@@ -147,14 +163,25 @@ impl Cluster {
         run(command, "").await.with_context(|| format!("{}$ {line}", self.name))
     }
 
+    /// The folder with the files of all clusters.
+    pub(crate) fn folder(&self) -> Result<&Path> {
+        self.all.kubeconfig.parent().context("no folder of the clusters")
+    }
+
+    /// The `quorate` program with access to this cluster.
+    pub(crate) fn program(&self) -> Command {
+        let mut command = Command::new(&self.all.quorate);
+        command.env("KUBECONFIG", &self.all.kubeconfig);
+        command
+    }
+
     /// The audit log of its API server.
     pub(crate) fn audit(&self) -> Result<String> {
-        let folder = self.all.kubeconfig.parent().context("no folder of the clusters")?;
-        let path = folder.join(&self.name).join("logs/audit.log");
+        let path = self.folder()?.join(&self.name).join("logs/audit.log");
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
-    /// Controls the machines of the cluster and its links to the others: `stop`, `start`, `cut`, `mend`.
+    /// Controls the machines of the cluster and its links to the others: `stop`, `start`, `cut`, `mend`, `repair`.
     pub(crate) async fn script(&self, command: &str, args: &[&str]) -> Result<String> {
         let mut script = Command::new(self.all.root.join("e2e/kubernetes/cluster.sh"));
         script.arg(command).arg(&self.name).args(args);
@@ -175,9 +202,51 @@ impl Cluster {
 
     /// One object; none if there is none.
     pub(crate) async fn get(&self, namespace: &str, kind: &str, name: &str) -> Result<Option<Value>> {
-        let args = ["get", kind, name, "-n", namespace, "-o", "json", "--ignore-not-found"];
-        let text = self.kubectl(&args).await?;
-        if text.trim().is_empty() { Ok(None) } else { Ok(Some(serde_json::from_str(&text)?)) }
+        let found = self.api(namespace, kind).await?.get_opt(name).await;
+        let found = found.with_context(|| format!("{kind} {name} in {}", self.name))?;
+        Ok(found.map(serde_json::to_value).transpose()?)
+    }
+
+    /// The names of the objects with these labels. Namespaces themselves are in the namespace "".
+    pub(crate) async fn names(&self, namespace: &str, kind: &str, labels: &str) -> Result<Vec<String>> {
+        let found =
+            self.api(namespace, kind).await?.list_metadata(&ListParams::default().labels(labels)).await;
+        let found = found.with_context(|| format!("the list of each {kind} in {}", self.name))?;
+        Ok(found.items.into_iter().filter_map(|object| object.metadata.name).collect())
+    }
+
+    /// Cases read all the time, and a kubectl for each read would take a processor from the clusters. The connection
+    /// is new each time, because clusters are switched off.
+    async fn api(&self, namespace: &str, kind: &str) -> Result<Api<DynamicObject>> {
+        let (group, version, kind) = match kind {
+            "pvc" => ("", "v1", "persistentvolumeclaim"),
+            "statefulset" => ("apps", "v1", kind),
+            "job" => ("batch", "v1", kind),
+            "lease" => ("coordination.k8s.io", "v1", kind),
+            "poddisruptionbudget" => ("policy", "v1", kind),
+            "federatedetcd" | "etcdsnapshot" => ("quorate.dev", "v1alpha1", kind),
+            _ => ("", "v1", kind),
+        };
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        let options = KubeConfigOptions { context: Some(self.name.clone()), ..KubeConfigOptions::default() };
+        let mut config =
+            Config::from_custom_kubeconfig(Kubeconfig::read_from(&self.all.kubeconfig)?, &options).await?;
+        (config.connect_timeout, config.read_timeout) = (Some(ANSWER), Some(ANSWER));
+        let client = Client::try_from(config)?;
+        Ok(match namespace {
+            "" => Api::all_with(client, &resource),
+            _ => Api::namespaced_with(client, namespace, &resource),
+        })
+    }
+
+    /// Applies a Service with one node port, which Kubernetes chooses; the address at which it is reached.
+    pub(crate) async fn expose(&self, name: &str, selector: &Value, port: u16) -> Result<String> {
+        let service = json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": namespace()},
+            "spec": {"type": "NodePort", "selector": selector, "ports": [{"port": port}]},
+        });
+        let apply = ["apply", "--server-side", "-f", "-", "-o", "jsonpath={.spec.ports[0].nodePort}"];
+        Ok(format!("{}:{}", self.node(), self.kubectl_with(&apply, &service.to_string()).await?))
     }
 
     /// Diagnostics after a failure: pods, events, and the end of the agents' logs.
@@ -185,10 +254,10 @@ impl Cluster {
         let mut text = format!("-- {}\n", self.name);
         let looks: [&[&str]; 5] = [
             &["get", "pods,services,endpointslices,pvc", "-A", "-o", "wide"],
-            &["get", "federatedetcds", "-A", "-o", "yaml"],
-            &["get", "events", "-A", "--sort-by=.lastTimestamp"],
+            &["get", "federatedetcds", "-n", namespace(), "-o", "yaml"],
+            &["get", "events", "-n", namespace(), "--sort-by=.lastTimestamp"],
             &["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--prefix", "--tail=60"],
-            &["logs", "-n", NAMESPACE, "-l", "app.kubernetes.io/name=etcd", "--prefix", "--tail=40"],
+            &["logs", "-n", namespace(), "-l", "app.kubernetes.io/name=etcd", "--prefix", "--tail=40"],
         ];
         for look in looks {
             match self.kubectl(look).await {

@@ -5,6 +5,7 @@
 # cluster.sh start NAME [apiserver]   switches them on again
 # cluster.sh cut NAME                 drops all traffic between it and the other clusters; this machine still reaches it
 # cluster.sh mend NAME                reverts `cut`
+# cluster.sh repair NAME              reverts `stop` and `cut`, and lets its nodes take pods again
 # cluster.sh load NAME ARCHIVE...     loads image archives (image.sh) into its nodes
 # Every file of the cluster is in $QUORATE_KUBERNETES_DIR/NAME (default: /tmp/quorate-kubernetes/NAME), its kubeconfig
 # is admin.kubeconfig there; $QUORATE_KUBERNETES_DIR/kubeconfig has a context for each cluster. Images come from
@@ -12,7 +13,7 @@
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-usage() { die "usage: cluster.sh up NAME INDEX [NODES] | down NAME | stop|start NAME [apiserver] | cut|mend NAME | load NAME ARCHIVE..."; }
+usage() { die "usage: cluster.sh up NAME INDEX [NODES] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
 
 node_ip() { printf '10.99.0.%d' $((index * 10 + $1)); }
 netns() { printf 'quorate-%s-%d' "$name" "$1"; }
@@ -291,6 +292,18 @@ mend() {
   done
 }
 
+repair() {
+  [[ $# -eq 0 ]] || usage
+  recall
+  running "$dir/pids/etcd" || switch_on
+  running "$dir/pids/apiserver" || apiserver_up
+  mend
+  local node
+  for node in $(kubectl get nodes -o 'jsonpath={.items[?(@.spec.taints)].metadata.name}'); do
+    kubectl patch node "$node" --type=merge -p '{"spec":{"unschedulable":null,"taints":null}}' >/dev/null
+  done
+}
+
 load() {
   local node archive init
   [[ $# -ge 1 ]] || usage
@@ -312,7 +325,7 @@ shift 2
 # It becomes part of the names of interfaces, which are limited to 15 characters.
 [[ $name =~ ^[a-z][a-z0-9]{0,10}$ && $name != hub ]] || die "cluster name $name: up to 11 letters and digits, and not hub"
 case $command in
-  up | down | stop | start | cut | mend | load)
+  up | down | stop | start | cut | mend | repair | load)
     dir=$run/$name
     "$command" "$@"
     ;;

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::namespaces;
 use crate::ports::MESH_PORT;
 
 /// The mesh of the tests.
-const MESH: &str = "6f0c8d1e-0000-4000-8000-000000000001";
+pub(crate) const MESH: &str = "6f0c8d1e-0000-4000-8000-000000000001";
 /// The federation of most cases.
 pub(crate) const MAIN: &str = "main";
 /// How long a deletion may take.
@@ -42,8 +44,8 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
             "peers": others.iter().map(peer).collect::<Vec<_>>(),
         },
         "backups": {"endpoints": true},
-        // Other namespaces may have their own agents.
-        "scope": "Namespaces", "namespaces": [NAMESPACE], "protection": {"enabled": true},
+        // Another image or chart under the same name restarts the agents of clusters that are up already.
+        "podAnnotations": {"quorate.test/build": std::env::var("QUORATE_BUILD").unwrap_or_default()},
         "members": {
             "etcdImages": images,
             "storage": {"size": "1Gi"},
@@ -53,17 +55,8 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
     })
 }
 
-/// A namespace that enforces the restricted pod security standard.
-pub(crate) async fn namespace(cluster: &Cluster, name: &str) -> Result<()> {
-    let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
-    let namespace =
-        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}});
-    cluster.apply(&namespace.to_string()).await
-}
-
 /// Installs the charts in one cluster, and waits for its agents.
-pub(crate) async fn install(cluster: &Cluster, values: &Value) -> Result<()> {
-    namespace(cluster, NAMESPACE).await?;
+async fn install(cluster: &Cluster, values: &Value) -> Result<()> {
     cluster
         .helm(&[
             "upgrade",
@@ -90,6 +83,16 @@ pub(crate) async fn release(cluster: &Cluster, namespace: &str, name: &str, valu
     rolled_out(cluster, namespace).await
 }
 
+/// Changes the usual values of the agents in all clusters at once.
+pub(crate) async fn change_values(clusters: &[Cluster], change: impl Fn(&mut Value)) -> Result<()> {
+    let changed = async |cluster| {
+        let mut values = values_beside(clusters, cluster);
+        change(&mut values);
+        release(cluster, SYSTEM, "quorate", &values).await
+    };
+    try_join_all(clusters.iter().map(changed)).await.map(drop)
+}
+
 /// Waits until the agents of a namespace are rolled out.
 pub(crate) async fn rolled_out(cluster: &Cluster, namespace: &str) -> Result<()> {
     let all = ["rollout", "status", "statefulset", "-l", "app.kubernetes.io/name=quorate"];
@@ -106,7 +109,7 @@ pub(crate) async fn without_agents(
     }
     for cluster in clusters {
         until("the end of the agents", GONE, async || {
-            Ok(pods(cluster, SYSTEM, "app.kubernetes.io/name=quorate").await?.is_empty().then_some(()))
+            Ok(cluster.names(SYSTEM, "pod", "app.kubernetes.io/name=quorate").await?.is_empty().then_some(()))
         })
         .await?;
     }
@@ -126,13 +129,28 @@ pub(crate) fn values_beside(clusters: &[Cluster], cluster: &Cluster) -> Value {
     values(cluster, &others)
 }
 
-/// Ensures that all clusters have agents that trust each other. The first case installs them.
+/// Whether the agents of a cluster run with exactly these values.
+async fn installed(cluster: &Cluster, values: &Value) -> bool {
+    let found = cluster.helm(&["get", "values", "quorate", "--namespace", SYSTEM, "-o", "json"]).await;
+    found.is_ok_and(|found| serde_json::from_str::<Value>(&found).is_ok_and(|found| found == *values))
+}
+
+/// Ensures that all clusters have agents with the usual values, whatever an earlier case has made of them.
 pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
-    for cluster in clusters {
-        if cluster.get(SYSTEM, "statefulset", "quorate").await?.is_none() {
-            install(cluster, &values_beside(clusters, cluster)).await?;
+    let usual = async |cluster: &Cluster| {
+        let values = values_beside(clusters, cluster);
+        if !installed(cluster, &values).await {
+            install(cluster, &values).await?;
         }
-    }
+        cluster.kubectl(&["scale", "statefulset/quorate", "-n", SYSTEM, "--replicas=2"]).await?;
+        rolled_out(cluster, SYSTEM).await
+    };
+    try_join_all(clusters.iter().map(usual)).await?;
+    connect(clusters).await
+}
+
+/// Lets the agents of all clusters trust each other.
+pub(crate) async fn connect(clusters: &[Cluster]) -> Result<()> {
     // Roots are published seconds after the first agent of a cluster is active.
     let output = until("roots that can be exchanged", UP, async || {
         let mut arguments = vec!["mesh", "connect", "-n", SYSTEM, "-o", "json"];
@@ -145,13 +163,16 @@ pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
 
 /// The federation of most cases, with a voter in each cluster.
 pub(crate) async fn main(clusters: &[Cluster]) -> Result<()> {
-    ready(clusters).await?;
-    // Stated although it is the default: a case that failed may have left another number.
     let text = federation(MAIN, clusters, &json!({"members": 3})).to_string();
     for cluster in clusters {
         cluster.apply(&text).await?;
     }
     until_settled(clusters, MAIN, 3, UP).await
+}
+
+/// A federation of the case, as the commands name it.
+pub(crate) fn key(name: &str) -> String {
+    format!("{}/{name}", namespace())
 }
 
 /// The pod of the member of `main` in a cluster.
@@ -167,14 +188,24 @@ pub(crate) fn federation(name: &str, clusters: &[Cluster], spec: &Value) -> Valu
     }
     json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd",
-        "metadata": {"name": name, "namespace": NAMESPACE}, "spec": spec,
+        "metadata": {"name": name, "namespace": namespace()}, "spec": spec,
     })
 }
 
 /// The status of a federation, as one cluster reports it.
 pub(crate) async fn status(cluster: &Cluster, name: &str) -> Result<Value> {
-    let object = cluster.get(NAMESPACE, "federatedetcd", name).await?.context("no such FederatedEtcd")?;
+    let object = cluster.get(namespace(), "federatedetcd", name).await?.context("no such FederatedEtcd")?;
     Ok(object["status"].clone())
+}
+
+/// Waits until the agent of the first cluster has forgotten the federations of earlier cases, so that commands need no name.
+pub(crate) async fn only_federation(clusters: &[Cluster]) -> Result<()> {
+    until("an agent with one federation", GONE, async || {
+        namespaces::collect(clusters).await?;
+        clusters[0].quorate(&["endpoints", "--context", &clusters[0].name]).await.map(Some)
+    })
+    .await
+    .map(drop)
 }
 
 /// Whether a condition is True.
@@ -205,19 +236,12 @@ pub(crate) async fn until_settled(
 
 /// Deletes a federation in these clusters, and waits until it and its pods are gone there.
 pub(crate) async fn delete(clusters: &[Cluster], name: &str) -> Result<()> {
-    delete_all(clusters, &[name]).await
-}
-
-/// The same with several.
-pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<()> {
-    begin_deletion(clusters, names).await?;
-    let labels = format!("quorate.dev/federation in ({})", names.join(","));
+    begin_deletion(clusters, &[name]).await?;
+    let labels = format!("quorate.dev/federation={name}");
     for cluster in clusters {
-        until(&format!("the end of {names:?} in {}", cluster.name), GONE, async || {
-            let objects = cluster.kubectl(&["get", "federatedetcds", "-n", NAMESPACE, "-o", "name"]).await?;
-            let there = |name: &&str| objects.lines().any(|line| line.split('/').next_back() == Some(*name));
-            let pods = pods(cluster, NAMESPACE, &labels).await?;
-            Ok((!names.iter().any(there) && pods.is_empty()).then_some(()))
+        until(&format!("the end of {name} in {}", cluster.name), GONE, async || {
+            let gone = cluster.get(namespace(), "federatedetcd", name).await?.is_none();
+            Ok((gone && cluster.names(namespace(), "pod", &labels).await?.is_empty()).then_some(()))
         })
         .await?;
     }
@@ -227,14 +251,8 @@ pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<(
 /// Deletes federations in all clusters, without waiting for their end.
 pub(crate) async fn begin_deletion(clusters: &[Cluster], names: &[&str]) -> Result<()> {
     for cluster in clusters {
-        let delete = ["delete", "federatedetcd", "-n", NAMESPACE, "--wait=false", "--ignore-not-found"];
+        let delete = ["delete", "federatedetcd", "-n", namespace(), "--wait=false", "--ignore-not-found"];
         cluster.kubectl(&[&delete[..], names].concat()).await?;
     }
     Ok(())
-}
-
-/// The pods with these labels.
-pub(crate) async fn pods(cluster: &Cluster, namespace: &str, labels: &str) -> Result<Vec<String>> {
-    let pods = cluster.kubectl(&["get", "pods", "-n", namespace, "-l", labels, "-o", "name"]).await?;
-    Ok(pods.lines().map(str::to_owned).collect())
 }

@@ -5,11 +5,5 @@
 
 /// Leads to the active agent.
 pub(crate) const MESH_PORT: u16 = 30_043;
-/// Leads to the members, whatever their Service for clients does.
-pub(crate) const MEMBERS_PORT: u16 = 30_079;
-/// Leads to the S3 server.
-pub(crate) const BUCKET_PORT: u16 = 30_009;
-/// Leads to the API server that keeps its data in the etcd.
-pub(crate) const API_SERVER_PORT: u16 = 30_064;
 /// The S3 server behind TLS. It is no Service, but a node would hand the port to a Service that had it.
 pub(crate) const TLS_BUCKET_PORT: u16 = 30_010;

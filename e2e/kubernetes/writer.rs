@@ -14,7 +14,7 @@ use quorate_link::tls::EtcdTls;
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::cluster::{Cluster, namespace, until};
 
 /// The pace of one of several writers: fast enough to see short gaps. Pods have priority (lib.sh), so five voters under
 /// more load leave the API servers so little of two processors that agents lose their Lease.
@@ -77,14 +77,14 @@ impl Writer {
     pub(crate) async fn start(cluster: &Cluster, federation: &str, tls: &EtcdTls) -> Result<Self> {
         let name = format!("{federation}-client");
         let service =
-            until("the Service for clients", SOON, async || cluster.get(NAMESPACE, "service", &name).await)
+            until("the Service for clients", SOON, async || cluster.get(namespace(), "service", &name).await)
                 .await?;
         let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
         let keys = Keys { cluster: cluster.name.clone(), value: Clock::unix_millis().to_string() };
         let (progress, drain) = (Progress::start(), Drain::new());
         let task = Task {
             node: cluster.network(),
-            service: (format!("https://{name}.{NAMESPACE}.svc:2379"), format!("{address}:2379")),
+            service: (format!("https://{name}.{}.svc:2379", namespace()), format!("{address}:2379")),
             tls: tls.clone(),
             keys: keys.clone(),
             progress: progress.clone(),

@@ -16,10 +16,10 @@ use quorate_link::tls::EtcdTls;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, NAMESPACE, until};
-use crate::ports::MEMBERS_PORT;
+use crate::case::Measured;
+use crate::cluster::{Cluster, namespace, until};
+use crate::mesh;
 use crate::writer::{Keys, Writer};
-use crate::{Measured, mesh};
 
 /// The Secret with what clients need comes with the first member.
 const SOON: Duration = Duration::from_mins(1);
@@ -32,7 +32,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Lost {
     pub(crate) lost: usize,
-    acknowledged: usize,
+    pub(crate) acknowledged: usize,
 }
 
 impl fmt::Display for Lost {
@@ -96,17 +96,11 @@ fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Drain {
 
 /// A client with the Secret of its cluster, at a member of that cluster.
 async fn client(cluster: &Cluster, federation: &str, files: &TempDir) -> Result<(EtcdClient, EtcdTls)> {
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "writes", "namespace": NAMESPACE},
-        "spec": {
-            "type": "NodePort", "ports": [{"name": "client", "port": 2379, "nodePort": MEMBERS_PORT}],
-            "selector": {"quorate.dev/federation": federation, "app.kubernetes.io/component": "member"},
-        },
-    });
-    cluster.apply(&service.to_string()).await?;
+    let members = json!({"quorate.dev/federation": federation, "app.kubernetes.io/component": "member"});
+    let address = cluster.expose("writes", &members, 2379).await?;
     let secret = format!("{federation}-client-tls");
     let secret =
-        until("the Secret for clients", SOON, async || cluster.secret(NAMESPACE, &secret).await).await?;
+        until("the Secret for clients", SOON, async || cluster.secret(namespace(), &secret).await).await?;
     let folder = files.path().join(&cluster.name);
     std::fs::create_dir(&folder)?;
     for (name, content) in secret {
@@ -114,8 +108,7 @@ async fn client(cluster: &Cluster, federation: &str, files: &TempDir) -> Result<
     }
     let pair = Pair { cert: folder.join("tls.crt"), key: folder.join("tls.key") };
     let tls = EtcdTls::load(folder.join("ca.crt"), pair)?;
-    let address = format!("{}:{MEMBERS_PORT}", cluster.node());
-    // The Service may still lead to the etcd of the case before, and a connection stays where it was made.
+    // The Service may still lead to an earlier etcd of the case, and a connection stays where it was made.
     let client = until("a member of this etcd behind the Service", SOON, async || {
         let client = EtcdClient::connect_at("https://localhost:2379", Some(&address), &tls).await?;
         let id = format!("{:x}", client.status().await?.header.member_id);

@@ -1,45 +1,87 @@
 #!/usr/bin/env bash
-# kubernetes.sh ARGS...: the cases in three real Kubernetes clusters, which it starts and stops; the last line on stdout
-# is one JSON object. ARGS go to the runner, to run a part: kubernetes.sh birth. QUORATE_KEEP=1 leaves the clusters,
-# QUORATE_SHORT=1 runs the few cases that CI has time for.
-# shellcheck source=e2e/stack/lib.sh
-source "$(dirname "$0")/lib.sh"
+# kubernetes.sh [NAME | OPTIONS...]: the cases on Kubernetes. The last line on stdout is one JSON object, and the exit
+# code is 0 only if its figures keep the limits of e2e/limits.yaml.
+#
+# NAME selects the cases whose names contain it; OPTIONS go to nextest. QUORATE_SLICE selects a few quick cases and an
+# eighth of the others, and judges no times. Clusters that are up already are used and stay; others are started, and
+# stopped at the end unless QUORATE_KEEP is set.
+# shellcheck source=e2e/kubernetes/lib.sh
+source "$(dirname "$0")/../kubernetes/lib.sh"
+# shellcheck source=e2e/kubernetes/bare.sh
+source "$here/bare.sh"
 
-[[ $(id -u) -eq 0 ]] || die "kubernetes: network namespaces need root"
-"$stack/setup.sh" build cluster >/dev/null
+need_root
+PATH=$("$stack/setup.sh" build cluster nextest):$PATH
 cd "$root"
+target=$(target_dir)
 say "kubernetes: building"
 build quorate quorate-verdict -- --test kubernetes
-program=$(cargo build -q "${whole[@]}" --test kubernetes --message-format=json |
-  sed -n 's/.*"executable":"\([^"]*\/kubernetes-[0-9a-f]*\)".*/\1/p' | tail -n 1)
-[[ -x $program ]] || die "kubernetes: the test program was not built"
-QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
-export QUORATE_PROFILE
 versions=
 for minor in 3.5 3.6 3.7; do
   folder=$("$stack/etcd.sh" --tools "$minor")
   versions+=${versions:+,}$minor=$("$folder/etcd" --version | sed -n 's/^etcd Version: *//p')
 done
-helm=$("$stack/build.sh" helm)
-kubernetes=$("$stack/build.sh" kubernetes)
-if [[ -n ${QUORATE_DIST:-} ]]; then
-  export QUORATE_IMAGES=$QUORATE_DIST.images
-  "$root/e2e/kubernetes/images.sh" >/dev/null
-  rm -rf "$QUORATE_IMAGES" && mkdir "$QUORATE_IMAGES"
-  ln -s "$(target_dir)"/images/*.tar "$QUORATE_IMAGES"
-  rm "$QUORATE_IMAGES/quorate.tar"
-  ln -s "$QUORATE_DIST/quorate-image-$(dpkg --print-architecture).tar" "$QUORATE_IMAGES/quorate.tar"
+QUORATE_HELM=$("$stack/build.sh" helm)/helm QUORATE_KUBECTL=$(programs_dir)/kubectl QUORATE_SINCE=$(date -u +%FT%T)
+export QUORATE_HELM QUORATE_KUBECTL QUORATE_SINCE QUORATE_BIN=$target/debug/quorate QUORATE_KUBECONFIG=$run/kubeconfig
+export QUORATE_ETCD_VERSIONS=$versions QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
+tests=("${whole[@]}" --test kubernetes --profile kubernetes --cargo-quiet)
+names=$(cargo nextest list "${tests[@]}" --message-format oneline "$@")
+[[ -n $names ]] || die "kubernetes: no case matches: $*"
+partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
+
+started=
+finish_all() {
+  [[ -z ${QUORATE_BARE:-} ]] || { bare_down "$QUORATE_BARE" quorate-bare && rm -rf "$QUORATE_BARE"; }
+  [[ -z $started || -n ${QUORATE_KEEP:-} ]] || "$here/down.sh" >&2
+}
+trap finish_all EXIT
+trap 'exit 130' INT TERM
+
+clusters() {
+  local cluster images=$target/images
+  "$here/images.sh" >/dev/null
+  if [[ -n ${QUORATE_DIST:-} ]]; then
+    rm -rf "$QUORATE_DIST.images" && mkdir "$QUORATE_DIST.images"
+    ln -s "$images"/*.tar "$QUORATE_DIST.images"
+    images=$QUORATE_DIST.images
+    ln -sf "$QUORATE_DIST/quorate-image-$(dpkg --print-architecture).tar" "$images/quorate.tar"
+  fi
+  QUORATE_BUILD=$(find charts -type f -print0 | sort -z | xargs -0 cat "$images/quorate.tar" | key)
+  export QUORATE_BUILD
+  if [[ ! -e $run/kubeconfig ]]; then
+    started=1
+    [[ -n $partial || -n ${QUORATE_SLICE:-} ]] || export QUORATE_WHOLE=1
+    QUORATE_IMAGES=$images CLUSTERS="east west:2 north:3" "$here/up.sh" >/dev/null
+  else
+    [[ $(cat "$run"/{east,west,north}/cluster 2>/dev/null | sed -n 's/^nodes=//p' | paste -sd ' ') == '1 2 3' ]] ||
+      die "kubernetes: other clusters than east, west:2 and north:3 are up; make kubernetes-down stops them"
+    say "kubernetes: using the clusters that are up"
+    for cluster in east west north; do
+      [[ $(cat "$run/east/build" 2>/dev/null) != "$QUORATE_BUILD" ]] || break
+      "$here/cluster.sh" repair "$cluster"
+      "$here/cluster.sh" load "$cluster" "$images/quorate.tar"
+    done
+  fi
+  echo "$QUORATE_BUILD" >"$run/east/build"
+}
+! grep -qE '::(shared|alone)$' <<<"$names" || clusters
+
+if grep -q '::bare$' <<<"$names"; then
+  QUORATE_BARE=$(mktemp -d)
+  export QUORATE_BARE
+  bare_up "$QUORATE_BARE" quorate-bare
+  "${inside[@]}" "$QUORATE_HELM" --kubeconfig "$QUORATE_BARE/bench.kubeconfig" install quorate-crds charts/quorate-crds >/dev/null
+  bare_kubectl wait --for=condition=Established crd --all >/dev/null
 fi
-QUORATE_KUBECONFIG=$(CLUSTERS="east west:2 north:3" "$root/e2e/kubernetes/up.sh")
-[[ -n ${QUORATE_KEEP:-} ]] || trap '"$root/e2e/kubernetes/down.sh" >&2' EXIT
-export QUORATE_BIN=$(target_dir)/debug/quorate
-export QUORATE_KUBECONFIG QUORATE_HELM=$helm/helm QUORATE_KUBECTL=$kubernetes/kubectl QUORATE_ETCD_VERSIONS=$versions
-# The program measures the gaps of its own requests. With the weight of any other session it would wait for a processor
-# behind the pods (lib.sh), and count that too.
+
+# The cases measure the gaps of their own requests. With the weight of any other session they would wait for a processor
+# behind the pods (e2e/kubernetes/lib.sh), and count that too.
 weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
 weigh -20
+report=$target/nextest/kubernetes/junit.xml
+rm -f "$report"
 code=0
-# The clusters are shared: one case after the other.
-"$program" --test-threads 1 "$@" || code=$?
+cargo nextest run "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(($(cases_at_once) / 2))}" "$@" >&2 || code=1
 weigh 0
+"$target/debug/quorate-verdict" tests "$suite" "$report" ${partial:+"$partial"} || code=1
 exit "$code"

@@ -42,6 +42,6 @@ try "the unit of the package is that of the docs" unit
 try "the program runs alone" env -i "$dist/quorate-linux-$name" version
 try "the program of the package runs the demo" demo
 try "charts and image serve an etcd in three clusters" \
-  env QUORATE_DIST="$dist" "$stack/kubernetes.sh" --exact birth::the_same_file_in_three_clusters
+  env QUORATE_DIST="$dist" "$stack/kubernetes.sh" bootstrap::the_same_file_in_three_clusters
 printf '{"tests":%d,"passed":%d,"failed":%d}\n' $((passed + failed)) "$passed" "$failed"
 [[ $failed -eq 0 ]]

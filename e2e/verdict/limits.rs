@@ -14,6 +14,8 @@ const TABLE: &str = include_str!("../limits.yaml");
 pub struct Section {
     /// Its name.
     pub name: String,
+    /// The suite that they belong to, if that has another name.
+    pub suite: Option<String>,
     /// The command that checks them.
     pub command: String,
     /// Under which conditions they hold.

@@ -40,8 +40,9 @@ fn main() -> Result<ExitCode> {
         Verdict::Tests { suite, report, skipped, pending, partial } => {
             let xml = std::fs::read_to_string(&report).with_context(|| format!("no {}", report.display()))?;
             let line = summary::of(&suite, &report::parse(&xml)?, skipped, pending);
-            let sections =
-                limits::table()?.into_iter().filter(|s| ["tests", &suite].contains(&s.name.as_str()));
+            let sections = limits::table()?
+                .into_iter()
+                .filter(|s| s.name == "tests" || *s.suite.as_ref().unwrap_or(&s.name) == suite);
             let misses = report_misses(sections.flat_map(|section| section.misses(&line, partial)));
             println!(
                 "total: {} passed, {} failed, {skipped} skipped\n{line}",

@@ -6,8 +6,8 @@
 # itself; QUORATE_BENCH_KEEP=1 keeps the logs.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../../kubernetes/lib.sh"
-# shellcheck source=e2e/kubernetes/alone.sh
-source "$here/alone.sh"
+# shellcheck source=e2e/kubernetes/bare.sh
+source "$here/bare.sh"
 need_root
 "$stack/setup.sh" build network >&2
 cd "$root"
@@ -23,16 +23,16 @@ dir=/dev/shm/quorate-bench netns=quorate-bench
 exec 9>/dev/shm/.quorate-bench.lock
 flock -n 9 || die "bench-agent: another one runs"
 finish_all() {
-  alone_down "$dir" $netns
+  bare_down "$dir" $netns
   if [[ -n ${QUORATE_BENCH_KEEP:-} ]]; then say "bench-agent: the logs are in $dir"; else rm -rf "$dir"; fi
 }
 QUORATE_BENCH_KEEP='' finish_all # removes the remains of a killed run
 trap finish_all EXIT
 trap 'exit 130' INT TERM
-alone_up "$dir" $netns --audit-policy-file="$root/e2e/tools/bench_agent/audit-policy.yaml" --audit-log-path="$dir/logs/audit.log" \
+bare_up "$dir" $netns --audit-policy-file="$root/e2e/tools/bench_agent/audit-policy.yaml" --audit-log-path="$dir/logs/audit.log" \
   --audit-log-maxsize=10000
-"$target/debug/quorate" crds | alone_kubectl apply --server-side -f - >/dev/null
-alone_kubectl wait --for=condition=Established crd --all >/dev/null
+"$target/debug/quorate" crds | bare_kubectl apply --server-side -f - >/dev/null
+bare_kubectl wait --for=condition=Established crd --all >/dev/null
 say "bench-agent: the API server is up"
 
 : >"$dir/hosts"

@@ -1,23 +1,17 @@
 //! Compares the permissions in the chart's roles with the requests in the audit logs of the API servers.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
+use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM};
-use crate::{Case, Measured, mesh};
 
-/// Evaluates the requests of the agents in all other cases, so it runs last, and only for `make test-rbac`.
-pub(crate) fn cases() -> &'static [Case] {
-    let asked = std::env::var_os("QUORATE_RIGHTS").is_some();
-    if asked { &[("rights::what_is_granted_is_used_and_nothing_is_missing", used)] } else { &[] }
-}
-
-/// The result, for the last line.
-pub(crate) static FOUND: Mutex<Option<Value>> = Mutex::new(None);
+/// It evaluates the requests of the agents in the cases before it, so `.config/nextest.toml` lets it run late.
+pub(crate) const CASES: &[Case] =
+    &[Case::alone("rights::what_is_granted_is_used_and_nothing_is_missing", used).gate()];
 
 /// The ServiceAccount of the agents.
 const AGENT: &str = "system:serviceaccount:quorate-system:quorate";
@@ -43,13 +37,15 @@ fn granted(roles: &Value) -> Rights {
     found
 }
 
-/// The requests of the agent that were permitted, and those that were refused, from the lines of an audit log.
-fn did(log: &str) -> Result<(Rights, Rights)> {
+/// The requests of the agent that were permitted, and those that were refused, from the lines of an audit log
+/// since a time.
+fn did(log: &str, since: &str) -> Result<(Rights, Rights)> {
     let (mut used, mut missing) = (Rights::new(), Rights::new());
     for line in log.lines() {
         let event: Value = serde_json::from_str(line)?;
         let object = &event["objectRef"];
-        if event["user"]["username"] != AGENT || object.is_null() {
+        let earlier = event["stageTimestamp"].as_str() < Some(since);
+        if event["user"]["username"] != AGENT || object.is_null() || earlier {
             continue;
         }
         let word = |name: &str| object[name].as_str().unwrap_or_default();
@@ -57,6 +53,9 @@ fn did(log: &str) -> Result<(Rights, Rights)> {
         let what = format!("{}/{}{below}", word("apiGroup"), word("resource"));
         let verb = event["verb"].as_str().context("an event without a verb")?;
         match event["responseStatus"]["code"].as_u64() {
+            // No permission helps in a namespace that is being deleted.
+            Some(403)
+                if event["responseStatus"]["details"]["causes"][0]["reason"] == "NamespaceTerminating" => {}
             Some(403) => drop(missing.insert(format!("{verb} {what}"))),
             Some(code) => {
                 used.insert(format!("{verb} {what}"));
@@ -80,19 +79,22 @@ async fn rights(cluster: &Cluster) -> Result<Rights> {
 fn used(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (mut all, mut used, mut missing) = (Rights::new(), Rights::new(), Rights::new());
-        mesh::ready(&clusters).await?;
+        let since = std::env::var("QUORATE_SINCE").context("QUORATE_SINCE")?;
         for cluster in &clusters {
             all.extend(rights(cluster).await?);
-            let (did, refused) = did(&cluster.audit()?)?;
+            let (did, refused) = did(&cluster.audit()?, &since)?;
             used.extend(did);
             missing.extend(refused);
         }
         let unused: Vec<&String> = all.difference(&used).collect();
-        let found = json!({"granted": all.len(), "used": used.len(), "unused": unused, "missing": missing});
-        *FOUND.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
         ensure!(missing.is_empty(), "the agents in {SYSTEM} were refused {missing:?}");
+        // Only all cases on new clusters need every permission.
+        if std::env::var_os("QUORATE_WHOLE").is_none() {
+            return Ok(Measured::default());
+        }
         ensure!(unused.is_empty(), "nothing needed {unused:?}");
-        Ok(Measured::default())
+        let figures = json!({"granted": all.len(), "used": used.len(), "unused": unused, "missing": missing});
+        Ok(Measured { figures, ..Measured::default() })
     }
     .boxed_local()
 }

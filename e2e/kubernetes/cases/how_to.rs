@@ -8,16 +8,17 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_harness::page::{self, Runner};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 /// How long `doctor` may find errors: some depend on the load of this machine.
 const HEALTHY: Duration = Duration::from_mins(3);
 
 /// The cases.
-pub(crate) const CASES: &[Case] = &[("how_to::every_command_does_what_the_page_says", every_command)];
+pub(crate) const CASES: &[Case] =
+    &[Case::alone("how_to::every_command_does_what_the_page_says", every_command)];
 
 fn every_command(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
@@ -25,11 +26,9 @@ fn every_command(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measu
         let done = Writes::start(&clusters, MAIN).await?.done().await?;
         let folder = tempfile::tempdir()?;
         clusters[0].prepare_shell(folder.path()).await?;
-        let mut result = operate(&clusters, folder.path()).boxed_local().await;
-        if result.is_ok() {
-            result = back_up(&clusters[0], folder.path(), done.revision).boxed_local().await;
-        }
-        result.and(clean_up(&clusters).await)?;
+        mesh::only_federation(&clusters).await?;
+        operate(&clusters, folder.path()).boxed_local().await?;
+        back_up(&clusters[0], folder.path(), done.revision).boxed_local().await?;
         done.kept().await
     }
     .boxed_local()
@@ -44,7 +43,7 @@ async fn operate(clusters: &[Cluster], folder: &Path) -> Result<()> {
     let manifest = mesh::federation(MAIN, clusters, &json!({"members": 3}));
     std::fs::write(folder.join("main.yaml"), format!("{manifest:#}\n"))?;
     for line in page::commands("kubernetes.md", Runner::Kubernetes)? {
-        let mut command = line.command;
+        let mut command = in_own_namespace(&line.command);
         for chart in ["quorate-crds", "quorate"] {
             command = command.replace(&format!(" charts/{chart} "), &format!(" {} ", east.chart(chart)));
         }
@@ -67,10 +66,10 @@ async fn back_up(east: &Cluster, folder: &Path, revision: i64) -> Result<()> {
     let lease = east.get(SYSTEM, "lease", "quorate").await?.context("no Lease")?;
     let holder = lease["spec"]["holderIdentity"].as_str().context("no active agent")?;
     let pod = holder.split('_').next().unwrap_or_default();
-    let service = east.get(NAMESPACE, "service", "main-client").await?.context("no Service for clients")?;
+    let service = east.get(namespace(), "service", "main-client").await?.context("no Service for clients")?;
     let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
     for line in page::commands("back-up.md", Runner::Kubernetes)? {
-        let command = line.command.replace("quorate-0", pod);
+        let command = in_own_namespace(&line.command).replace("quorate-0", pod);
         if command.starts_with("curl ") {
             // From a node, since Services are known only there.
             let on_node = format!(
@@ -87,11 +86,10 @@ async fn back_up(east: &Cluster, folder: &Path, revision: i64) -> Result<()> {
     Ok(())
 }
 
-/// Removes the annotations and objects that the commands have added.
-async fn clean_up(clusters: &[Cluster]) -> Result<()> {
-    let (orphan, applied) = ("quorate.dev/orphan-", "kubectl.kubernetes.io/last-applied-configuration-");
-    for cluster in clusters {
-        cluster.kubectl(&["annotate", "federatedetcd", MAIN, "-n", NAMESPACE, orphan, applied]).await?;
-    }
-    clusters[0].kubectl(&["delete", "etcdsnapshot", "--all", "-n", NAMESPACE]).await.map(drop)
+/// A command of a page with the namespace of the case instead of `etcd`.
+fn in_own_namespace(command: &str) -> String {
+    let places = ["-n etcd", "namespace: etcd", "/etcd.main", "main-client.etcd:"];
+    places.iter().fold(command.to_owned(), |command, place| {
+        command.replace(place, &place.replace("etcd", namespace()))
+    })
 }

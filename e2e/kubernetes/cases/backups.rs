@@ -7,13 +7,13 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::bucket;
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
-use crate::losses::lose;
+use super::losses::lose;
+use super::maintenance::Own;
+use crate::bucket::{self, Bucket};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
-use crate::planned::Own;
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 /// How long new writes may take to reach the copies of every cluster.
 const SAVED: Duration = Duration::from_mins(3);
@@ -24,11 +24,11 @@ const RESTORED: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("backups::another_agent_goes_on_with_them", agent),
-    ("backups::agents_that_wait_keep_those_of_a_single_cluster", keepers),
-    ("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies),
-    ("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor),
-    ("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
+    Case::alone("backups::another_agent_goes_on_with_them", agent),
+    Case::alone("backups::agents_that_wait_keep_those_of_a_single_cluster", keepers),
+    Case::shared("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies).gate(),
+    Case::shared("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor),
+    Case::alone("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
 ];
 
 /// Waits until every cluster reports that all of them have a backup up to a revision.
@@ -50,32 +50,32 @@ async fn saved(clusters: &[Cluster], revision: i64) -> Result<()> {
 async fn asked(cluster: &Cluster, revision: i64) -> Result<()> {
     let object = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "EtcdSnapshot",
-        "metadata": {"name": "now", "namespace": NAMESPACE}, "spec": {"federation": MAIN},
+        "metadata": {"name": "now", "namespace": namespace()}, "spec": {"federation": MAIN},
     });
     cluster.apply(&object.to_string()).await?;
-    let wait = ["wait", "--for=condition=Saved", "etcdsnapshot/now", "-n", NAMESPACE, "--timeout=120s"];
+    let wait = ["wait", "--for=condition=Saved", "etcdsnapshot/now", "-n", namespace(), "--timeout=120s"];
     cluster.kubectl(&wait).await?;
     let status =
-        cluster.get(NAMESPACE, "etcdsnapshot", "now").await?.context("no EtcdSnapshot")?["status"].clone();
+        cluster.get(namespace(), "etcdsnapshot", "now").await?.context("no EtcdSnapshot")?["status"].clone();
     ensure!(
         status["revision"].as_i64() >= Some(revision),
         "less than revision {revision} is saved: {status}"
     );
-    cluster.kubectl(&["delete", "etcdsnapshot/now", "-n", NAMESPACE]).await.map(drop)
+    cluster.kubectl(&["delete", "etcdsnapshot/now", "-n", namespace()]).await.map(drop)
 }
 
 /// What gardenlet does before it hibernates a cluster: it requests a full snapshot from the Service and waits for it.
 async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
     let service = format!("{MAIN}-client");
-    let object = cluster.get(NAMESPACE, "service", &service).await?.context("no Service for clients")?;
+    let object = cluster.get(namespace(), "service", &service).await?.context("no Service for clients")?;
     let address = object["spec"]["clusterIP"].as_str().context("a Service without an address")?;
     let files = tempfile::tempdir()?;
     let secret =
-        cluster.secret(NAMESPACE, &format!("{service}-tls")).await?.context("no Secret for clients")?;
+        cluster.secret(namespace(), &format!("{service}-tls")).await?.context("no Secret for clients")?;
     for (name, content) in secret {
         std::fs::write(files.path().join(name), content)?;
     }
-    let host = format!("{service}.{NAMESPACE}:8080");
+    let host = format!("{service}.{}:8080", namespace());
     // From a node, since Services are known only there.
     let output = Command::new("nsenter")
         .arg(format!("--net={}", cluster.network().display()))
@@ -120,13 +120,12 @@ fn agent(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// The volume of the active agent is lost with its pod, and the next agent has the same backups.
 fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (north, here) = (&clusters[2], &clusters[2..]);
         let spec = json!({"clusters": [{"name": north.name, "zones": north.zones()}]});
         north.apply(&mesh::federation("alone", here, &spec).to_string()).await?;
         mesh::until_settled(here, "alone", 3, RESTORED).await?;
         let done = Writes::start(here, "alone").await?.done().await?;
-        let name = format!("{NAMESPACE}/alone");
+        let name = mesh::key("alone");
         let held = async || {
             let said = north.quorate(&["snapshots", &name, "--context", &north.name, "-o", "json"]).await?;
             let said: Value = serde_json::from_str(&said).context(said)?;
@@ -166,7 +165,7 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
         Ok((!mesh::holds(&mesh::status(&clusters[0], MAIN).await?, "Quorate")).then_some(()))
     })
     .await?;
-    let federation = format!("{NAMESPACE}/{MAIN}");
+    let federation = mesh::key(MAIN);
     let mut arguments = vec!["recover", &federation, "--yes", "--output", "json", "--timeout", "400"];
     let contexts: Vec<&str> =
         clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]).collect();
@@ -176,9 +175,9 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     mesh::until_settled(clusters, MAIN, 3, RESTORED).await?;
     let mut by_a_job = false;
     for cluster in clusters {
-        let log = cluster.kubectl(&["logs", "-n", NAMESPACE, &mesh::pod(cluster), "-c", "etcd"]).await?;
+        let log = cluster.kubectl(&["logs", "-n", namespace(), &mesh::pod(cluster), "-c", "etcd"]).await?;
         by_a_job |= log.contains("the data were restored in advance");
-        let found = cluster.get(NAMESPACE, "federatedetcd", MAIN).await?.context("no FederatedEtcd")?;
+        let found = cluster.get(namespace(), "federatedetcd", MAIN).await?.context("no FederatedEtcd")?;
         let kept = found["metadata"]["labels"]["team"] == "shop" && found["spec"]["kubernetes"] == settings;
         ensure!(kept, "more than spec.restore has changed in {}: {found}", cluster.name);
         let now = &found["status"];
@@ -225,14 +224,12 @@ fn survivor(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
 
 fn bucket(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
-        let home = &clusters[2];
-        bucket::serve(&clusters, home).await?;
+        let bucket = Bucket::start(&clusters[2]).await?;
+        bucket.give_to(&clusters).await?;
         let spec = json!({"members": 3, "backup": {"store": bucket::PLACE}});
-        // Not `main`: earlier cases may have made it so large that it has a hash only after a compaction.
         let own = Own { clusters: &clusters, name: "drilled" };
         let done = own.begin(&spec).await?.done().await?;
-        bucket::stored(home, bucket::PLACE, done.revision).await?;
+        bucket.stored(bucket::PLACE, done.revision).await?;
         clusters[1].script("stop", &[]).await?;
         let found = bucket::drill(&clusters[0]).await;
         clusters[1].script("start", &[]).await?;

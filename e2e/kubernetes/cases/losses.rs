@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 /// How long it may take until all voters are alive again.
 const HEALED: Duration = Duration::from_mins(4);
@@ -19,12 +19,12 @@ const LONG_AWAY: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("losses::a_pod_is_deleted", pod),
-    ("losses::a_volume_is_deleted", volume),
-    ("losses::a_cluster_is_switched_off_and_on", cluster),
-    ("losses::a_cluster_is_cut_off", cut),
-    ("losses::all_agents_are_away", agents),
-    ("losses::an_api_server_is_away", apiserver),
+    Case::shared("losses::a_pod_is_deleted", pod).gate(),
+    Case::shared("losses::a_volume_is_deleted", volume).gate(),
+    Case::alone("losses::a_cluster_is_switched_off_and_on", cluster),
+    Case::alone("losses::a_cluster_is_cut_off", cut),
+    Case::alone("losses::all_agents_are_away", agents),
+    Case::alone("losses::an_api_server_is_away", apiserver),
 ];
 
 /// The member of a cluster, as the status reports it: its id, and the uid of its pod.
@@ -33,7 +33,7 @@ async fn member(cluster: &Cluster) -> Result<(String, String)> {
     let members = status["members"].as_array().context("no members")?;
     let own =
         members.iter().find(|member| member["site"] == cluster.name.as_str()).context("no own member")?;
-    let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.context("no pod")?;
+    let pod = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?.context("no pod")?;
     let uid = pod["metadata"]["uid"].as_str().context("no uid")?.to_owned();
     Ok((own["id"].as_str().context("no id")?.to_owned(), uid))
 }
@@ -53,7 +53,7 @@ fn pod(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         let (west, before) = (&clusters[1], member(&clusters[1]).await?);
-        west.kubectl(&["delete", "pod", "-n", NAMESPACE, &mesh::pod(west)]).await?;
+        west.kubectl(&["delete", "pod", "-n", namespace(), &mesh::pod(west)]).await?;
         until("another pod with the same member", HEALED, async || {
             let (id, pod) = member(west).await?;
             Ok((id == before.0 && pod != before.1).then_some(()))
@@ -68,10 +68,10 @@ fn pod(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// Deletes the volume of the member of a cluster, and its pod.
 pub(crate) async fn lose(cluster: &Cluster) -> Result<()> {
     let (pod, claim) = (mesh::pod(cluster), format!("data-{}", mesh::pod(cluster)));
-    cluster.kubectl(&["annotate", "pvc", "-n", NAMESPACE, &claim, "quorate.dev/unprotected=true"]).await?;
+    cluster.kubectl(&["annotate", "pvc", "-n", namespace(), &claim, "quorate.dev/unprotected=true"]).await?;
     // It stays until no pod uses it any more.
-    cluster.kubectl(&["delete", "pvc", "-n", NAMESPACE, &claim, "--wait=false"]).await?;
-    cluster.kubectl(&["delete", "pod", "-n", NAMESPACE, &pod]).await.map(drop)
+    cluster.kubectl(&["delete", "pvc", "-n", namespace(), &claim, "--wait=false"]).await?;
+    cluster.kubectl(&["delete", "pod", "-n", namespace(), &pod]).await.map(drop)
 }
 
 fn volume(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -134,7 +134,7 @@ fn agents(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let writes = Writes::start(&clusters, MAIN).await?;
         let before = member(&clusters[2]).await?;
         mesh::without_agents(&clusters, async {
-            clusters[2].kubectl(&["delete", "pod", "-n", NAMESPACE, &mesh::pod(&clusters[2])]).await?;
+            clusters[2].kubectl(&["delete", "pod", "-n", namespace(), &mesh::pod(&clusters[2])]).await?;
             wait(&writes, AWAY).await
         })
         .await?;

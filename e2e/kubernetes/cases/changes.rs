@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(2);
 const CHANGED: Duration = Duration::from_mins(5);
@@ -19,12 +19,12 @@ pub(crate) const AGAIN: &str = "-again";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("changes::from_three_voters_to_five_and_back", scale),
-    ("changes::another_site_takes_over", site),
-    ("changes::agents_are_upgraded_and_rolled_back", upgrade),
-    ("changes::a_load_balancer_gets_another_address", address),
-    ("changes::a_volume_grows", volume),
-    ("changes::another_image_of_etcd_comes_with_the_next_restart", image),
+    Case::shared("changes::from_three_voters_to_five_and_back", scale),
+    Case::shared("changes::another_site_takes_over", site),
+    Case::alone("changes::agents_are_upgraded_and_rolled_back", upgrade),
+    Case::alone("changes::a_load_balancer_gets_another_address", address),
+    Case::alone("changes::a_volume_grows", volume),
+    Case::alone("changes::another_image_of_etcd_comes_with_the_next_restart", image),
 ];
 
 /// `kubectl scale`, as for any workload, in each cluster.
@@ -35,7 +35,7 @@ fn scale(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         for voters in [5_u8, 3] {
             for cluster in &clusters {
                 let wanted = format!("--replicas={voters}");
-                cluster.kubectl(&["scale", "federatedetcd", MAIN, "-n", NAMESPACE, &wanted]).await?;
+                cluster.kubectl(&["scale", "federatedetcd", MAIN, "-n", namespace(), &wanted]).await?;
             }
             mesh::until_settled(&clusters, MAIN, voters.into(), CHANGED).await?;
             writes.go_on().await?;
@@ -48,7 +48,6 @@ fn scale(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// The etcd of one cluster moves to another one.
 fn site(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (both, single) = (&clusters[..2], json!({"members": 1, "allowSingleVoter": true}));
         both[0].apply(&mesh::federation("moving", &both[..1], &single).to_string()).await?;
         mesh::until_settled(&both[..1], "moving", 1, SOON).await?;
@@ -79,21 +78,16 @@ fn upgrade(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let pods = async || -> Result<Vec<Value>> {
             let mut uids = Vec::new();
             for cluster in &clusters {
-                let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.context("no pod")?;
+                let pod = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?.context("no pod")?;
                 uids.push(pod["metadata"]["uid"].clone());
             }
             Ok(uids)
         };
         let before = pods().await?;
-        for cluster in &clusters {
-            let mut values = mesh::values_beside(&clusters, cluster);
-            values["logLevel"] = json!("debug");
-            mesh::release(cluster, SYSTEM, "quorate", &values).await?;
-        }
+        mesh::change_values(&clusters, |values| values["logLevel"] = json!("debug")).await?;
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        for cluster in &clusters {
-            cluster.helm(&["rollback", "quorate", "--namespace", SYSTEM, "--wait"]).await?;
-        }
+        let rollback = ["rollback", "quorate", "--namespace", SYSTEM, "--wait"];
+        futures::future::try_join_all(clusters.iter().map(|cluster| cluster.helm(&rollback))).await?;
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         ensure!(pods().await? == before, "members were restarted with the agents");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
@@ -112,7 +106,7 @@ fn volume(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         values["members"]["storage"]["size"] = json!("2Gi");
         mesh::release(west, SYSTEM, "quorate", &values).await?;
         until("a larger claim", SOON, async || {
-            let claim = west.get(NAMESPACE, "pvc", &format!("data-{}", mesh::pod(west))).await?;
+            let claim = west.get(namespace(), "pvc", &format!("data-{}", mesh::pod(west))).await?;
             let size = claim.context("no claim")?["spec"]["resources"]["requests"]["storage"].clone();
             Ok((size == "2Gi").then_some(()))
         })
@@ -130,21 +124,18 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         let runs = async |cluster: &Cluster| -> Result<String> {
-            let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.unwrap_or_default();
+            let pod = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?.unwrap_or_default();
             let containers = pod["spec"]["containers"].as_array().map(Vec::as_slice).unwrap_or_default();
             let etcd = containers.iter().find(|container| container["name"] == "etcd");
             Ok(etcd.and_then(|etcd| etcd["image"].as_str()).unwrap_or_default().to_owned())
         };
         let old = runs(&clusters[0]).await?;
         let new = format!("{old}{AGAIN}");
-        // There and back, for the cases after this one.
+        // There and back.
         for (image, etcd) in [(&new, json!({"quotaBytes": 3_221_225_472_u64})), (&old, json!({}))] {
             let before = runs(&clusters[0]).await?;
-            for cluster in &clusters {
-                let mut values = mesh::values_beside(&clusters, cluster);
-                values["members"]["etcdImages"]["3.6"] = json!(image);
-                mesh::release(cluster, SYSTEM, "quorate", &values).await?;
-            }
+            mesh::change_values(&clusters, |values| values["members"]["etcdImages"]["3.6"] = json!(image))
+                .await?;
             mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
             ensure!(runs(&clusters[0]).await? == before, "an image alone restarted a member");
             let text = mesh::federation(MAIN, &clusters, &json!({"members": 3, "etcd": etcd})).to_string();
@@ -171,7 +162,7 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 async fn led_to(cluster: &Cluster, other: &Cluster) -> Result<String> {
     let label = format!("kubernetes.io/service-name={MAIN}-{}-0", other.name);
     let addresses = "jsonpath={.items[*].endpoints[*].addresses[*]}";
-    cluster.kubectl(&["get", "endpointslices", "-n", NAMESPACE, "-l", &label, "-o", addresses]).await
+    cluster.kubectl(&["get", "endpointslices", "-n", namespace(), "-l", &label, "-o", addresses]).await
 }
 
 /// The members of one cluster move behind load balancers, and one of those gets another address: no member is changed.
@@ -197,7 +188,7 @@ fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         for address in [None, Some(format!("10.99.{}.77", west.index))] {
             if let Some(address) = &address {
                 let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
-                let patch = ["patch", "service", &balancer, "-n", NAMESPACE, "--subresource=status"];
+                let patch = ["patch", "service", &balancer, "-n", namespace(), "--subresource=status"];
                 west.kubectl(&[&patch[..], &["--type=merge", "-p", &status]].concat()).await?;
             }
             for other in others {
@@ -229,7 +220,7 @@ fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         // And back: the old exposure of the member is removed after a while.
         mesh::release(west, SYSTEM, "quorate", &mesh::values_beside(&clusters, west)).await?;
         until("a node port again", SOON, async || {
-            let service = west.get(NAMESPACE, "service", &balancer).await?.context("no Service")?;
+            let service = west.get(namespace(), "service", &balancer).await?.context("no Service")?;
             Ok((service["spec"]["type"] == "NodePort").then_some(()))
         })
         .await?;

@@ -6,25 +6,20 @@ use anyhow::{Context as _, Result};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
+use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, until};
-use crate::{Case, Measured, mesh};
+use crate::mesh;
 
 /// How long an agent may take to connect to another one.
 const FOUND: Duration = Duration::from_mins(2);
 
 /// The cases.
-pub(crate) const CASES: &[Case] = &[("connect::agents_find_another_clusters_load_balancer", balancer)];
+pub(crate) const CASES: &[Case] =
+    &[Case::alone("connect::agents_find_another_clusters_load_balancer", balancer)];
 
 fn balancer(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
-    async move {
-        mesh::ready(&clusters).await?;
-        let result = found(&clusters[0], &clusters[1], &clusters).await;
-        for cluster in &clusters[..2] {
-            mesh::release(cluster, SYSTEM, "quorate", &mesh::values_beside(&clusters, cluster)).await?;
-        }
-        result.map(|()| Measured::default())
-    }
-    .boxed_local()
+    async move { found(&clusters[0], &clusters[1], &clusters).await.map(|()| Measured::default()) }
+        .boxed_local()
 }
 
 /// The agents of `east` find those of `west` without an endpoint in their values.

@@ -6,18 +6,18 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
 const NAME: &str = "twice";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("backups::the_same_name_again_has_its_own", same_name),
-    ("backups::a_cluster_that_is_gone_is_not_counted", gone),
+    Case::shared("backups::the_same_name_again_has_its_own", same_name),
+    Case::alone("backups::a_cluster_that_is_gone_is_not_counted", gone),
 ];
 
 async fn ask(cluster: &Cluster, args: &[&str]) -> Result<Value> {
@@ -31,13 +31,13 @@ async fn life(here: &[Cluster]) -> Result<(Value, Value)> {
     cluster.apply(&mesh::federation(NAME, here, &single).to_string()).await?;
     mesh::until_settled(here, NAME, 1, SOON).await?;
     let done = Writes::start(here, NAME).await?.done().await?;
-    let saved = ask(cluster, &["snapshots", NAME, "--now"]).await?[0]["sites"][0].clone();
+    let saved = ask(cluster, &["snapshots", &mesh::key(NAME), "--now"]).await?[0]["sites"][0].clone();
     ensure!(saved["revision"] == done.revision, "etcd is at revision {}: {saved}", done.revision);
     let uid = mesh::status(cluster, NAME).await?["uid"].clone();
     mesh::delete(here, NAME).await?;
     let ours = format!("quorate.dev/federation={NAME}");
     for kind in ["pvc", "secrets"] {
-        let all = [kind, "-n", NAMESPACE, "-l", &ours];
+        let all = [kind, "-n", namespace(), "-l", &ours];
         cluster.kubectl(&[&["annotate"], &all[..], &["quorate.dev/unprotected=true"]].concat()).await?;
         cluster.kubectl(&[&["delete"], &all[..]].concat()).await?;
     }
@@ -47,21 +47,20 @@ async fn life(here: &[Cluster]) -> Result<(Value, Value)> {
 /// The agent keeps running all the time.
 fn same_name(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (first, second) = (life(&clusters[..1]).await?, life(&clusters[..1]).await?);
         ensure!(first.0 != second.0 && first.1 != second.1, "{first:?} and {second:?}");
         until("an agent that has forgotten the federation", SOON, async || {
             let text =
                 clusters[0].quorate(&["ask", "/v1/federations", "--context", &clusters[0].name]).await?;
-            Ok((!text.contains(NAME)).then_some(()))
+            Ok((!text.contains(namespace())).then_some(()))
         })
         .await?;
-        let listed = ask(&clusters[0], &["snapshots", NAME, "--deleted"]).await?;
+        let listed = ask(&clusters[0], &["snapshots", &mesh::key(NAME), "--deleted"]).await?;
         ensure!(listed.as_array().is_some_and(|all| all.len() == 2), "{listed}");
         for (uid, _) in [first, second] {
             ask(&clusters[0], &["snapshots", "--delete", uid.as_str().context("no uid")?, "--yes"]).await?;
         }
-        let listed = ask(&clusters[0], &["snapshots", NAME, "--deleted"]).await?;
+        let listed = ask(&clusters[0], &["snapshots", &mesh::key(NAME), "--deleted"]).await?;
         ensure!(listed == json!([]), "{listed}");
         Ok(Measured::default())
     }
@@ -72,7 +71,7 @@ fn gone(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let (east, west) = (&clusters[0], &clusters[1]);
-        ask(east, &["snapshots", MAIN, "--now"]).await?;
+        ask(east, &["snapshots", &mesh::key(MAIN), "--now"]).await?;
         west.script("stop", &[]).await?;
         let uncounted = until("a cluster that is named and not counted", SOON, async || {
             let status = mesh::status(east, MAIN).await?;

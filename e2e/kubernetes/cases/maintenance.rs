@@ -6,19 +6,20 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
-use crate::disruptions::drain;
+use super::disruptions::drain;
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::mesh;
 use crate::writes::Writes;
-use crate::{Case, Measured, mesh};
 
 const CHANGED: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("planned::an_upgrade_and_two_drains_at_once", upgrade),
-    ("planned::members_grow_in_place_and_shrink_by_a_restart", resize),
-    ("planned::hibernate_and_wake", hibernate),
-    ("planned::the_roots_of_a_site_are_rotated", rotate),
+    Case::alone("maintenance::an_upgrade_and_two_drains_at_once", upgrade),
+    Case::shared("maintenance::members_grow_in_place_and_shrink_by_a_restart", resize),
+    Case::shared("maintenance::hibernate_and_wake", hibernate),
+    Case::alone("maintenance::the_roots_of_a_site_are_rotated", rotate),
 ];
 
 /// A federation of a case's own.
@@ -29,7 +30,6 @@ pub(crate) struct Own<'a> {
 
 impl Own<'_> {
     pub(crate) async fn begin(&self, spec: &Value) -> Result<Writes> {
-        mesh::ready(self.clusters).await?;
         self.apply(spec).await?;
         self.settled().await?;
         Writes::start(self.clusters, self.name).await
@@ -57,7 +57,7 @@ impl Own<'_> {
         for cluster in self.clusters {
             let what = format!("{what} in {}", cluster.name);
             let found = until(&what, CHANGED, async || {
-                let pod = cluster.get(NAMESPACE, "pod", &self.pod(cluster)).await?.unwrap_or_default();
+                let pod = cluster.get(namespace(), "pod", &self.pod(cluster)).await?.unwrap_or_default();
                 Ok(good(&mesh::status(cluster, self.name).await?, &pod)
                     .then(|| etcd(&pod)["containerID"].clone()))
             });
@@ -75,7 +75,7 @@ impl Own<'_> {
     async fn claims(&self) -> Result<Vec<Value>> {
         let mut uids = Vec::new();
         for cluster in self.clusters {
-            let claim = cluster.get(NAMESPACE, "pvc", &format!("data-{}", self.pod(cluster))).await?;
+            let claim = cluster.get(namespace(), "pvc", &format!("data-{}", self.pod(cluster))).await?;
             uids.push(claim.context("no claim")?["metadata"]["uid"].clone());
         }
         Ok(uids)
@@ -133,7 +133,7 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         own.apply(&spec("32Mi")).await?;
         for cluster in &clusters {
             until("a refusal", CHANGED, async || {
-                let agents = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/component=agent", "--tail=200"];
+                let agents = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/component=agent", "--tail=-1", "--since=2m"];
                 Ok(cluster.kubectl(&agents).await?.contains("memory limit of 32Mi").then_some(()))
             })
             .await?;
@@ -173,7 +173,7 @@ fn rotate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let (own, west) = (Own { clusters: &clusters, name: "rotated" }, &clusters[1]);
         let mut writes = own.begin(&json!({})).await?;
         let leaf = async || {
-            let secret = west.get(NAMESPACE, "secret", "rotated-client-tls").await?.context("no Secret")?;
+            let secret = west.get(namespace(), "secret", "rotated-client-tls").await?.context("no Secret")?;
             anyhow::Ok(secret["data"]["tls.crt"].clone())
         };
         let (before, command) =
@@ -188,13 +188,14 @@ fn rotate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         mesh::without_agents(&clusters, writes.go_on()).await?;
         for cluster in &clusters {
             until("all agents", CHANGED, async || {
-                let status =
-                    cluster.quorate(&["status", own.name, "-o", "json", "--context", &cluster.name]).await?;
+                let status = cluster
+                    .quorate(&["status", &mesh::key(own.name), "-o", "json", "--context", &cluster.name])
+                    .await?;
                 Ok(mesh::holds(&serde_json::from_str(&status)?, "PeersReachable").then_some(()))
             })
             .await?;
         }
-        mesh::ready(&clusters).await?;
+        mesh::connect(&clusters).await?;
         own.end(writes, 2).await
     }
     .boxed_local()

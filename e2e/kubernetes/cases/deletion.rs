@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::json;
 
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
 /// The Services of members stay for a minute after their removal.
@@ -17,16 +17,14 @@ const GONE: Duration = Duration::from_mins(3);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("endings::deleted_in_one_cluster_it_goes_on", drift),
-    ("endings::let_go_it_goes_on_and_is_taken_up_again", let_go),
-    ("endings::deleted_everywhere_and_applied_again_it_has_its_data", again),
+    Case::shared("deletion::deleted_in_one_cluster_it_goes_on", drift),
+    Case::shared("deletion::let_go_it_goes_on_and_is_taken_up_again", let_go),
+    Case::shared("deletion::deleted_everywhere_and_applied_again_it_has_its_data", again),
+    Case::alone("deletion::uninstalled_agents_leave_etcd_and_data_alone", uninstall),
 ];
 
-/// Runs last: agents that lose their permissions before they exit get refusals, which `rights` would report.
-pub(crate) const LAST: &[Case] = &[("endings::uninstalled_agents_leave_etcd_and_data_alone", uninstall)];
-
 async fn delete(cluster: &Cluster, name: &str) -> Result<()> {
-    cluster.kubectl(&["delete", "federatedetcd", name, "-n", NAMESPACE, "--wait=false"]).await.map(drop)
+    cluster.kubectl(&["delete", "federatedetcd", name, "-n", namespace(), "--wait=false"]).await.map(drop)
 }
 
 fn drift(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -40,7 +38,7 @@ fn drift(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         })
         .await?;
         writes.go_on().await?;
-        let there = clusters[2].get(NAMESPACE, "pod", &mesh::pod(&clusters[2])).await?;
+        let there = clusters[2].get(namespace(), "pod", &mesh::pod(&clusters[2])).await?;
         ensure!(there.is_some(), "its member is gone although the others want it");
         ensure!(
             mesh::status(&clusters[2], MAIN).await.is_ok(),
@@ -54,16 +52,15 @@ fn drift(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// Releases a federation with an annotation: the object is deleted at once, and everything that belonged to it stays.
 fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (east, single) = (&clusters[..1], json!({"members": 1, "allowSingleVoter": true}));
         let file = mesh::federation("orphan", east, &single).to_string();
         east[0].apply(&file).await?;
         mesh::until_settled(east, "orphan", 1, SOON).await?;
         let writes = Writes::start(east, "orphan").await?;
         let uid = mesh::status(&east[0], "orphan").await?["uid"].clone();
-        let annotate = ["annotate", "federatedetcd", "orphan", "-n", NAMESPACE, "quorate.dev/orphan=true"];
+        let annotate = ["annotate", "federatedetcd", "orphan", "-n", namespace(), "quorate.dev/orphan=true"];
         east[0].kubectl(&annotate).await?;
-        east[0].kubectl(&["delete", "federatedetcd", "orphan", "-n", NAMESPACE, "--timeout=60s"]).await?;
+        east[0].kubectl(&["delete", "federatedetcd", "orphan", "-n", namespace(), "--timeout=60s"]).await?;
         // Objects with an owner would be deleted within seconds.
         tokio::time::sleep(Duration::from_secs(10)).await;
         writes.go_on().await?;
@@ -79,14 +76,15 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 
 fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        // One is deleted already, or all are there.
+        mesh::main(&clusters).await?;
+        let before = Writes::start(&clusters, MAIN).await?.done().await?;
         let uid = mesh::status(&clusters[0], MAIN).await?["uid"].clone();
         mesh::delete(&clusters, MAIN).await?;
         for cluster in &clusters {
-            let claim = cluster.get(NAMESPACE, "pvc", &format!("data-{}", mesh::pod(cluster))).await?;
+            let claim = cluster.get(namespace(), "pvc", &format!("data-{}", mesh::pod(cluster))).await?;
             claim.with_context(|| format!("the volume of {} is gone", cluster.name))?;
             // Each uses ports of the nodes, of which there are not many.
-            let services = ["get", "services", "-n", NAMESPACE, "-o", "name", "-l"];
+            let services = ["get", "services", "-n", namespace(), "-o", "name", "-l"];
             let ours = format!("quorate.dev/federation={MAIN}");
             until("the end of the Services", GONE, async || {
                 let left = cluster.kubectl(&[&services[..], &[&ours]].concat()).await?;
@@ -96,6 +94,7 @@ fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         }
         mesh::main(&clusters).await?;
         ensure!(mesh::status(&clusters[0], MAIN).await?["uid"] == uid, "another etcd has taken its place");
+        before.kept().await?;
         Writes::start(&clusters, MAIN).await?.kept().await
     }
     .boxed_local()
@@ -110,7 +109,7 @@ fn uninstall(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         }
         writes.go_on().await?;
         for cluster in &clusters {
-            let there = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?;
+            let there = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?;
             ensure!(there.is_some(), "the member in {} ended with the agents", cluster.name);
         }
         writes.kept().await

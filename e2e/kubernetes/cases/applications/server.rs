@@ -10,9 +10,8 @@ use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::MAIN;
-use crate::ports::API_SERVER_PORT;
 
 /// The name of its pod, its Service and its Secret.
 const NAME: &str = "applications";
@@ -66,27 +65,10 @@ const ADMISSION: [&str; 19] = [
     "ValidatingAdmissionWebhook",
 ];
 
-/// Starts it where it does not run yet.
+/// Starts it.
 pub(super) async fn start(cluster: &Cluster) -> Result<()> {
-    // A server that runs already uses the existing keys.
-    if cluster.secret(NAMESPACE, NAME).await?.is_none() {
-        cluster.apply(&keys(cluster)?.to_string()).await?;
-    }
-    let labels = json!({"app": NAME});
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME, "namespace": NAMESPACE},
-        "spec": {"type": "NodePort", "selector": labels, "ports": [{"port": 6443, "nodePort": API_SERVER_PORT}]},
-    });
-    cluster.apply(&service.to_string()).await?;
+    cluster.apply(&keys(cluster)?.to_string()).await?;
     cluster.apply(&pod(cluster).to_string()).await
-}
-
-/// Ends it. Its data stay in the federation.
-pub(super) async fn remove(cluster: &Cluster) -> Result<()> {
-    let objects = [format!("pod/{NAME}"), format!("service/{NAME}"), format!("secret/{NAME}")];
-    let [pod, service, secret] = objects.each_ref().map(String::as_str);
-    let delete = ["delete", pod, service, secret, "-n", NAMESPACE, "--ignore-not-found", "--timeout=60s"];
-    cluster.kubectl(&delete).await.map(drop)
 }
 
 /// Its serving certificate, the keys of its service accounts, and the token of its only user.
@@ -94,7 +76,7 @@ fn keys(cluster: &Cluster) -> Result<Value> {
     let (serving, accounts) = (KeyPair::generate()?, KeyPair::generate()?);
     let certificate = CertificateParams::new([cluster.node()])?.self_signed(&serving)?.pem();
     Ok(json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME, "namespace": NAMESPACE},
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME, "namespace": namespace()},
         "stringData": {
             "tls.crt": certificate, "tls.key": serving.serialize_pem(),
             "accounts.key": accounts.serialize_pem(), "accounts.pub": accounts.public_key_pem(),
@@ -105,7 +87,7 @@ fn keys(cluster: &Cluster) -> Result<Value> {
 
 fn pod(cluster: &Cluster) -> Value {
     let mut args = vec![
-        format!("--etcd-servers=https://{MAIN}-client.{NAMESPACE}.svc:2379"),
+        format!("--etcd-servers=https://{MAIN}-client.{}.svc:2379", namespace()),
         "--etcd-cafile=/etcd/ca.crt".to_owned(),
         "--etcd-certfile=/etcd/tls.crt".to_owned(),
         "--etcd-keyfile=/etcd/tls.key".to_owned(),
@@ -123,7 +105,7 @@ fn pod(cluster: &Cluster) -> Value {
     args.extend(WITHOUT.iter().map(|flag| (*flag).to_owned()));
     json!({
         "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": NAME, "namespace": NAMESPACE, "labels": {"app": NAME, "quorate.dev/client": MAIN}},
+        "metadata": {"name": NAME, "namespace": namespace(), "labels": {"app": NAME, "quorate.dev/client": MAIN}},
         "spec": {
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
@@ -147,11 +129,11 @@ fn pod(cluster: &Cluster) -> Value {
 
 /// A client of it, which does not retry by itself.
 pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
-    let secret = cluster.secret(NAMESPACE, NAME).await?.context("no keys of the API server")?;
+    let secret = cluster.secret(namespace(), NAME).await?.context("no keys of the API server")?;
     let root = secret.into_iter().find(|(name, _)| name == "tls.crt").context("no certificate")?.1;
     let kubeconfig: Kubeconfig = serde_json::from_value(json!({
         "clusters": [{"name": NAME, "cluster": {
-            "server": format!("https://{}:{API_SERVER_PORT}", cluster.node()),
+            "server": format!("https://{}", cluster.expose(NAME, &json!({"app": NAME}), 6443).await?),
             "certificate-authority-data": k8s_openapi::ByteString(root),
         }}],
         "users": [{"name": NAME, "user": {"token": TOKEN}}],
@@ -167,7 +149,7 @@ pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
 async fn transactions(cluster: &Cluster) -> Result<usize> {
     let members = format!("quorate.dev/federation={MAIN},app.kubernetes.io/component=member");
     let addresses = "jsonpath={.items[*].status.podIP}";
-    let pods = cluster.kubectl(&["get", "pods", "-n", NAMESPACE, "-l", &members, "-o", addresses]).await?;
+    let pods = cluster.kubectl(&["get", "pods", "-n", namespace(), "-l", &members, "-o", addresses]).await?;
     let mut all = 0;
     for address in pods.split_whitespace() {
         let output = Command::new("nsenter")

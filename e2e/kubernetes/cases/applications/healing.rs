@@ -8,23 +8,14 @@ use quorate_link::clock::Clock;
 use quorate_verdict::limits;
 use serde_json::{Value, json};
 
-use super::{HEALED, found};
-use crate::Measured;
-use crate::cluster::{Cluster, NAMESPACE, until};
+use super::HEALED;
+use crate::case::Measured;
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 
 /// How long an object may be missing.
 fn limit() -> Result<Duration> {
     Ok(Duration::from_secs_f64(limits::section("applications")?.limit("slowest_heal_s")?.number()))
-}
-
-/// How many kinds were deleted, and how many were created again in time.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Healing {
-    pub(super) kinds: usize,
-    pub(super) healed: usize,
-    /// Of those that came back.
-    pub(super) slowest_s: f64,
 }
 
 /// Each kind of object: its resource, and the labels that select it beside that of the federation. `HERE` is the local
@@ -54,7 +45,7 @@ async fn objects(cluster: &Cluster, (kind, labels): (&str, &str)) -> Result<Vec<
     // `THERE` contains `HERE`.
     let labels = labels.replace("THERE", &slot("east")).replace("HERE", &slot(&cluster.name));
     let labels = format!("quorate.dev/federation={MAIN},{labels}");
-    let list = cluster.kubectl(&["get", kind, "-n", NAMESPACE, "-l", &labels, "-o", "json"]).await?;
+    let list = cluster.kubectl(&["get", kind, "-n", namespace(), "-l", &labels, "-o", "json"]).await?;
     let list: Value = serde_json::from_str(&list)?;
     Ok(list["items"].as_array().cloned().unwrap_or_default())
 }
@@ -66,13 +57,13 @@ async fn delete(cluster: &Cluster, kind: (&str, &str)) -> Result<Duration> {
     let names = before.iter().map(|object| object["metadata"]["name"].as_str().context("no name"));
     let names = names.collect::<Result<Vec<_>>>()?;
     let release = [
-        &["annotate", kind.0, "-n", NAMESPACE, "--overwrite"],
+        &["annotate", kind.0, "-n", namespace(), "--overwrite"],
         &names[..],
         &["quorate.dev/unprotected=true"],
     ];
     cluster.kubectl(&release.concat()).await?;
     let clock = Clock::start();
-    cluster.kubectl(&[&["delete", kind.0, "-n", NAMESPACE, "--wait=false"], &names[..]].concat()).await?;
+    cluster.kubectl(&[&["delete", kind.0, "-n", namespace(), "--wait=false"], &names[..]].concat()).await?;
     let back = until("their return", limit()?, async || {
         let after = objects(cluster, kind).await?;
         let new = |old: &Value| {
@@ -86,7 +77,7 @@ async fn delete(cluster: &Cluster, kind: (&str, &str)) -> Result<Duration> {
     let back = back.await;
     let time = clock.elapsed();
     if back.is_err() {
-        // The other kinds and the later cases need these objects.
+        // The other kinds need these objects.
         for mut object in before {
             if let Some(metadata) = object["metadata"].as_object_mut() {
                 metadata.retain(|field, _| {
@@ -111,27 +102,27 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         if !objects(west, POLICY).await?.is_empty() {
             kinds.push(POLICY);
         }
-        let (mut healing, mut away) = (Healing { kinds: kinds.len(), ..Healing::default() }, Vec::new());
+        let (count, mut slowest, mut away) = (kinds.len(), Duration::ZERO, Vec::new());
         for kind in kinds {
             let result = delete(west, kind).await;
             match result {
                 Ok(time) => {
                     eprintln!("{kind:?}: back after {time:.1?}");
-                    healing.healed += 1;
-                    healing.slowest_s = healing.slowest_s.max((time.as_secs_f64() * 10.0).round() / 10.0);
+                    slowest = slowest.max(time);
                 }
                 Err(error) => {
                     eprintln!("{kind:?}: {error:#}");
                     away.push(format!("{kind:?}: {error:#}"));
                 }
             }
-            found().healing = Some(healing);
             mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         }
         let after = mesh::status(west, MAIN).await?;
         ensure!(after["clusterId"] == before["clusterId"], "another etcd has taken its place");
         ensure!(away.is_empty(), "not back within {:?}: {away:#?}", limit()?);
-        Ok(Measured::default())
+        let slowest_s = (slowest.as_secs_f64() * 10.0).round() / 10.0;
+        let figures = json!({"kinds": count, "healed": count - away.len(), "slowest_heal_s": slowest_s});
+        Ok(Measured { figures, ..Measured::default() })
     }
     .boxed_local()
 }

@@ -11,13 +11,13 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::bucket;
-use crate::changes::AGAIN;
-use crate::cluster::{Cluster, NAMESPACE, SYSTEM, until};
+use super::changes::AGAIN;
+use crate::bucket::{self, Bucket};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::ports::TLS_BUCKET_PORT;
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 const SOON: Duration = Duration::from_mins(3);
 /// After any restart the next member may be evicted within a minute or two, unless it is the leader.
@@ -28,15 +28,15 @@ const COMPANY: &str = "s3://backups/company";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("platform::image_rewritten", rewritten),
-    ("platform::quota", quota),
-    ("platform::pod_refused", refused),
-    ("platform::autoscaler_taint", tainted),
-    ("platform::autoscaler_begins", spared),
-    ("platform::delete_all", deleted),
-    ("platform::spread_over_nodes", spread),
-    ("platform::per_federation_settings", own),
-    ("platform::private_ca", private),
+    Case::shared("platform::image_rewritten", rewritten),
+    Case::shared("platform::quota", quota),
+    Case::shared("platform::pod_refused", refused),
+    Case::alone("platform::autoscaler_taint", tainted),
+    Case::alone("platform::autoscaler_begins", spared),
+    Case::shared("platform::delete_all", deleted),
+    Case::shared("platform::spread_over_nodes", spread),
+    Case::shared("platform::per_federation_settings", own),
+    Case::alone("platform::private_ca", private),
 ];
 
 /// A federation of one voter in one cluster.
@@ -56,7 +56,6 @@ async fn gone(cluster: &Cluster, name: &str) -> Result<()> {
 /// An admission policy replaces every image of etcd by the one of a mirror.
 fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let east = &clusters[0];
         let image = "object.spec.template.spec.containers[0].image";
         let path = "/spec/template/spec/containers/0/image";
@@ -83,7 +82,7 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         tokio::time::sleep(Duration::from_secs(5)).await;
         east.apply(&single(east, "mirrored")).await?;
         let result = born(east, "mirrored").await;
-        let pod = east.get(NAMESPACE, "pod", "mirrored-east-0-0").await?.context("no pod")?;
+        let pod = east.get(namespace(), "pod", "mirrored-east-0-0").await?.context("no pod")?;
         let image = pod["spec"]["containers"][0]["image"].as_str().unwrap_or_default().to_owned();
         for kind in ["mutatingadmissionpolicybinding", "mutatingadmissionpolicy"] {
             east.kubectl(&["delete", kind, "mirror"]).await?;
@@ -97,29 +96,22 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
     .boxed_local()
 }
 
-/// A quota of the namespace `etcd`.
+/// A quota of the namespace of the case.
 async fn limit(cluster: &Cluster, hard: &Value) -> Result<()> {
     let quota = json!({
-        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "small", "namespace": NAMESPACE},
+        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "small", "namespace": namespace()},
         "spec": {"hard": hard},
     });
     cluster.apply(&quota.to_string()).await
 }
 
-async fn unlimited(cluster: &Cluster) -> Result<()> {
-    cluster.kubectl(&["delete", "resourcequota", "small", "-n", NAMESPACE]).await.map(drop)
-}
-
 /// With a quota for memory every container has to state its request.
 fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let east = &clusters[0];
         limit(east, &json!({"requests.memory": "100Gi", "requests.cpu": "100"})).await?;
         east.apply(&single(east, "limited")).await?;
-        let result = born(east, "limited").await;
-        unlimited(east).await?;
-        result?;
+        born(east, "limited").await?;
         gone(east, "limited").await?;
         Ok(Measured::default())
     }
@@ -129,7 +121,6 @@ fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// Without a pod, the status contains the reason.
 fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let east = &clusters[0];
         limit(east, &json!({"pods": "0"})).await?;
         east.apply(&single(east, "refused")).await?;
@@ -137,9 +128,8 @@ fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             let status = mesh::status(east, "refused").await?.to_string();
             Ok(status.contains("exceeded quota: small").then_some(()))
         });
-        let told = told.await;
-        unlimited(east).await?;
-        told?;
+        told.await?;
+        east.kubectl(&["delete", "resourcequota", "small", "-n", namespace()]).await?;
         born(east, "refused").await?;
         gone(east, "refused").await?;
         Ok(Measured::default())
@@ -151,9 +141,9 @@ fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
 async fn evict(cluster: &Cluster) -> Result<()> {
     let pod = mesh::pod(cluster);
     let eviction = json!({
-        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": NAMESPACE},
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": namespace()},
     });
-    let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{pod}/eviction");
+    let path = format!("/api/v1/namespaces/{}/pods/{pod}/eviction", namespace());
     cluster.kubectl_with(&["create", "--raw", &path, "-f", "-"], &eviction.to_string()).await.map(drop)
 }
 
@@ -162,8 +152,10 @@ async fn open(clusters: &[Cluster]) -> Result<Vec<&Cluster>> {
     let mut open = Vec::new();
     for cluster in clusters {
         let name = format!("{MAIN}-{}-0", cluster.name);
-        let budget =
-            cluster.get(NAMESPACE, "poddisruptionbudget", &name).await?.context("a member without budget")?;
+        let budget = cluster
+            .get(namespace(), "poddisruptionbudget", &name)
+            .await?
+            .context("a member without budget")?;
         if budget["spec"]["minAvailable"] == 0 {
             open.push(cluster);
         }
@@ -174,23 +166,11 @@ async fn open(clusters: &[Cluster]) -> Result<Vec<&Cluster>> {
 /// Autoscalers skip a node whose budgets permit no eviction: one member may always be evicted, and never two.
 fn spared(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
+        mesh::change_values(&clusters, |values| values["members"]["autoscaling"] = true.into()).await?;
         mesh::main(&clusters).await?;
-        autoscale(&clusters, true).await?;
-        let result = evicted_in_its_turn(&clusters).await;
-        autoscale(&clusters, false).await?;
-        result
+        evicted_in_its_turn(&clusters).await
     }
     .boxed_local()
-}
-
-async fn autoscale(clusters: &[Cluster], on: bool) -> Result<()> {
-    let release = async |cluster| {
-        let mut values = mesh::values_beside(clusters, cluster);
-        values["members"]["autoscaling"] = on.into();
-        mesh::release(cluster, SYSTEM, "quorate", &values).await
-    };
-    futures::future::try_join_all(clusters.iter().map(release)).await?;
-    mesh::until_settled(clusters, MAIN, 3, SOON).await.map(drop)
 }
 
 /// Without an agent nothing would end the turn of this cluster's member if another one failed.
@@ -215,7 +195,7 @@ async fn turn(clusters: &[Cluster]) -> Result<&Cluster> {
         let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
         let leads = |cluster: &&Cluster| leader["site"] == cluster.name.as_str();
         let cluster = clusters.iter().find(leads).context("a leader in no cluster")?;
-        cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", NAMESPACE]).await?;
+        cluster.kubectl(&["delete", "pod", &mesh::pod(cluster), "-n", namespace()]).await?;
     }
     begun().await
 }
@@ -242,7 +222,7 @@ fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         let west = &clusters[1];
-        let before = west.get(NAMESPACE, "pod", &mesh::pod(west)).await?.context("no pod")?;
+        let before = west.get(namespace(), "pod", &mesh::pod(west)).await?.context("no pod")?;
         let node = before["spec"]["nodeName"].as_str().context("no node")?;
         west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule"]).await?;
         let evicted = until("an eviction that is permitted", SOON, async || evict(west).await.map(Some));
@@ -259,14 +239,13 @@ fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
 /// Three voters of a cluster without zones run on three nodes, so that the loss of one node does not cost the quorum.
 fn spread(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let here = &clusters[2..];
         here[0].apply(&mesh::federation("spread", here, &json!({"members": 3})).to_string()).await?;
         mesh::until_settled(here, "spread", 3, SOON).await?;
         let mut nodes = BTreeSet::new();
         for ordinal in 0..3 {
             let name = format!("spread-{}-{ordinal}-0", here[0].name);
-            let pod = here[0].get(NAMESPACE, "pod", &name).await?.context("no pod")?;
+            let pod = here[0].get(namespace(), "pod", &name).await?.context("no pod")?;
             nodes.insert(pod["spec"]["nodeName"].to_string());
         }
         ensure!(nodes.len() == 3, "the voters share nodes: {nodes:?}");
@@ -279,11 +258,10 @@ fn spread(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// A federation overrides the defaults of the chart: sizes, placement, the Service for clients, and the bucket.
 fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (home, here) = (&clusters[0], &clusters[2..]);
         let north = &here[0];
-        bucket::start(home).await?;
-        bucket::secret(north, NAMESPACE, "own-bucket", bucket::environment(home)).await?;
+        let bucket = Bucket::start(home).await?;
+        bucket::secret(north, namespace(), "own-bucket", bucket.environment()).await?;
         let all = "jsonpath={range .items[*]}{.metadata.name}{\"\\n\"}{end}";
         let nodes = north.kubectl(&["get", "nodes", "-o", all]).await?;
         let node = nodes.lines().last().context("no node")?;
@@ -303,22 +281,22 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         north.apply(&file(&json!({}))).await?;
         born(north, "own").await?;
         let slot = format!("own-{}-0", north.name);
-        let pod = north.get(NAMESPACE, "pod", &format!("{slot}-0")).await?.context("no pod")?;
+        let pod = north.get(namespace(), "pod", &format!("{slot}-0")).await?.context("no pod")?;
         ensure!(pod["spec"]["nodeName"] == node && pod["metadata"]["labels"]["team"] == "platform", "{pod}");
         let requests = &pod["spec"]["containers"][0]["resources"]["requests"];
         ensure!(requests["cpu"] == "60m" && requests["memory"].is_null(), "{requests}");
-        let claim = north.get(NAMESPACE, "pvc", &format!("data-{slot}-0")).await?.context("no claim")?;
+        let claim = north.get(namespace(), "pvc", &format!("data-{slot}-0")).await?.context("no claim")?;
         ensure!(claim["spec"]["resources"]["requests"]["storage"] == "2Gi", "{claim}");
 
         let name = "etcd.example.com";
         north.apply(&file(&json!({"type": "NodePort", "names": [name]}))).await?;
         until("the Service for clients as desired", SOON, async || {
-            let service = north.get(NAMESPACE, "service", "own-client").await?.context("no Service")?;
+            let service = north.get(namespace(), "service", "own-client").await?.context("no Service")?;
             Ok((service["spec"]["type"] == "NodePort").then_some(()))
         })
         .await?;
         until("a certificate with the further name", SOON, async || {
-            let secret = north.secret(NAMESPACE, &format!("{slot}-quorate")).await?.context("no Secret")?;
+            let secret = north.secret(namespace(), &format!("{slot}-quorate")).await?.context("no Secret")?;
             // The certificate contains the name as plain text.
             let named = |pem: &[u8]| {
                 let certificate = CertificateDer::from_pem_slice(pem);
@@ -328,7 +306,7 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         })
         .await?;
         let done = Writes::start(here, "own").await?.done().await?;
-        bucket::stored(home, OWN, done.revision).await?;
+        bucket.stored(OWN, done.revision).await?;
         let measured = done.kept().await?;
         gone(north, "own").await?;
         Ok(measured)
@@ -339,10 +317,9 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// A bucket with a certificate of a private CA.
 fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let (home, here) = (&clusters[0], &clusters[2..]);
         let north = &here[0];
-        bucket::start(home).await?;
+        let bucket = Bucket::start(home).await?;
         let files = tempfile::tempdir()?;
         let address = home.node();
         let mut company = CertificateParams::default();
@@ -357,7 +334,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
                 "socat",
                 &format!("OPENSSL-LISTEN:{TLS_BUCKET_PORT},cert=server.pem,verify=0,fork,reuseaddr"),
             ])
-            .arg(format!("TCP:{}", bucket::address(home)))
+            .arg(format!("TCP:{}", bucket.address))
             .current_dir(files.path())
             .kill_on_drop(true)
             .spawn()?;
@@ -366,7 +343,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             "data": {"ca.pem": authority},
         });
         north.apply(&map.to_string()).await?;
-        let mut environment = bucket::environment(home);
+        let mut environment = bucket.environment();
         environment.retain(|(name, _)| !["AWS_ENDPOINT", "AWS_ALLOW_HTTP"].contains(name));
         environment.push(("AWS_ENDPOINT", format!("https://{address}:{TLS_BUCKET_PORT}")));
         bucket::secret(north, SYSTEM, "company-bucket", environment).await?;
@@ -377,12 +354,10 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         north.apply(&mesh::federation("company", here, &spec).to_string()).await?;
         born(north, "company").await?;
         let done = Writes::start(here, "company").await?.done().await?;
-        let stored = bucket::stored(home, COMPANY, done.revision).await;
-        mesh::release(north, SYSTEM, "quorate", &mesh::values_beside(&clusters, north)).await?;
-        door.kill().await?;
-        stored?;
+        bucket.stored(COMPANY, done.revision).await?;
         let measured = done.kept().await?;
         gone(north, "company").await?;
+        door.kill().await?;
         Ok(measured)
     }
     .boxed_local()
@@ -393,11 +368,11 @@ fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     async move {
         mesh::main(&clusters).await?;
         let east = &clusters[0];
-        let refused = east.kubectl(&["delete", "all", "--all", "-n", NAMESPACE, "--wait=false"]).await;
+        let refused = east.kubectl(&["delete", "all", "--all", "-n", namespace(), "--wait=false"]).await;
         let refused = refused.err().context("everything may be deleted by mistake")?;
         ensure!(format!("{refused:?}").contains("quorate.dev/unprotected=true"), "{refused:?}");
         let object =
-            east.get(NAMESPACE, "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
+            east.get(namespace(), "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
         ensure!(object["metadata"]["deletionTimestamp"].is_null(), "the FederatedEtcd is being deleted");
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         // Not before: the test writes through a Service that is not protected.

@@ -1,20 +1,20 @@
 # shellcheck shell=bash
-# alone.sh: sourced after lib.sh. A real API server without nodes, with its etcd in memory, in a separate network.
+# bare.sh: sourced after lib.sh. A real API server without nodes, with its etcd in memory, in a separate network.
 
-# alone_down FOLDER NETNS: stops both.
-alone_down() {
+# bare_down FOLDER NETNS: stops both.
+bare_down() {
   # The API server first: it does not exit without its etcd.
   finish TERM 10 "$1/pids/apiserver"
   finish TERM 10 "$1/pids/etcd"
   ip netns delete "$2" 2>/dev/null || true
 }
 
-# alone_up FOLDER NETNS FLAGS...: starts both. FOLDER/agent.kubeconfig and FOLDER/bench.kubeconfig are for two users
+# bare_up FOLDER NETNS FLAGS...: starts both. FOLDER/agent.kubeconfig and FOLDER/bench.kubeconfig are for two users
 # with all permissions. FLAGS are for the API server. Sets the array `inside`, which starts a command in that network.
-alone_up() {
+bare_up() {
   local dir=$1 netns=$2 user etcd
   # For the functions below, which are called later.
-  alone=$1
+  bare=$1
   shift 2
   programs=$(programs_dir)
   etcd=$("$stack/etcd.sh" 3.6)
@@ -46,12 +46,12 @@ E
     --service-account-key-file="$dir/accounts.pub" --service-account-signing-key-file="$dir/accounts.key" \
     --service-account-issuer=https://kubernetes.default.svc --token-auth-file="$dir/tokens.csv" \
     --disable-admission-plugins=ServiceAccount --profiling=false "$@"
-  within 120 "the API server (see $dir/logs/apiserver.log)" alone_ready
+  within 120 "the API server (see $dir/logs/apiserver.log)" bare_ready
 }
 
-alone_kubectl() { "${inside[@]}" "$programs/kubectl" --kubeconfig "$alone/bench.kubeconfig" --request-timeout=10s "$@"; }
+bare_kubectl() { "${inside[@]}" "$programs/kubectl" --kubeconfig "$bare/bench.kubeconfig" --request-timeout=10s "$@"; }
 
-alone_ready() {
-  running "$alone/pids/apiserver" || die "the API server has ended, see $alone/logs/apiserver.log"
-  alone_kubectl get --raw=/readyz >/dev/null 2>&1
+bare_ready() {
+  running "$bare/pids/apiserver" || die "the API server has ended, see $bare/logs/apiserver.log"
+  bare_kubectl get --raw=/readyz >/dev/null 2>&1
 }

@@ -6,17 +6,16 @@ mod server;
 mod user;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use quorate_verdict::limits;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
-use crate::{Case, Measured};
+use crate::writes::Lost;
 use user::User;
 
 /// How long it may take until all voters are alive again.
@@ -24,14 +23,14 @@ const HEALED: Duration = Duration::from_mins(5);
 /// How long a drained node stays empty and a cluster stays off: longer than any client waits before it connects again.
 const AWAY: Duration = Duration::from_secs(20);
 
-/// The cases. The last one that needs the API servers removes them.
+/// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("applications::go_on_while_the_node_of_their_member_is_drained", drained),
-    ("applications::go_on_while_their_member_is_replaced", replaced),
-    ("applications::go_on_while_members_are_added_and_removed", scaled),
-    ("applications::go_on_when_their_member_is_killed", killed),
-    ("applications::go_on_without_the_cluster_of_the_leader", leader),
-    ("applications::whatever_the_agent_made_comes_back", healing::case),
+    Case::alone("applications::go_on_while_the_node_of_their_member_is_drained", drained),
+    Case::alone("applications::go_on_while_their_member_is_replaced", replaced),
+    Case::alone("applications::go_on_while_members_are_added_and_removed", scaled),
+    Case::alone("applications::go_on_when_their_member_is_killed", killed),
+    Case::alone("applications::go_on_without_the_cluster_of_the_leader", leader),
+    Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
 ];
 
 /// The name of a figure in the last line, and in `e2e/limits.yaml`.
@@ -44,41 +43,6 @@ const LEADER_OFF: Figure = "leader_cluster_off_gap_ms";
 
 /// The longest gap in each cluster, ms.
 type Gaps = BTreeMap<String, u64>;
-
-/// The figures of all cases.
-#[derive(Debug)]
-struct Found {
-    /// Objects that were acknowledged, and are missing in a list or in the watch.
-    lost: usize,
-    gaps: BTreeMap<&'static str, Gaps>,
-    healing: Option<healing::Healing>,
-}
-
-static FOUND: Mutex<Found> = Mutex::new(Found { lost: 0, gaps: BTreeMap::new(), healing: None });
-
-fn found() -> MutexGuard<'static, Found> {
-    FOUND.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// How many objects were lost.
-pub(crate) fn lost() -> usize {
-    found().lost
-}
-
-/// The other figures for the last line.
-pub(crate) fn figures() -> Value {
-    let found = found();
-    let mut figures: Value = [PLANNED, DRAINED, KILLED, LEADER_OFF]
-        .into_iter()
-        .map(|name| (name.to_owned(), json!(found.gaps.get(name).cloned().unwrap_or_default())))
-        .collect();
-    if let Some(healing) = &found.healing {
-        figures["kinds"] = json!(healing.kinds);
-        figures["healed"] = json!(healing.healed);
-        figures["slowest_heal_s"] = json!(healing.slowest_s);
-    }
-    figures
-}
 
 fn raise(gaps: &mut Gaps, cluster: &str, gap: u64) {
     let longest = gaps.entry(cluster.to_owned()).or_default();
@@ -129,25 +93,22 @@ impl<'a> Field<'a> {
             let gap = u64::try_from(user.progress.longest_gap(begun).as_millis())?;
             eprintln!("{} in {}: {gap}", self.figure, user.cluster);
             raise(&mut self.gaps, &user.cluster, gap);
-            raise(found().gaps.entry(self.figure).or_default(), &user.cluster, gap);
         }
         result
     }
 
-    /// Compares the gaps with the limit, and verifies that all acknowledged objects are there.
+    /// Verifies that all acknowledged objects are there, and reports the gaps.
     async fn end(self, result: Result<()>) -> Result<Measured> {
-        let mut lost = Vec::new();
+        let (mut lost, mut acknowledged) = (0, 0);
         for user in self.users {
             let cluster = user.cluster.clone();
+            acknowledged += user.progress.count();
             let missing = user.missing().await.with_context(|| format!("reading back in {cluster}"))?;
-            found().lost += missing.lost;
-            lost.extend((missing.lost > 0).then(|| format!("{cluster}: {missing}")));
+            eprintln!("missing in {cluster}: {missing}");
+            lost += missing.lost;
         }
-        result?;
-        ensure!(lost.is_empty(), "acknowledged objects are lost: {lost:?}");
-        let misses = limits::section("applications")?.misses(&json!({self.figure: self.gaps}), true);
-        ensure!(misses.is_empty(), "{}", misses.join("; "));
-        Ok(Measured::default())
+        ensure!(lost == 0, Lost { lost, acknowledged });
+        result.map(|()| Measured { figures: json!({self.figure: self.gaps}), ..Measured::default() })
     }
 }
 
@@ -155,11 +116,11 @@ impl<'a> Field<'a> {
 async fn delete(cluster: &Cluster, how: &[&str]) -> Result<()> {
     let name = mesh::pod(cluster);
     let uid = async || -> Result<Option<Value>> {
-        let pod = cluster.get(NAMESPACE, "pod", &name).await?;
+        let pod = cluster.get(namespace(), "pod", &name).await?;
         Ok(pod.map(|pod| pod["metadata"]["uid"].clone()))
     };
     let before = uid().await?.context("no pod")?;
-    cluster.kubectl(&[&["delete", "pod", "-n", NAMESPACE, &name], how].concat()).await?;
+    cluster.kubectl(&[&["delete", "pod", "-n", namespace(), &name], how].concat()).await?;
     until("another pod", HEALED, async || Ok(uid().await?.filter(|after| *after != before).map(drop))).await
 }
 
@@ -174,7 +135,7 @@ fn killed(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 /// The member cannot return before the node is uncordoned, because its volume is there.
 fn drained(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     one_by_one(clusters, DRAINED, async |cluster| {
-        let pod = cluster.get(NAMESPACE, "pod", &mesh::pod(cluster)).await?.context("no pod")?;
+        let pod = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?.context("no pod")?;
         let node = pod["spec"]["nodeName"].as_str().context("no node")?;
         // The API server stays where it is.
         let members = "--pod-selector=app.kubernetes.io/component=member";
@@ -231,7 +192,9 @@ fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 for voters in [5_u8, 3] {
                     let wanted = format!("--replicas={voters}");
                     for cluster in &clusters {
-                        cluster.kubectl(&["scale", "federatedetcd", MAIN, "-n", NAMESPACE, &wanted]).await?;
+                        cluster
+                            .kubectl(&["scale", "federatedetcd", MAIN, "-n", namespace(), &wanted])
+                            .await?;
                     }
                     mesh::until_settled(&clusters, MAIN, voters.into(), HEALED).await?;
                 }
@@ -245,14 +208,8 @@ fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// The last case with API servers.
 fn leader(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
-    async move {
-        let result = leader_off(&clusters).await;
-        futures::future::try_join_all(clusters.iter().map(server::remove)).await?;
-        result
-    }
-    .boxed_local()
+    async move { leader_off(&clusters).await }.boxed_local()
 }
 
 async fn leader_off(clusters: &[Cluster]) -> Result<Measured> {

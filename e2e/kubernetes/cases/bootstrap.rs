@@ -9,10 +9,10 @@ use quorate_core::controller::births;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, NAMESPACE, until};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
-use crate::{Case, Measured};
 
 /// How long an etcd may take from the manifest to its last voter.
 const BORN: Duration = Duration::from_mins(3);
@@ -24,17 +24,14 @@ const STATUS_DELAY: u64 = 20;
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    ("birth::one_voter_in_one_cluster", one),
-    ("birth::the_same_file_in_three_clusters", three),
-    ("birth::three_zones_of_one_cluster", zones),
+    Case::shared("bootstrap::one_voter_in_one_cluster", one),
+    Case::alone("bootstrap::the_same_file_in_three_clusters", three).gate(),
+    Case::shared("bootstrap::three_zones_of_one_cluster", zones),
+    Case::alone("bootstrap::twenty_at_once", many),
 ];
-
-/// It leaves sixty volumes behind.
-pub(crate) const CROWD: &[Case] = &[("birth::twenty_at_once", many)];
 
 fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let east = &clusters[..1];
         // The image has no files of time zones.
         let always = json!({"windows": [{"start": "* * * * *", "hours": 1, "timeZone": "Europe/Berlin"}]});
@@ -51,12 +48,12 @@ fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 
 fn three(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let clock = Clock::start();
         mesh::main(&clusters).await?;
-        let quorate = Some(clock.elapsed());
+        let figures = json!({"quorate_s": clock.elapsed().as_secs()});
+        mesh::only_federation(&clusters).await?;
         commands(&clusters[0]).await?;
-        Ok(Measured { quorate, ..Writes::start(&clusters, MAIN).await?.kept().await? })
+        Ok(Measured { figures, ..Writes::start(&clusters, MAIN).await?.kept().await? })
     }
     .boxed_local()
 }
@@ -67,9 +64,8 @@ async fn commands(cluster: &Cluster) -> Result<()> {
         async |command: &[&str]| cluster.quorate(&[command, &["--context", &cluster.name]].concat()).await;
     // It fails if it finds an error.
     until("a doctor without errors", BORN, async || ask(&["doctor"]).await.map(Some)).await?;
-    // With a name: `status` lists all federations otherwise, also the deleted one of the previous case.
     let (status, endpoints) = (ask(&["status", MAIN]).await?, ask(&["endpoints"]).await?);
-    ensure!(status.starts_with(&format!("{NAMESPACE}/{MAIN}: QUORATE: 3 of 3")), "{status}");
+    ensure!(status.starts_with(&format!("{}/{MAIN}: QUORATE: 3 of 3", namespace())), "{status}");
     ensure!(endpoints.lines().count() == 3, "{endpoints}");
     Ok(())
 }
@@ -77,13 +73,12 @@ async fn commands(cluster: &Cluster) -> Result<()> {
 /// A cluster alone, with a voter in each of its zones.
 fn zones(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
         let north = &clusters[2..];
         let spec = json!({"clusters": [{"name": north[0].name, "zones": north[0].zones()}]});
         north[0].apply(&mesh::federation("zones", north, &spec).to_string()).await?;
         mesh::until_settled(north, "zones", 3, BORN).await?;
         let nodes = "jsonpath={range .items[*]}{.spec.nodeName}{\"\\n\"}{end}";
-        let pods = ["get", "pods", "-n", NAMESPACE, "-l", "quorate.dev/federation=zones", "-o", nodes];
+        let pods = ["get", "pods", "-n", namespace(), "-l", "quorate.dev/federation=zones", "-o", nodes];
         let nodes = north[0].kubectl(&pods).await?;
         let mut nodes: Vec<&str> = nodes.lines().collect();
         nodes.sort_unstable();
@@ -98,10 +93,7 @@ fn zones(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 
 fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::ready(&clusters).await?;
-        // A federation that existed before has a record, and is not bootstrapped again.
-        let now = Clock::unix_seconds() % 10_000;
-        let names: Vec<String> = (0..MANY).map(|n| format!("many-{now}-{n:02}")).collect();
+        let names: Vec<String> = (0..MANY).map(|n| format!("many-{n:02}")).collect();
         // This case tests only bootstrap. Sixty idle etcds need more than one core even with slow heartbeats, so each
         // federation is deleted once it has all members.
         let slow = json!({"etcd": {"heartbeatMs": 500, "electionMs": 5_000}});
@@ -115,7 +107,8 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let all_born = until("twenty federations", ALL_BORN, async || {
             // Each list takes processor time from the bootstraps.
             tokio::time::sleep(Duration::from_secs(3)).await;
-            let all = clusters[0].kubectl(&["get", "federatedetcds", "-n", NAMESPACE, "-o", "json"]).await?;
+            let all =
+                clusters[0].kubectl(&["get", "federatedetcds", "-n", namespace(), "-o", "json"]).await?;
             let all: Value = serde_json::from_str(&all)?;
             let objects = all["items"].as_array().map(Vec::as_slice).unwrap_or_default();
             let ours = |object: &&Value| names.iter().any(|name| object["metadata"]["name"] == name.as_str());
@@ -142,11 +135,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         .await;
         // The status of the last bootstrap may appear later than that of the next one.
         let few = most <= births::AT_ONCE + 1;
-        // All of them would slow down every later case.
-        let deleted =
-            mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
         all_born.with_context(|| format!("bootstrapped: {born:?}"))?;
-        deleted?;
         ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())
     }

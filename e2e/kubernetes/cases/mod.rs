@@ -1,0 +1,53 @@
+//! The cases, by subject.
+
+mod admission;
+mod applications;
+mod backups;
+mod bootstrap;
+mod changes;
+mod connect;
+mod deletion;
+mod disruptions;
+mod history;
+mod how_to;
+mod losses;
+mod maintenance;
+mod objects;
+mod platform;
+mod rights;
+
+use anyhow::{Result, ensure};
+
+use crate::case::Case;
+
+/// All of them.
+pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
+    let files = [
+        admission::CASES,
+        applications::CASES,
+        backups::CASES,
+        bootstrap::CASES,
+        changes::CASES,
+        connect::CASES,
+        deletion::CASES,
+        disruptions::CASES,
+        history::CASES,
+        how_to::CASES,
+        losses::CASES,
+        maintenance::CASES,
+        objects::CASES,
+        platform::CASES,
+        rights::CASES,
+    ];
+    files.into_iter().flatten()
+}
+
+/// Checks that each case of `baseline.txt` exists, and runs in any eight consecutive slices.
+pub(crate) fn baseline_exists() -> Result<()> {
+    let lines = include_str!("baseline.txt").lines().filter(|line| !line.starts_with('#'));
+    for name in lines.filter_map(|line| line.split(' ').next()) {
+        let runs = |slice| all().enumerate().any(|(n, case)| case.name == name && case.is_in(n, Some(slice)));
+        ensure!((0..8).all(|first| (first..first + 8).any(runs)), "eight slices have no case {name}");
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! What needs only objects, against a bare API server. No pod runs here.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::{FutureExt as _, LocalBoxFuture};
+use serde_json::{Value, json};
+
+use crate::bare::{Agent, SITE};
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, namespace, until};
+use crate::mesh::{self, MAIN};
+use crate::namespaces;
+
+const SOON: Duration = Duration::from_mins(1);
+
+/// Bad files that Kubernetes accepts: a ConfigMap is not a `FederatedEtcd`, but a valid object; and kubectl keeps one
+/// of two equal keys, so that the API server never sees the other.
+const OTHERS: [&str; 2] = ["not-a-federation.yaml", "duplicate-key.yaml"];
+
+/// What the agent makes for a member before its pod runs: the kind, and what follows the name of the member.
+const MADE: [(&str, &str); 4] =
+    [("statefulset", ""), ("service", ""), ("secret", "-quorate"), ("poddisruptionbudget", "")];
+
+/// The cases.
+pub(crate) const CASES: &[Case] = &[
+    Case::bare("objects::bad_specs_are_refused_by_the_api_server_too", specs),
+    Case::bare("objects::those_of_a_member_come_back_when_they_are_deleted", deleted),
+    Case::bare("objects::a_released_federation_leaves_them_without_an_owner", released),
+];
+
+/// The files that `quorate validate` is tested with: the same verdict on each.
+fn specs(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let server = &clusters[0];
+        // The namespace that the files name.
+        namespaces::create(server, "etcd").await?;
+        let mut other = Vec::new();
+        for (folder, good) in [("good", true), ("bad", false)] {
+            for entry in std::fs::read_dir(server.file("src/api/testdata").join(folder))? {
+                let file = entry?.path().display().to_string();
+                let apply = ["apply", "--server-side", "--dry-run=server", "--validate=strict", "-f", &file];
+                let verdict = server.kubectl(&apply).await;
+                if verdict.is_ok() != good && !OTHERS.iter().any(|other| file.ends_with(other)) {
+                    other.push(format!("{file}: {verdict:?}"));
+                }
+            }
+        }
+        ensure!(other.is_empty(), "the API server disagrees: {other:#?}");
+        Ok(Measured::default())
+    }
+    .boxed_local()
+}
+
+/// Applies a federation of one voter; the kind, name and content of each object of its member.
+async fn apply(server: &Cluster) -> Result<Vec<(&'static str, String, Value)>> {
+    let spec = json!({"clusters": [{"name": SITE}], "members": 1, "allowSingleVoter": true});
+    server.apply(&mesh::federation(MAIN, &[], &spec).to_string()).await?;
+    let mut made = Vec::new();
+    for (kind, suffix) in MADE {
+        let name = format!("{MAIN}-{SITE}-0{suffix}");
+        let object =
+            until(&format!("{kind} {name}"), SOON, async || server.get(namespace(), kind, &name).await)
+                .await?;
+        made.push((kind, name, object));
+    }
+    Ok(made)
+}
+
+fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let server = &clusters[0];
+        let _agent = Agent::start(server)?;
+        for (kind, name, before) in apply(server).await? {
+            server.kubectl(&["delete", kind, &name, "-n", namespace(), "--wait=false"]).await?;
+            let what = format!("another {kind}");
+            let after = until(&what, SOON, async || {
+                let after = server.get(namespace(), kind, &name).await?;
+                Ok(after.filter(|after| after["metadata"]["uid"] != before["metadata"]["uid"]))
+            });
+            let after = after.await?;
+            ensure!(
+                after["metadata"]["labels"] == before["metadata"]["labels"],
+                "{after} instead of {before}"
+            );
+        }
+        Ok(Measured::default())
+    }
+    .boxed_local()
+}
+
+/// The agent removes its finalizer at once, and leaves nothing that the garbage collector would take.
+fn released(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let server = &clusters[0];
+        let _agent = Agent::start(server)?;
+        let made = apply(server).await?;
+        let object = server.get(namespace(), "federatedetcd", MAIN).await?.context("no FederatedEtcd")?;
+        ensure!(object["metadata"]["finalizers"][0].is_string(), "it has no finalizer: {object}");
+        server
+            .kubectl(&["annotate", "federatedetcd", MAIN, "-n", namespace(), "quorate.dev/orphan=true"])
+            .await?;
+        server.kubectl(&["delete", "federatedetcd", MAIN, "-n", namespace(), "--timeout=60s"]).await?;
+        for (kind, name, _) in made {
+            let left = server.get(namespace(), kind, &name).await?.with_context(|| format!("no {kind}"))?;
+            ensure!(left["metadata"]["ownerReferences"][0].is_null(), "it still has an owner: {left}");
+        }
+        Ok(Measured::default())
+    }
+    .boxed_local()
+}
