@@ -221,6 +221,7 @@ impl Cluster {
         let (group, version, kind) = match kind {
             "pvc" => ("", "v1", "persistentvolumeclaim"),
             "statefulset" => ("apps", "v1", kind),
+            "endpointslice" => ("discovery.k8s.io", "v1", kind),
             "job" => ("batch", "v1", kind),
             "lease" => ("coordination.k8s.io", "v1", kind),
             "poddisruptionbudget" => ("policy", "v1", kind),

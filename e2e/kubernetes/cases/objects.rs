@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
+use quorate_core::lease::RENEW_MS;
 use serde_json::{Value, json};
 
 use crate::bare::{Agent, SITE};
@@ -27,6 +28,7 @@ pub(crate) const CASES: &[Case] = &[
     Case::bare("objects::bad_specs_are_refused_by_the_api_server_too", specs),
     Case::bare("objects::those_of_a_member_come_back_when_they_are_deleted", deleted),
     Case::bare("objects::a_released_federation_leaves_them_without_an_owner", released),
+    Case::bare("objects::an_agent_that_cannot_renew_its_lease_does_not_take_the_mesh_service", unrenewed),
 ];
 
 /// The files that `quorate validate` is tested with: the same verdict on each.
@@ -106,6 +108,56 @@ fn released(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
             ensure!(left["metadata"]["ownerReferences"][0].is_null(), "it still has an owner: {left}");
         }
         Ok(Measured::default())
+    }
+    .boxed_local()
+}
+
+/// Such an agent may have been replaced, as after an outage of the API server.
+fn unrenewed(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let server = &clusters[0];
+        // The type of a slice cannot be changed, so the agent keeps trying while this one exists.
+        let slice = json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv6", "endpoints": [],
+            "metadata": {"name": "quorate", "namespace": namespace()},
+        });
+        server.apply(&slice.to_string()).await?;
+        let _agent = Agent::start(server)?;
+        let lease = async || server.get(namespace(), "lease", "quorate").await;
+        let first = until("a Lease", SOON, lease).await?;
+        until("its renewal", SOON, async || Ok(lease().await?.filter(|now| *now != first))).await?;
+
+        let (version, metadata) = ("admissionregistration.k8s.io/v1", json!({"name": namespace()}));
+        let leases = json!({
+            "apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "operations": ["UPDATE"],
+            "resources": ["leases"], "resourceNames": ["quorate"],
+        });
+        let policy = json!({
+            "apiVersion": version, "kind": "ValidatingAdmissionPolicy", "metadata": metadata,
+            "spec": {
+                "matchConstraints": {"resourceRules": [leases]},
+                "validations": [{"expression": format!("request.namespace != '{}'", namespace())}],
+            },
+        });
+        let binding = json!({
+            "apiVersion": version, "kind": "ValidatingAdmissionPolicyBinding", "metadata": metadata,
+            "spec": {"policyName": namespace(), "validationActions": ["Deny"]},
+        });
+        server.apply(&format!("{policy}\n---\n{binding}")).await?;
+        let two_renewals = async || tokio::time::sleep(Duration::from_millis(2 * RENEW_MS)).await;
+        until("a Lease that is not renewed", SOON, async || {
+            let before = lease().await?;
+            two_renewals().await;
+            Ok((lease().await? == before).then_some(()))
+        })
+        .await?;
+
+        server.kubectl(&["delete", "endpointslice", "quorate", "-n", namespace()]).await?;
+        two_renewals().await;
+        let slice = async || server.get(namespace(), "endpointslice", "quorate").await;
+        ensure!(slice().await?.is_none(), "it has taken the Service without a renewal");
+        server.kubectl(&["delete", "validatingadmissionpolicybinding", namespace()]).await?;
+        until("the Service after a renewal", SOON, slice).await.map(|_| Measured::default())
     }
     .boxed_local()
 }

@@ -8,10 +8,11 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use quorate_core::lease::{Claim, LIFE_MS, Move, RENEW_MS, Watcher};
 use quorate_link::clock::Clock;
+use tokio::sync::Notify;
 
 /// Timeout for an attempt. An API server that disappeared would block a renewal for a minute, and the Lease expires
 /// after 15 seconds. The next attempt uses another connection.
-const ANSWER: Duration = Duration::from_secs(4);
+pub(super) const ANSWER: Duration = Duration::from_secs(4);
 
 /// The Lease from the view of one replica.
 pub(super) struct Holding {
@@ -120,12 +121,12 @@ impl Holding {
         }
     }
 
-    /// Renews the Lease; ends when another replica holds it, and returns that one.
-    pub(super) async fn keep(&mut self) -> String {
+    /// Renews the Lease, and wakes those that wait for a renewal. Ends when another replica holds it, and returns that one.
+    pub(super) async fn keep(&mut self, renewed: &Notify) -> String {
         loop {
             tokio::time::sleep(Duration::from_millis(RENEW_MS)).await;
             match self.attempt().await {
-                Attempt::Held => {}
+                Attempt::Held => renewed.notify_waiters(),
                 Attempt::Other(holder) => return holder,
                 Attempt::Unknown(error) => {
                     tracing::debug!(lease = %self.name, error, "the Lease cannot be renewed");

@@ -9,29 +9,39 @@ use kube::api::{Api, Patch, PatchParams};
 use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_link::repeats::Failing;
 use serde_json::json;
+use tokio::sync::Notify;
 
+use super::lease::ANSWER;
 use super::names;
 
 /// Interval of writes. With scope Cluster a policy protects the slice; elsewhere a change by others must not last long.
 const AGAIN: Duration = Duration::from_mins(5);
 
 /// Points the mesh Service to this pod; retries until that succeeds.
-pub(super) async fn lead(client: &Client, section: &Kubernetes, config: &SiteConfig) {
+///
+/// Each retry follows a renewal of the Lease, and ends before that expires. After an outage of the API server another
+/// replica may be the active one, and a late write would lead all other sites to this one instead.
+pub(super) async fn lead(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     let failing = Failing::default();
-    while let Err(error) = point(client, section, config).await {
-        let error = crate::chain(&error);
+    loop {
+        let error = match tokio::time::timeout(ANSWER, point(client, section, config)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => crate::chain(&error),
+            Err(_) => "the API server does not answer".to_owned(),
+        };
         if failing.is_new(&error) {
             tracing::warn!(error, "cannot point the mesh Service to this pod yet");
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        renewed.notified().await;
     }
 }
 
-/// Repeats [`lead`] periodically.
-pub(super) async fn keep(client: &Client, section: &Kubernetes, config: &SiteConfig) {
+/// Repeats [`lead`] periodically, each time after a renewal of the Lease.
+pub(super) async fn keep(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     loop {
         tokio::time::sleep(AGAIN).await;
-        lead(client, section, config).await;
+        renewed.notified().await;
+        lead(client, section, config, renewed).await;
     }
 }
 

@@ -153,9 +153,10 @@ impl Active {
         let (client, cluster, drained) = (self.client.clone(), self.cluster.clone(), drain.clone());
         let declared =
             declared::Declared::new(client, cluster, Arc::clone(&registry), here, policies, drained);
+        let renewed = tokio::sync::Notify::new();
         let beside = async {
-            mesh::lead(&self.client, &self.section, &self.config).await;
-            let led = mesh::keep(&self.client, &self.section, &self.config);
+            mesh::lead(&self.client, &self.section, &self.config, &renewed).await;
+            let led = mesh::keep(&self.client, &self.section, &self.config, &renewed);
             let trust = site::trust(self.client.clone(), self.section.clone(), pki);
             let sight = self.sight.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
@@ -166,7 +167,7 @@ impl Active {
         };
         tokio::select! {
             () = beside => {}
-            holder = self.holding.keep() => {
+            holder = self.holding.keep(&renewed) => {
                 tracing::error!(holder, "another replica is active; this one stops");
                 drain.start();
             }
