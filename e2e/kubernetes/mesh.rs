@@ -202,10 +202,12 @@ pub(crate) async fn status(cluster: &Cluster, name: &str) -> Result<Value> {
 pub(crate) async fn only_federation(clusters: &[Cluster]) -> Result<()> {
     until("an agent with one federation", GONE, async || {
         namespaces::collect(clusters).await?;
-        clusters[0].quorate(&["endpoints", "--context", &clusters[0].name]).await.map(Some)
+        let all = clusters[0].quorate(&["ask", "/v1/federations", "--context", &clusters[0].name]).await?;
+        // The first line is the code of the answer.
+        let all: Vec<Value> = serde_json::from_str(all.split_once('\n').unwrap_or_default().1)?;
+        Ok((all.len() == 1).then_some(()))
     })
     .await
-    .map(drop)
 }
 
 /// Whether a condition is True.

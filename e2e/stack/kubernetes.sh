@@ -22,7 +22,7 @@ for minor in 3.5 3.6 3.7; do
   versions+=${versions:+,}$minor=$("$folder/etcd" --version | sed -n 's/^etcd Version: *//p')
 done
 QUORATE_HELM=$("$stack/build.sh" helm)/helm QUORATE_KUBECTL=$(programs_dir)/kubectl QUORATE_SINCE=$(date -u +%FT%T)
-export QUORATE_HELM QUORATE_KUBECTL QUORATE_SINCE QUORATE_BIN=$target/debug/quorate QUORATE_KUBECONFIG=$run/kubeconfig
+export QUORATE_HELM QUORATE_KUBECTL QUORATE_SINCE QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} QUORATE_KUBECONFIG=$run/kubeconfig
 export QUORATE_ETCD_VERSIONS=$versions QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
 tests=("${whole[@]}" --test kubernetes --profile kubernetes --cargo-quiet)
 names=$(cargo nextest list "${tests[@]}" --message-format oneline "$@")
