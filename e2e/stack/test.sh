@@ -36,7 +36,7 @@ selection=(--config-file "$root/.config/nextest.toml")
 if [[ $filter != 'all()' ]]; then
   mkdir -p "$target/nextest"
   selection=(--config-file "$target/nextest/$suite.toml")
-  sed "s#^\[profile.default\]\$#&\ndefault-filter = '$filter'#" .config/nextest.toml >"${selection[1]}"
+  sed "/^\[profile.default\]\$/a default-filter = '$filter'" .config/nextest.toml >"${selection[1]}"
 fi
 
 say "test: building"
