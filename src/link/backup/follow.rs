@@ -18,6 +18,9 @@ use super::changes::{Leases, Rows};
 use super::full::{Identity, asked, found, hash, to_store};
 use super::journal::Journal;
 
+/// How long a backup that is stopped waits for the changes that etcd has acknowledged and not sent yet.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
 /// How often the changes are written, and how large a backup file becomes.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
@@ -91,7 +94,8 @@ impl<'a> Follow<'a> {
         asked(self.client, self.client.changes(from).await)
     }
 
-    /// Collects changes at the given pace and writes them; ends early when `stop` does.
+    /// Collects changes at the given pace and writes them. When `stop` ends, it writes all that were acknowledged
+    /// until then.
     pub async fn write(
         &mut self,
         changes: &mut Changes,
@@ -109,13 +113,19 @@ impl<'a> Follow<'a> {
         let mut rows = Rows::new(Vec::new(), &header, last).map_err(failed)?;
         let end = tokio::time::sleep(pace.every);
         tokio::pin!(end, stop);
-        let mut over = false;
+        // `owed` is the revision at the time of the stop.
+        let (mut over, mut owed) = (false, None);
         // The changes of one revision may arrive in several parts, and stay together.
-        while !rows.whole || !over && rows.length() < pace.size {
+        while !rows.whole || !over && owed.map_or(rows.length() < pace.size, |owed| rows.revision < owed) {
             let heard = tokio::select! {
                 heard = changes.next() => asked(self.client, heard)?,
                 () = &mut end, if !over => { over = true; continue }
-                () = &mut stop, if !over => { over = true; continue }
+                () = &mut stop, if !over && owed.is_none() => {
+                    end.set(tokio::time::sleep(CATCH_UP));
+                    // Without a quorum the changes that have arrived are all there is.
+                    owed = Some(self.client.barrier().await.map_or(0, i64::cast_unsigned));
+                    continue
+                }
             };
             match heard {
                 Heard::Events { events, last } => rows.add(&events, last).map_err(failed)?,

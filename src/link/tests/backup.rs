@@ -253,6 +253,25 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
+    let folder = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start("3.6", &folder.path().join("data"));
+    let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+    let store = Store::open(folder.path().join("backup").to_str().unwrap()).unwrap();
+    let identity = Identity::of(1, "test".into());
+    let (mut follow, _) = Follow::begin(&client, &store, &identity, &|_, _| ()).await.unwrap();
+    let mut changes = follow.changes().await.unwrap();
+    let mut last = 0;
+    for _ in 0..100 {
+        last = client.put("a", "a").await.unwrap();
+    }
+    let pace = Pace { every: Duration::from_mins(1), size: 200_000, hash_each: 1 };
+    let came = follow.write(&mut changes, pace, std::future::ready(())).await.unwrap();
+    let Came::Written(Some(entry)) = came else { panic!("{came:?}") };
+    assert_eq!(entry.segment.unwrap().last_rev, last.cast_unsigned());
+}
+
 /// For the revision of its last compaction, etcd returns a hash of rows that it no longer has.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have() {
