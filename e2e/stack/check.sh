@@ -16,7 +16,7 @@ for manifest in src/*/Cargo.toml; do
 done
 say "check: ${packages[*]}"
 build quorate-verdict
-report=$target/nextest/default/junit.xml
+report=$reports/default/junit.xml
 rm -f "$report"
 code=0
 # quorate-tools has no library, so nothing of it is built. It depends on nearly everything, which gives the dependencies

@@ -78,7 +78,7 @@ fi
 # behind the pods (e2e/kubernetes/lib.sh), and count that too.
 weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
 weigh -20
-report=$target/nextest/kubernetes/junit.xml
+report=$reports/kubernetes/junit.xml
 rm -f "$report"
 code=0
 cargo nextest run "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(($(cases_at_once) / 2))}" "$@" >&2 || code=1

@@ -63,6 +63,10 @@ target_dir() {
   (cd "$root" && cargo metadata --no-deps --format-version 1) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'
 }
 
+# nextest writes its reports into the checkout, wherever cargo builds.
+# shellcheck disable=SC2034 # used by the scripts that source this
+reports=$root/target/nextest
+
 # Every debug build selects the whole workspace: a part alone would get other features, and be compiled again.
 whole=(--workspace --all-features)
 

@@ -61,7 +61,7 @@ for minor in 3.5 3.6 3.7; do
 done
 
 skipped=$(list "${selection[@]}" --run-ignored ignored-only "$@" | grep -c . || true)
-report=$target/nextest/$profile/junit.xml
+report=$reports/$profile/junit.xml
 rm -f "$report"
 code=0
 QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} cargo nextest run "${whole[@]}" "${programs[@]}" "${selection[@]}" \
