@@ -71,10 +71,10 @@ impl<'a> Bucket<'a> {
 
     /// Waits until the backup at a place in the bucket contains everything up to a revision.
     pub(crate) async fn stored(&self, place: &str, revision: i64) -> Result<()> {
-        let (list, environment) = (["snapshot", "list", place, "-o", "json"], self.environment());
+        let (command, environment) = (["snapshot", "list", place, "-o", "json"], self.environment());
         until(&format!("revision {revision} in {place}"), STORED, async || {
             let files: Vec<Value> =
-                serde_json::from_str(&self.home.quorate_with(&list, &environment).await?)?;
+                serde_json::from_str(&self.home.quorate_with(&command, &environment).await?)?;
             let last = files.iter().filter_map(|file| file["lastRevision"].as_i64()).max();
             Ok(last.is_some_and(|last| last >= revision).then_some(()))
         })

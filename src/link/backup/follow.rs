@@ -116,7 +116,9 @@ impl<'a> Follow<'a> {
         // `owed` is the revision at the time of the stop.
         let (mut over, mut owed) = (false, None);
         // The changes of one revision may arrive in several parts, and stay together.
-        while !rows.whole || !over && owed.map_or(rows.length() < pace.size, |owed| rows.revision < owed) {
+        while !rows.whole
+            || !over && owed.map_or_else(|| rows.length() < pace.size, |owed| rows.revision < owed)
+        {
             let heard = tokio::select! {
                 heard = changes.next() => asked(self.client, heard)?,
                 () = &mut end, if !over => { over = true; continue }
