@@ -3,6 +3,7 @@
 //! A backup file ends between two revisions. The next one continues there only once the manifest contains its entry:
 //! after an earlier failure the same changes are written again.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::etcd::EtcdClient;
@@ -47,6 +48,8 @@ pub struct Follow<'a> {
     leases: Leases,
     compactions: Compactions,
     written: u32,
+    /// The revision of etcd when the backup was stopped.
+    stopped_at: u64,
 }
 
 /// The result of [`Follow::write`].
@@ -84,6 +87,7 @@ impl<'a> Follow<'a> {
             leases,
             compactions,
             written: 0,
+            stopped_at: 0,
         };
         Ok((follow, entry))
     }
@@ -125,7 +129,8 @@ impl<'a> Follow<'a> {
                 () = &mut stop, if !over && owed.is_none() => {
                     end.set(tokio::time::sleep(CATCH_UP));
                     // Without a quorum the changes that have arrived are all there is.
-                    owed = Some(self.client.barrier().await.map_or(0, i64::cast_unsigned));
+                    self.stopped_at = self.client.barrier().await.map_or(0, i64::cast_unsigned);
+                    owed = Some(self.stopped_at);
                     continue
                 }
             };
@@ -170,6 +175,11 @@ impl<'a> Follow<'a> {
         let entry = self.journal.append(entry).await?;
         self.last = revision;
         Ok(Came::Written(Some(Box::new(entry))))
+    }
+
+    /// The revisions that etcd had acknowledged when the backup was stopped, and that it did not get in time.
+    pub fn missed(&self) -> RangeInclusive<u64> {
+        self.last + 1..=self.stopped_at
     }
 
     /// The hash that etcd keeps in memory for a revision before a compaction, if this backup contains that revision.

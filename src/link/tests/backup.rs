@@ -270,6 +270,15 @@ async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
     let came = follow.write(&mut changes, pace, std::future::ready(())).await.unwrap();
     let Came::Written(Some(entry)) = came else { panic!("{came:?}") };
     assert_eq!(entry.segment.unwrap().last_rev, last.cast_unsigned());
+    assert!(follow.missed().is_empty());
+
+    // The watch of an idle etcd stands for one that does not deliver in time.
+    let idle = Etcd::start("3.6", &folder.path().join("idle"));
+    let idle_client = EtcdClient::foreign(&idle.endpoint(), None, None).await.unwrap();
+    let mut silent = idle_client.changes(last + 1).await.unwrap();
+    let unread = client.put("a", "b").await.unwrap().cast_unsigned();
+    let came = follow.write(&mut silent, pace, std::future::ready(())).await.unwrap();
+    assert_eq!((came, follow.missed()), (Came::Written(None), unread..=unread));
 }
 
 /// For the revision of its last compaction, etcd returns a hash of rows that it no longer has.

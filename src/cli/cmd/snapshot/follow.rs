@@ -9,6 +9,7 @@ use quorate_snapshot::manifest::Entry;
 use super::etcd::{Member, failed};
 use super::save::{identity, to_write};
 use crate::cmd::Outcome;
+use crate::failure::{Exit, Failure};
 use crate::output::print;
 use crate::output::progress::Bar;
 
@@ -82,10 +83,21 @@ pub(super) async fn run(args: Args) -> Outcome {
                 Err(error) => return Err(failed(error)),
             }
             if over {
-                return Ok(ExitCode::SUCCESS);
+                return stopped(&follow, &args.place);
             }
         }
     }
+}
+
+/// Succeeds only if the backup has every write that was acknowledged before the interruption.
+fn stopped(follow: &Follow<'_>, place: &str) -> Outcome {
+    let missed = follow.missed();
+    if missed.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let message = format!("the backup lacks the revisions {} to {}", missed.start(), missed.end());
+    Err(Failure::message(Exit::Timeout, message)
+        .hint(format!("`quorate snapshot save {place}`, with the same flags for etcd, adds a full snapshot")))
 }
 
 fn say(entry: &Entry) {
