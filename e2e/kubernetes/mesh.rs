@@ -238,11 +238,17 @@ pub(crate) async fn until_settled(
 
 /// Deletes a federation in these clusters, and waits until it and its pods are gone there.
 pub(crate) async fn delete(clusters: &[Cluster], name: &str) -> Result<()> {
-    begin_deletion(clusters, &[name]).await?;
-    let labels = format!("quorate.dev/federation={name}");
+    delete_all(clusters, &[name]).await
+}
+
+/// The same for several federations at once.
+pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<()> {
+    begin_deletion(clusters, names).await?;
+    let labels = format!("quorate.dev/federation in ({})", names.join(","));
     for cluster in clusters {
-        until(&format!("the end of {name} in {}", cluster.name), GONE, async || {
-            let gone = cluster.get(namespace(), "federatedetcd", name).await?.is_none();
+        until(&format!("the end of {names:?} in {}", cluster.name), GONE, async || {
+            let left = cluster.names(namespace(), "federatedetcd", "").await?;
+            let gone = !left.iter().any(|name| names.contains(&name.as_str()));
             Ok((gone && cluster.names(namespace(), "pod", &labels).await?.is_empty()).then_some(()))
         })
         .await?;

@@ -209,26 +209,25 @@ fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 }
 
 fn leader(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
-    async move { leader_off(&clusters).await }.boxed_local()
-}
-
-async fn leader_off(clusters: &[Cluster]) -> Result<Measured> {
-    let mut field = Field::start(clusters, LEADER_OFF).await?;
-    let result = async {
-        field.at_home().await?;
-        let status = mesh::status(&clusters[0], MAIN).await?;
-        let members = status["members"].as_array().context("no members")?;
-        let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
-        let cluster = clusters.iter().find(|cluster| leader["site"] == cluster.name.as_str());
-        let cluster = cluster.context("a leader in no cluster")?;
-        let off_and_on = async {
-            cluster.script("stop", &[]).await?;
-            tokio::time::sleep(AWAY).await;
-            cluster.script("start", &[]).await?;
-            mesh::until_settled(clusters, MAIN, 3, HEALED).await
+    async move {
+        let mut field = Field::start(&clusters, LEADER_OFF).await?;
+        let result = async {
+            field.at_home().await?;
+            let status = mesh::status(&clusters[0], MAIN).await?;
+            let members = status["members"].as_array().context("no members")?;
+            let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
+            let cluster = clusters.iter().find(|cluster| leader["site"] == cluster.name.as_str());
+            let cluster = cluster.context("a leader in no cluster")?;
+            let off_and_on = async {
+                cluster.script("stop", &[]).await?;
+                tokio::time::sleep(AWAY).await;
+                cluster.script("start", &[]).await?;
+                mesh::until_settled(&clusters, MAIN, 3, HEALED).await
+            };
+            field.during(Some(cluster), off_and_on).await
         };
-        field.during(Some(cluster), off_and_on).await
-    };
-    let result = result.await;
-    field.end(result).await
+        let result = result.await;
+        field.end(result).await
+    }
+    .boxed_local()
 }

@@ -136,6 +136,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         // The status of the last bootstrap may appear later than that of the next one.
         let few = most <= births::AT_ONCE + 1;
         all_born.with_context(|| format!("bootstrapped: {born:?}"))?;
+        mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())
     }

@@ -158,6 +158,15 @@ fn apiserver(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         let away = wait(&writes, LONG_AWAY).await;
         clusters[0].script("start", &["apiserver"]).await?;
         away?;
+        // The status in the API server may still be the one from before, so the agents themselves are asked.
+        for cluster in &clusters {
+            until(&format!("an agent in {} that sees all voters", cluster.name), HEALED, async || {
+                let status =
+                    cluster.quorate(&["status", &mesh::key(MAIN), "--context", &cluster.name]).await?;
+                Ok(status.contains("QUORATE: 3 of 3").then_some(()))
+            })
+            .await?;
+        }
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(member(&clusters[0]).await? == before, "the member is not the one that it was");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());

@@ -130,10 +130,11 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         ensure!(own.until("more memory", has("1Gi")).await? == before, "a container was restarted");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
         // Below the request: no pod is given up for it.
+        let since = format!("--since-time={}", k8s_openapi::jiff::Timestamp::now());
         own.apply(&spec("32Mi")).await?;
         for cluster in &clusters {
             until("a refusal", CHANGED, async || {
-                let agents = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/component=agent", "--tail=-1", "--since=2m"];
+                let agents = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/component=agent", "--tail=-1", &since];
                 Ok(cluster.kubectl(&agents).await?.contains("memory limit of 32Mi").then_some(()))
             })
             .await?;

@@ -121,7 +121,7 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         ensure!(after["clusterId"] == before["clusterId"], "another etcd has taken its place");
         ensure!(away.is_empty(), "not back within {:?}: {away:#?}", limit()?);
         let slowest_s = (slowest.as_secs_f64() * 10.0).round() / 10.0;
-        let figures = json!({"kinds": count, "healed": count - away.len(), "slowest_heal_s": slowest_s});
+        let figures = json!({"kinds": count, "slowest_heal_s": slowest_s});
         Ok(Measured { figures, ..Measured::default() })
     }
     .boxed_local()
