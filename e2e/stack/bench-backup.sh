@@ -9,7 +9,7 @@ source "$(dirname "$0")/lib.sh"
 "$stack/setup.sh" build >/dev/null
 cd "$root"
 say "bench-backup: building"
-quorate=$("$stack/static.sh")
+quorate=${QUORATE_BIN:-$("$stack/static.sh")}
 program=$("$stack/build.sh" bench-backup)/bench-backup
 peer=${QUORATE_EBR:-$("$stack/build.sh" etcdbrctl)/etcdbrctl}
 folder=$(mktemp -d /dev/shm/quorate-backup.XXXXXX)

@@ -9,7 +9,7 @@ export QUORATE_ETCD_DIR
 cd "$root"
 say "bench-stall: building"
 build quorate-bench-stall
-quorate=$("$stack/static.sh")
+quorate=${QUORATE_BIN:-$("$stack/static.sh")}
 target=$(target_dir)
 linear=$("$stack/build.sh" linear)
 QUORATE_BIN=$quorate QUORATE_LINEAR=$linear/linear judged bench-stall "$target/debug/quorate-bench-stall" "$@"

@@ -16,7 +16,7 @@ say "bench-agent: building"
 build quorate quorate-bench-agent
 target=$(target_dir)
 quorate=$target/debug/quorate
-[[ $profile == debug ]] || quorate=$("$stack/static.sh")
+[[ $profile == debug ]] || quorate=${QUORATE_BIN:-$("$stack/static.sh")}
 
 # In memory, like the state of an agent's pod. Only one run at a time.
 dir=/dev/shm/quorate-bench netns=quorate-bench
