@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::{Kind, Process};
-use quorate_harness::sites::{THREE, UP, on_sites};
+use quorate_harness::sites::{PATIENCE, THREE, on_sites};
 use quorate_link::clock::Clock;
 use rustix::process::Signal;
 
@@ -94,7 +94,8 @@ fn slow(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Stops the process of a site with this argument, once it has written 4 MiB.
+/// Stops the process of a site with this argument, once it has written 4 MiB. Backups run at a low priority,
+/// so on a busy machine that takes long.
 async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Result<Process> {
     let written = |process: &Process| {
         let io = std::fs::read_to_string(format!("/proc/{}/io", process.pid)).ok()?;
@@ -107,7 +108,7 @@ async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Res
             all.find(|process| process.site == site && process.args.iter().any(|arg| arg == argument))
         {
             // Finding it again would take longer than it runs.
-            while let Some(bytes) = written(&process).filter(|_| clock.elapsed() < UP) {
+            while let Some(bytes) = written(&process).filter(|_| clock.elapsed() < PATIENCE) {
                 if bytes > 4 << 20 {
                     process.signal(Signal::STOP);
                     return Ok(process);
@@ -115,7 +116,7 @@ async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Res
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-        ensure!(clock.elapsed() < UP, "{site} runs no {argument}");
+        ensure!(clock.elapsed() < PATIENCE, "{site} runs no {argument}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
