@@ -123,7 +123,7 @@ fn etcd_answers_as_the_model_does_second_half(_: Minor) -> Result<Outcome> {
 fn etcd_answers_as_the_model_does_in_more_sequences(_: Minor) -> Result<Outcome> {
     without_sites(async || {
         let more =
-            std::env::var("QUORATE_CONTRACT_SEQUENCES").ok().and_then(|n| n.parse::<u64>().ok()).unwrap_or(8);
-        run_all(9..(more + 1).max(9)).await
+            std::env::var("QUORATE_CONTRACT_SEQUENCES").ok().and_then(|n| n.parse::<u64>().ok()).unwrap_or(9);
+        run_all(9..more.max(9) + 1).await
     })
 }
