@@ -30,10 +30,10 @@ check: ## Unit tests of the decisions and of every crate with uncommitted change
 test: ## All unit tests and the quick cases, with a real etcd. Any one case: make test ARGS=membership::replace::a_wiped_follower
 	@QUORATE_SLICE=$(SLICE) e2e/stack/test.sh gate $(ARGS)
 
-test-all: ## Every test, also in Kubernetes; hours. One case there: make test-all ARGS=kubernetes::losses::a_pod
+test-all: ## Every case on one minor of etcd, also in Kubernetes; hours. One case there: make test-all ARGS=kubernetes::losses::a_pod
 	@e2e/stack/test-all.sh $(ARGS)
 
-measure: ## Every figure that has a limit, on an idle machine. One measurement: make measure ARGS=day2
+measure: ## The figures with a limit, apart from those on Kubernetes, on an idle machine. One measurement: make measure ARGS=day2
 	@e2e/stack/measure.sh $(ARGS)
 
 lint: ## Format, clippy, licences, banned crates, purity of core, generated files

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# kubernetes.sh [NAME | OPTIONS...]: the cases on Kubernetes. The last line on stdout is one JSON object, and the exit
+# kubernetes.sh [NAME...] [OPTION...]: the cases on Kubernetes. The last line on stdout is one JSON object, and the exit
 # code is 0 only if its figures keep the limits of e2e/limits.yaml.
 #
-# NAME selects the cases whose names contain it; OPTIONS go to nextest. QUORATE_SLICE selects a few quick cases and an
-# eighth of the others, and judges no times. Clusters that are up already are used and stay; others are started, and
-# stopped at the end unless QUORATE_KEEP is set.
+# NAME selects the cases whose names contain it, and the options are those with which nextest selects tests.
+# QUORATE_SLICE selects a few quick cases and an eighth of the others, and judges no times. Clusters that are up already
+# are used and stay; others are started, and stopped at the end unless QUORATE_KEEP is set.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
 # shellcheck source=e2e/kubernetes/bare.sh
@@ -26,7 +26,8 @@ export QUORATE_HELM QUORATE_KUBECTL QUORATE_SINCE QUORATE_BIN=${QUORATE_BIN:-$ta
 export QUORATE_ETCD_VERSIONS=$versions QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
 tests=("${whole[@]}" --test kubernetes --profile kubernetes --cargo-quiet)
 names=$(cargo nextest list "${tests[@]}" --message-format oneline "$@")
-[[ -n $names ]] || die "kubernetes: no case matches: $*"
+missing=$(unmatched "$names" "$@")
+[[ -n $names && -z $missing ]] || die "kubernetes: no case matches: ${missing:-$*}"
 partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
 
 started=

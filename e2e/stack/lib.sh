@@ -8,6 +8,9 @@ stack=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck disable=SC2034 # used by the scripts that source this
 root=$(cd "$stack/../.." && pwd)
 
+# The scripts change their folder.
+[[ -z ${QUORATE_BIN:-} || $QUORATE_BIN == /* ]] || QUORATE_BIN=$PWD/$QUORATE_BIN
+
 # Progress and errors go to stderr: stdout belongs to results, which other programs read.
 say() { printf '%s\n' "$*" >&2; }
 die() {
@@ -85,14 +88,28 @@ judged() {
   build quorate-verdict && "${@:2}" | "$(target_dir)/debug/quorate-verdict" figures "$1"
 }
 
+# unmatched LIST ARGUMENT...: prints the names before the first option that match no test in a list of nextest.
+unmatched() {
+  local tests name
+  tests=$(cut -d ' ' -f 2 <<<"$1")
+  for name in "${@:2}"; do
+    [[ $name != -* ]] || break
+    [[ $tests == *"$name"* ]] || echo "$name"
+  done
+}
+
 # step COMMAND...: runs one of several commands. Its failure does not hide the others: end_of_steps reports it.
-failed_steps=()
+steps=0 failed_steps=()
 step() {
   local start=$SECONDS
+  trap 'exit 130' INT
   say "=== $*"
+  steps=$((steps + 1))
   "$@" </dev/null || failed_steps+=("$*")
   say "=== $*: $((SECONDS - start)) s"
 }
 end_of_steps() {
+  # Otherwise the last line would speak of the last step only.
+  [[ $steps -eq 1 ]] || printf '{"steps":%d,"failed_steps":%d,"seconds":%d}\n' "$steps" "${#failed_steps[@]}" "$SECONDS"
   [[ ${#failed_steps[@]} -eq 0 ]] || die "failed: $(printf '%s; ' "${failed_steps[@]}")"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# test-all.sh [NAME]: every test: on this machine, in Kubernetes, with Gardener, of the charts and in the simulator.
+# test-all.sh [NAME...]: every case on this machine, on one minor of etcd, in Kubernetes and with Gardener; the charts; the simulator.
 # With NAME only the cases whose names contain it: those on Kubernetes if it begins with `kubernetes::`.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# test.sh SUITE [NAME | OPTIONS...]: runs tests on this machine. The last line on stdout is one JSON object, and the exit
+# test.sh SUITE [NAME...] [OPTION...]: runs tests on this machine. The last line on stdout is one JSON object, and the exit
 # code is 0 only if its figures keep the limits of e2e/limits.yaml.
 #
 # SUITE is `gate` (unit tests and the quick cases), `all` (every case on one minor of etcd), or one of the suites in
-# e2e/harness/case.rs, on all minors. NAME selects the tests whose names contain it; OPTIONS go to nextest.
-# QUORATE_MINORS names other minors, QUORATE_JOBS the number of parallel tests.
+# e2e/harness/case.rs, on all minors. NAME selects the tests whose names contain it, and the options are those with which
+# nextest selects tests. QUORATE_MINORS names other minors, QUORATE_JOBS the number of parallel tests.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -12,13 +12,19 @@ suite=$1
 shift
 [[ $(id -u) -eq 0 ]] || die "test: the cases make network namespaces, which needs root; make check runs without"
 [[ -z ${CI:-} ]] || export INSTA_UPDATE=no
+[[ ${QUORATE_JOBS:-1} =~ ^[1-9][0-9]*$ ]] || die "test: QUORATE_JOBS is the number of parallel tests, not $QUORATE_JOBS"
 tools=$("$stack/setup.sh" build network nextest)
 export PATH="$tools:$PATH"
 cd "$root"
 target=$(target_dir)
 
-# A name selects from all cases, not only from those of the gate.
-[[ $suite != gate || $# -eq 0 || $1 == -* ]] || suite=all
+# A filter selects from all cases, not only from those of the gate.
+[[ $suite != gate || $# -eq 0 ]] || suite=all
+[[ $suite != gate || -z ${QUORATE_MINORS:-} ]] ||
+  die "test: the cases of the gate have fixed minors; QUORATE_MINORS is for make test ARGS=NAME and make test-all"
+# A full name, as a failed run prints it, ends in its minor.
+named=$({ grep -oE '::etcd_3_[0-9]+\b' <<<"$*" || true; } | sed 's/::etcd_3_/3./' | sort -u | paste -sd ,)
+[[ -z $named ]] || export QUORATE_MINORS=${QUORATE_MINORS:-$named}
 export QUORATE_SUITE=$suite
 profile=default jobs=$(cases_at_once) programs=(--test cases) filter='all()'
 backups='package(=quorate-cases) | package(=quorate-snapshot) | (package(=quorate-link) & (binary(backup) | binary(database)))'
@@ -42,12 +48,15 @@ fi
 say "test: building"
 build quorate quorate-verdict -- "${programs[@]}"
 names=$(list "${selection[@]}" "$@")
-if [[ -z $names && $suite == all ]]; then
-  say "test: no case has that name; building the unit tests"
+missing=$(unmatched "$names" "$@")
+if [[ -n $missing && $suite == all ]]; then
+  say "test: no case matches $missing; building the unit tests"
   programs=(--tests)
   names=$(list "${selection[@]}" "$@")
+  missing=$(unmatched "$names" "$@")
 fi
-[[ -n $names ]] || die "test: no test of $suite matches: $*"
+[[ $missing != kubernetes::* ]] || die "test: cases on Kubernetes need a command of their own: make test-all ARGS=$missing"
+[[ -n $names && -z $missing ]] || die "test: no test of $suite matches: ${missing:-$*}"
 
 # What the selected tests start has to exist beforehand: their networks reach no registry.
 needs() { grep -qE "$1" <<<"$names"; }
