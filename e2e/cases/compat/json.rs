@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
 use quorate_harness::case::{Case, Cases, Minor, Outcome};
 use quorate_harness::external::ExternalEtcd;
@@ -14,8 +14,11 @@ use quorate_harness::released::compare;
 use quorate_harness::sites::{Sites, THREE, UP, beside_external, on_sites};
 use quorate_harness::watch::Statuses;
 use quorate_link::pki::Root;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
+
+use crate::support::operator::eventually;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -71,12 +74,25 @@ fn check(name: &str, output: &std::process::Output) -> Result<()> {
         .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
+/// Waits until the other sites have told this one their round-trip times, which they measure for some seconds first.
+async fn measured(sites: &Sites, site: &Site) -> Result<()> {
+    eventually(async || {
+        let report: Value = serde_json::from_slice(&quorate(sites, site, "doctor").output().await?.stdout)?;
+        let peers = report["agent"]["peers"].as_array().context("no peers")?;
+        let known = peers.iter().all(|peer| peer["hears"][0]["rttUs"].is_number());
+        ensure!(known, "no round-trip times: {peers:?}");
+        Ok(())
+    })
+    .await
+}
+
 async fn commands(sites: &Sites) -> Result<()> {
     let saved = |now: &Statuses| now.values().all(|status| status.backup.sites.len() == THREE.len());
     sites.until("a backup at every site", saved).await?;
     std::fs::write(sites.folder().join("five.yaml"), sites.spec(&THREE, &["members: 5"]))?;
     std::fs::create_dir(sites.folder().join("saved"))?;
     let site = sites.site("west")?;
+    measured(sites, site).await?;
     let (pair, root) = (site.user_pair(), site.pki()?.root_path(Root::Client));
     let client =
         format!("--endpoint https://{}:{CLIENT_PORT} --cacert ROOT --cert CERT --key KEY", site.address);
@@ -114,7 +130,7 @@ async fn invitation(sites: &Sites) -> Result<()> {
     let mut next = async || tokio::time::timeout(UP, lines.next_line()).await??.context("no output");
     let first = next().await?;
     compare("mesh-invite", &first)?;
-    let first: serde_json::Value = serde_json::from_str(&first)?;
+    let first: Value = serde_json::from_str(&first)?;
     let mut accept = quorate(sites, west, "mesh accept");
     accept.arg("--config").arg(west.config()).arg(first["token"].as_str().context("no token")?);
     check("mesh-accept", &accept.output().await?)?;
