@@ -124,7 +124,7 @@ apiserver_up() {
     --enable-admission-plugins=NodeRestriction --kubelet-preferred-address-types=InternalIP \
     --kubelet-certificate-authority="$dir/pki/ca.crt" --kubelet-client-certificate="$dir/pki/admin.crt" \
     --kubelet-client-key="$dir/pki/admin.key" --audit-policy-file="$here/audit-policy.yaml" \
-    --audit-log-path="$dir/logs/audit.log" --profiling=false
+    --audit-log-path="$dir/logs/audit.log" --audit-log-maxsize=10000 --profiling=false
   within 120 "$name: the API server (see $dir/logs/apiserver.log)" apiserver_ready
 }
 
