@@ -1,6 +1,10 @@
 //! The calls that the etcds have received, as their own gRPC servers count them.
+//!
+//! A leader often ends right after it has handed over, before the next poll of its metrics. Successful transfers of
+//! leadership are therefore counted in the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -22,6 +26,8 @@ pub(super) struct Seen {
     polling: bool,
     /// By process: its address and when it was started.
     by_process: BTreeMap<(String, String), Calls>,
+    /// By log, which may be deleted later.
+    transfers: BTreeMap<PathBuf, u64>,
 }
 
 /// Calls that etcds have received, by method and result.
@@ -63,10 +69,14 @@ impl Observer {
             });
         }
         self.poll_calls().await;
+        let transfers = self.transfers();
+        let seen = &mut self.seen().calls;
+        seen.transfers.extend(transfers);
         let mut sum = Calls::default();
-        for (key, count) in self.seen().calls.by_process.values().flat_map(|calls| &calls.0) {
+        for (key, count) in seen.by_process.values().flat_map(|calls| &calls.0) {
             *sum.0.entry(key.clone()).or_default() += count;
         }
+        sum.0.insert(("MoveLeader".to_owned(), "OK".to_owned()), seen.transfers.values().sum());
         sum
     }
 

@@ -85,6 +85,20 @@ impl Logs {
     }
 }
 
+/// How often the etcd with this log has transferred leadership on request. One that shuts down does so by itself.
+fn requested_transfers(log: &str) -> u64 {
+    let (mut transfers, mut closing) = (0, false);
+    for line in log.lines() {
+        match line.split_once("\"msg\":\"").and_then(|(_, rest)| rest.split('"').next()) {
+            Some("Running: ") => closing = false,
+            Some("closing etcd server") => closing = true,
+            Some("leadership transfer finished") if !closing => transfers += 1,
+            _ => {}
+        }
+    }
+    transfers
+}
+
 /// Checks the rules for one federation, for which quorate was to create at most so many etcd clusters.
 fn check(etcds: &[Process], added: &[Added], clusters: usize) -> Result<()> {
     // A recovery from a survivor replays its log in an etcd on a copy, which is never a member (src/member/rescue.rs).
@@ -149,6 +163,15 @@ impl Observer {
         })
     }
 
+    /// The successful `MoveLeader` calls in each log.
+    pub(super) fn transfers(&self) -> Vec<(PathBuf, u64)> {
+        let count = |log: PathBuf| {
+            let transfers = requested_transfers(&std::fs::read_to_string(&log).ok()?);
+            Some((log, transfers))
+        };
+        self.logs().0.into_iter().filter_map(count).collect()
+    }
+
     /// Whether the log of any etcd contains these words.
     pub fn etcd_logged(&self, words: &str) -> bool {
         self.logs().0.iter().any(|log| std::fs::read_to_string(log).unwrap_or_default().contains(words))
@@ -190,4 +213,11 @@ fn each_rule_can_be_broken() {
     assert!(check(&[etcd("force-new-cluster=true data-dir=a/rescue/data")], &[], 2).is_ok());
     assert!(check(&[etcd("name=a data-dir=x"), etcd("name=a data-dir=y")], &[], 1).is_err());
     assert!(check(&[], &[voter("1", TRUST_DOMAIN), voter("2", TRUST_DOMAIN)], 1).is_err());
+}
+
+#[test]
+fn a_transfer_at_shutdown_was_not_requested() {
+    let (start, transfer, close) = ("Running: ", "leadership transfer finished", "closing etcd server");
+    let log = [start, transfer, close, transfer, start, "leadership transfer starting", transfer];
+    assert_eq!(requested_transfers(&log.map(|message| format!("{{\"msg\":\"{message}\"}}\n")).concat()), 2);
 }
