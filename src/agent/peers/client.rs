@@ -21,7 +21,7 @@ use crate::ports::Sender;
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
 const PING: Duration = Duration::from_secs(2);
-/// The same until the distance is known, because a bootstrap waits for it.
+/// The same until the distance is settled, because the timers of a bootstrap and of a new spec depend on it.
 const PING_SOON: Duration = Duration::from_millis(200);
 /// A ping that is not answered by then does not count for the distance.
 const PONG: Duration = Duration::from_secs(10);

@@ -280,7 +280,7 @@ impl Mesh {
         let mut distances = self.distances.lock();
         let window = distances.entry(peer.clone()).or_default();
         window.add(self.clock.now_ms(), rtt_us);
-        window.enough()
+        window.settled()
     }
 
     /// The distance to the agent of a peer; none without enough recent measurements.

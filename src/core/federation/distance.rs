@@ -15,6 +15,10 @@ const KEPT: usize = 8;
 /// With fewer samples no conclusion is drawn: one pause of a busy machine would look like distance.
 const ENOUGH: usize = 5;
 
+/// A machine can be busy during all of the first samples, as when its agent starts. Among so many, one is likely to be
+/// free of pauses.
+const MANY: usize = 25;
+
 /// A distance, as measured over the last minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Distance {
@@ -66,9 +70,11 @@ impl Window {
         self.told.filter(|_| young && self.samples.len() >= ENOUGH)
     }
 
-    /// Whether there are enough samples to draw a conclusion.
-    pub fn enough(&self) -> bool {
-        self.samples.len() >= ENOUGH
+    /// Whether further samples can wait. A distance that would lengthen the timers needs many, since the next spec
+    /// restarts all voters for it.
+    pub fn settled(&self) -> bool {
+        let near = self.samples.iter().any(|(_, us)| *us <= PAUSES_US);
+        self.samples.len() >= if near { ENOUGH } else { MANY }
     }
 }
 
@@ -166,7 +172,7 @@ mod tests {
     #[test]
     fn one_pause_is_no_distance_and_trembling_is_no_news() {
         let mut window = Window::default();
-        assert_eq!((window.told().map(|d| d.rtt_us), window.enough()), (None, false));
+        assert_eq!((window.told().map(|d| d.rtt_us), window.settled()), (None, false));
         for (i, us) in [900, 70_000, 1_000, 1_100].into_iter().enumerate() {
             window.add(i as u64 * 200, us);
         }
@@ -183,6 +189,21 @@ mod tests {
             window.add(at * 200, 120_000);
         }
         assert_eq!(window.told().map(|d| d.rtt_us), Some(120_000));
+    }
+
+    #[test]
+    fn a_long_distance_is_measured_on_until_a_short_sample_or_many() {
+        let slow = |samples: u64| {
+            let mut window = Window::default();
+            (0..samples).for_each(|at| window.add(at * 200, 90_000));
+            window
+        };
+        let mut window = slow(8);
+        assert!(window.proven(1_600).is_some() && !window.settled());
+        window.add(1_600, 2_000);
+        assert!(window.settled());
+        assert_eq!(window.proven(1_600).map(|d| d.least_us), Some(2_000));
+        assert!(!slow(24).settled() && slow(25).settled());
     }
 
     #[test]
