@@ -109,9 +109,14 @@ async fn dies_at(federation: &TestFederation, moments: &[String], spec: &str, sl
 
 /// The first agent that reaches this moment dies there. Its successor resolves a pending intent by the same step or
 /// by a Void, depending on the state of the other sites, so the moments of those count as well.
+///
+/// A run that began for something else, such as a pending intent, learns its step only when it looks. Its reads then
+/// had another name, and it dies before its first write instead, which leaves the same durable state.
 fn arm(federation: &TestFederation, moment: &str) -> Result<()> {
     let also = match moment.split_once(' ') {
         Some((_, late @ "7 Propose")) => format!("\nVoid {late}"),
+        Some((step, "1 ProveRole" | "2 Collect" | "3 Look")) => format!("\n{step} 4 Propose"),
+        Some((step @ "MoveLeader", "4 ProveRole")) => format!("\n{step} 5 Send"),
         Some((step, "10 Send")) => format!("\n{step} 7 Send"),
         _ => String::new(),
     };
