@@ -79,6 +79,9 @@ fn restored_etcds_have_the_same_data(minor: &str) {
     assert!(soon(|| count(&two) == count(&one)), "{:?} of {:?}", count(&two), count(&one));
     let id = alone_id(&one);
     assert!(soon(|| one.call("/v3/cluster/member/promote", &format!(r#"{{"ID":"{id}"}}"#)).is_some()));
+    // The leader answers before the new voter has applied its promotion, and a learner refuses HashKV.
+    let votes = |status: String| !status.contains(r#""isLearner":true"#);
+    assert!(soon(|| two.call("/v3/maintenance/status", "{}").is_some_and(votes)));
     assert!(soon(|| two.hash() == live));
     drop((one, two));
     inspect(File::open(data.join("member/snap/db")).unwrap()).unwrap();
