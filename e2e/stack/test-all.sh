@@ -9,8 +9,20 @@ if [[ $# -gt 0 ]]; then
   exec "$stack/test.sh" all "$@"
 fi
 
+# The simulator has no timers, so it can use the processor time that the cases leave while they wait.
+report=$(mktemp)
+trap 'jobs -p | xargs -r kill; rm -f "$report"' EXIT
+chrt --idle 0 "$stack/sim.sh" --histories 20000 </dev/null >"$report" 2>&1 &
+simulating=$!
+simulator() {
+  local code=0
+  wait "$simulating" || code=$?
+  cat "$report"
+  return "$code"
+}
+
 step "$stack/test.sh" all
-step "$stack/sim.sh" --histories 20000
+step simulator
 step "$root/e2e/charts/lint.sh"
 step "$stack/kubernetes.sh"
 step "$stack/gardener.sh"
