@@ -231,7 +231,11 @@ impl TestFederation {
             self.wait_for("margins that were measured twice", || Ok(self.observer.margins())).await?;
         ensure!(margins.running >= running, "the margin fell below {running}: {margins:?}");
         let bounds = (answering.start_bound(), answering.end_bound());
-        ensure!(answering.contains(&margins.answering), "the smallest margin is not {bounds:?}: {margins:?}");
+        ensure!(
+            answering.contains(&margins.answering),
+            "the smallest margin is not {bounds:?}: {margins:?} {}",
+            self.observer.evidence()
+        );
         let (planned, lease_gap_ms) = {
             let notes = self.notes();
             (notes.planned, notes.lease_gap_ms)

@@ -92,10 +92,16 @@ impl Observer {
         Some(Margins { running: seen.processes.least_margin?, answering: seen.answers.smallest? })
     }
 
+    /// When the margin of answering voters was smallest, and what they answered.
+    pub fn evidence(&self) -> String {
+        self.seen().answers.evidence.clone()
+    }
+
     /// Checks that the smallest margin so far is exactly this one.
     pub fn margin_was(&self, margin: i64) -> Result<()> {
         let found = self.margins();
-        ensure!(found == Some(Margins { running: margin, answering: margin }), "not {margin}: {found:?}");
+        let expected = Some(Margins { running: margin, answering: margin });
+        ensure!(found == expected, "not {margin}: {found:?} {}", self.evidence());
         Ok(())
     }
 

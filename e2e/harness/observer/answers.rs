@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use jiff::Timestamp;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::client::MemberList;
 
@@ -19,6 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 struct Answer {
     id: u64,
+    /// The term of the last entry that it has applied, which follows that of raft a round trip later.
     term: u64,
     leader: u64,
     list: Option<MemberList>,
@@ -29,6 +31,8 @@ pub(super) struct Seen {
     /// The margin of the last poll.
     last: Option<i64>,
     pub(super) smallest: Option<i64>,
+    /// When the smallest margin was seen, and who followed whom.
+    pub(super) evidence: String,
     list: Option<MemberList>,
 }
 
@@ -36,14 +40,14 @@ impl Seen {
     fn note(&mut self, answers: &[Answer]) {
         // A partitioned member may believe for a while that it leads: the highest term is right.
         let leader = answers.iter().filter(|a| a.leader == a.id).max_by_key(|a| a.term).cloned();
-        let (leader, list) = leader.map_or((None, None), |a| (Some((a.id, a.term)), a.list));
+        let (leader, list) = leader.map_or((None, None), |a| (Some(a.id), a.list));
         // Without a leader the list cannot have changed since.
         self.list = list.or_else(|| self.list.take());
         let Some(list) = &self.list else { return };
         let voters = list.members.iter().filter(|member| !member.is_learner);
         let up = |id: u64| {
             let answer = answers.iter().find(|answer| answer.id == id);
-            answer.is_some_and(|answer| leader.is_none_or(|leader| (answer.leader, answer.term) == leader))
+            answer.is_some_and(|answer| leader.is_none_or(|leader| answer.leader == leader))
         };
         let (mut total, mut alive) = (0, 0);
         for member in voters {
@@ -53,7 +57,11 @@ impl Seen {
         let margin = alive - (total / 2 + 1);
         if let Some(last) = self.last.replace(margin) {
             let both = last.max(margin);
-            self.smallest = Some(self.smallest.map_or(both, |least| least.min(both)));
+            if self.smallest.is_none_or(|least| both < least) {
+                let said = answers.iter().map(|a| format!("{:x} follows {:x}", a.id, a.leader));
+                self.evidence = format!("at {}, {}", Timestamp::now(), said.collect::<Vec<_>>().join(", "));
+                self.smallest = Some(both);
+            }
         }
     }
 }
