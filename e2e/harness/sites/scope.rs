@@ -1,9 +1,13 @@
 //! Runs a case in a network of its own, and holds it to the checks that apply to every case.
 
+use std::fs;
 use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow, ensure};
+use quorate_plain_etcd::in_checkout;
 
 use super::{Sites, THREE};
 use crate::case::{Minor, Outcome};
@@ -71,6 +75,23 @@ where
             let outcome = case(Arc::clone(&sites)).await?;
             sites.check_what_is_left().await.map(|()| outcome)
         };
-        Box::pin(whole).await.map_err(|error| sites.explain(&error))
+        Box::pin(whole).await.map_err(|error| match keep_logs(sites.folder()) {
+            Ok(kept) => anyhow!("{}\nall logs are in {}", sites.explain(&error), kept.display()),
+            Err(cause) => anyhow!("{}\nthe logs could not be kept: {cause:#}", sites.explain(&error)),
+        })
     })
+}
+
+/// Copies the logs of all agents, supervisors and etcds, in the place of those of this case's last failure.
+fn keep_logs(folder: &Path) -> Result<PathBuf> {
+    let case = std::env::var("NEXTEST_TEST_NAME").unwrap_or_else(|_| "case".to_owned());
+    let kept = in_checkout("target/failed").join(case.replace("::", "."));
+    if kept.exists() {
+        fs::remove_dir_all(&kept)?;
+    }
+    fs::create_dir_all(&kept)?;
+    let mut find = Command::new("find");
+    find.current_dir(folder).args([".", "-name", "*.log", "-exec", "cp", "--parents", "-t"]);
+    ensure!(find.arg(&kept).args(["{}", "+"]).status()?.success(), "{} is incomplete", kept.display());
+    Ok(kept)
 }
