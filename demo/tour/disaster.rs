@@ -13,6 +13,7 @@ use super::{FAILOVER, SETTLED, Tour, VOTERS, ms};
 use crate::{FEDERATION, UP};
 use quorate_cli::client::Client;
 use quorate_harness::mesh;
+use quorate_harness::process::Kind;
 use quorate_harness::verify::verify;
 use quorate_harness::watch::{Statuses, settled_as};
 use quorate_harness::writer::Writer;
@@ -111,8 +112,12 @@ impl Tour<'_> {
         self.watch.until("a backup of everything so far", 2 * SAVED, all).await?;
         for site in [first, second] {
             self.stage.mesh.run.kill_site(site)?;
+        }
+        for site in [first, second] {
+            let site = self.stage.mesh.site(site)?;
+            self.stage.mesh.gone(site, &[Kind::Agent, Kind::Member, Kind::Etcd], FAILOVER).await?;
             for folder in ["federations", "backups"] {
-                std::fs::remove_dir_all(self.stage.mesh.site(site)?.state().join(folder))?;
+                std::fs::remove_dir_all(site.state().join(folder))?;
             }
         }
         writer.stop().await;

@@ -92,7 +92,7 @@ fn every_site_holds_a_verified_backup_and_another_leader_continues_it(minor: Min
 
         let leader = federation.leader().await?;
         let before = now[&leader].backup.revision.context("no revision")?;
-        federation.mesh.run.kill_site(&leader)?;
+        federation.kill_site(&leader).await?;
         let left: Vec<&str> = THREE.into_iter().filter(|site| *site != leader).collect();
         federation.until("the others to continue the backup", |now| saved(now, &left, before)).await?;
         for site in left {
@@ -154,7 +154,7 @@ fn a_store_gets_everything_whoever_saves(minor: Minor) -> Result<Outcome> {
         let federation = TestFederation::with_spec(sites, &spec, &THREE).await?;
         let before = stored(bucket.path(), 1).await?;
         let leader = federation.leader().await?;
-        federation.mesh.run.kill_site(&leader)?;
+        federation.kill_site(&leader).await?;
         stored(bucket.path(), before).await?;
         federation.mesh.start(federation.site(&leader)?)?;
         federation.mesh.up(federation.site(&leader)?, UP).await?;
@@ -164,8 +164,8 @@ fn a_store_gets_everything_whoever_saves(minor: Minor) -> Result<Outcome> {
 }
 
 /// Deletes all data of the federation from the disk of a site; the certificates belong to the installation.
-fn wipe_disk(sites: &Sites, site: &str) -> Result<()> {
-    sites.mesh.run.kill_site(site)?;
+async fn wipe_disk(sites: &Sites, site: &str) -> Result<()> {
+    sites.kill_site(site).await?;
     for folder in ["federations", "backups"] {
         std::fs::remove_dir_all(sites.site(site)?.state().join(folder))?;
     }
@@ -185,8 +185,8 @@ fn two_of_three_disks_are_lost_and_the_third_site_brings_it_all_back(minor: Mino
         let now = federation.until("later backups in all sites", |now| saved(now, &THREE, reached)).await?;
         let old = now["west"].clone();
 
-        wipe_disk(&federation, "east")?;
-        wipe_disk(&federation, "north")?;
+        wipe_disk(&federation, "east").await?;
+        wipe_disk(&federation, "north").await?;
         let uid = old.uid.context("no uid")?;
         let restore = format!("restore: {{mode: Snapshot, confirm: {uid}/{}}}", old.epoch.next());
         federation.expect_another_cluster();
@@ -226,8 +226,8 @@ fn a_member_that_is_left_brings_back_what_no_backup_has(minor: Minor) -> Result<
         let old = now["west"].clone();
         ensure!(old.backup.revision.is_some_and(|revision| revision < end), "a backup has everything");
 
-        wipe_disk(&federation, "east")?;
-        wipe_disk(&federation, "north")?;
+        wipe_disk(&federation, "east").await?;
+        wipe_disk(&federation, "north").await?;
         let uid = old.uid.context("no uid")?;
         let restore = format!("restore: {{mode: Survivors, confirm: {uid}/{}}}", old.epoch.next());
         federation.expect_another_cluster();
