@@ -21,7 +21,8 @@ simulator() {
   return "$code"
 }
 
-step "$stack/test.sh" all
+# The long cases need more processor time than those of the gate. With as many at once, an etcd takes ten seconds to start.
+step env QUORATE_JOBS="${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}" "$stack/test.sh" all
 step simulator
 step "$root/e2e/charts/lint.sh"
 step "$stack/kubernetes.sh"
