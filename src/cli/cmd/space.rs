@@ -113,8 +113,8 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
             .hint("run this at a site with a voter; `quorate status` lists them"));
     }
     let before = client.reclaim(namespace, name).await?;
-    let (clock, mut spinner) = (Clock::start(), Spinner::start(&format!("{full}: compacting")));
-    let mut done = 0;
+    let (clock, mut spinner) = (Clock::start(), Spinner::start(&format!("{full}: waiting for all voters")));
+    let (mut begun, mut done) = (false, 0);
     while clock.elapsed() < timeout {
         tokio::time::sleep(LOOK).await;
         let events = client.events(namespace, name).await?.unwrap_or_default();
@@ -125,6 +125,10 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
         }
         for Event { kind, text, .. } in events.into_iter().filter(|event| event.number > before) {
             match kind.as_str() {
+                "ReclaimingSpace" if !begun => {
+                    begun = true;
+                    spinner.say(&format!("{full}: compacting"));
+                }
                 "SpaceReclaimed" => return Ok(()),
                 "SpaceNotReclaimed" => return Err(Failure::message(Exit::Unsafe, format!("{full}: {text}"))),
                 _ => {}

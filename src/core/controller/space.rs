@@ -13,7 +13,8 @@ use crate::reason::{Code, Reason};
 const COMPACTING_MS: u64 = 1_000;
 /// Before a database counts as still full: its last sample may be from before the restart.
 const STALE_MS: u64 = 3_000;
-/// How long a request waits for a voter: it often follows the restart for a larger quota.
+/// How long a request waits for a voter, not counting the time that its etcd takes to start: it often follows the
+/// restart for a larger quota, and a full database is slow to open.
 const RETURN_MS: u64 = 10_000;
 /// Between two attempts to end the alarm.
 const DISARM_MS: u64 = 2_000;
@@ -37,8 +38,8 @@ pub(super) struct Reclaiming {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stage {
-    /// It waits for a sample with the newest revision.
-    Asked,
+    /// It waits for a sample with the newest revision, and until then for a voter that is not alive.
+    Asked(u64),
     Compacting(Revision),
     /// Until then the others compact.
     Resting(u64),
@@ -70,7 +71,7 @@ impl Reclaiming {
 impl Controller {
     pub(super) fn reclaim_requested(&mut self) {
         self.look.soon();
-        self.space.request.get_or_insert_with(|| Box::new((Stage::Asked, self.now)));
+        self.space.request.get_or_insert_with(|| Box::new((Stage::Asked(self.now + RETURN_MS), self.now)));
     }
 
     /// Whether a local member is being defragmented (rule I13).
@@ -113,12 +114,17 @@ impl Controller {
                 Err(reason)
             }
             blocked if self.now - since >= PATIENCE_MS => Err(blocked
+                .or_else(|| possible(view).err())
                 .unwrap_or_else(|| Reason::new(Code::HealthUnproven).site(&view.me).place("no progress"))),
             _ => self.advance_request(view, stage.clone(), since),
         };
         match next {
             Ok(Some(next)) => {
-                let same = next == stage || matches!((&next, &stage), (Stage::Ending(_), Stage::Ending(_)));
+                let same = next == stage
+                    || matches!(
+                        (&next, &stage),
+                        (Stage::Asked(_), Stage::Asked(_)) | (Stage::Ending(_), Stage::Ending(_))
+                    );
                 self.space.request = Some(Box::new((next, if same { since } else { self.now })));
             }
             Ok(None) => {
@@ -134,10 +140,12 @@ impl Controller {
         let local = self.look.voters().next().cloned();
         let mark = |m: &MemberView| (m.id, m.space.defragmented_s());
         Ok(Some(match stage {
-            Stage::Asked if self.look.true_at >= since => {
+            Stage::Asked(until) if self.look.true_at >= since => {
+                let starting = view.voters().any(|m| disruption::starts(view, m));
+                let until = if starting { self.now + RETURN_MS } else { until };
                 match possible(view) {
-                    Err(reason) if reason.code == Code::HealthUnproven && self.now - since < RETURN_MS => {
-                        return Ok(Some(stage));
+                    Err(reason) if reason.code == Code::HealthUnproven && self.now < until => {
+                        return Ok(Some(Stage::Asked(until)));
                     }
                     verdict => verdict?,
                 }

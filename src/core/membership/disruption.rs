@@ -87,7 +87,7 @@ fn process<'a>(view: &'a View, m: &MemberView) -> Option<&'a Process> {
 }
 
 /// Whether its etcd does not answer yet. It may still look alive, by a sample from before its restart.
-fn starts(view: &View, m: &MemberView) -> bool {
+pub fn starts(view: &View, m: &MemberView) -> bool {
     process(view, m) == Some(&Process::Starting)
 }
 

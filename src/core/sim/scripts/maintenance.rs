@@ -78,6 +78,28 @@ fn a_request_waits_for_a_voter_that_is_just_coming_back() {
 }
 
 #[test]
+fn a_request_waits_as_long_as_an_etcd_takes_to_start() {
+    let mut play = full(1 << 20);
+    play.end("north", Process::Starting);
+    play.wait(10);
+    play.tell("west", Input::Reclaim);
+    play.keeps(90, |p| p.log(None, "SpaceNotReclaimed").is_empty());
+    play.returns("north");
+    play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());
+}
+
+#[test]
+fn a_request_names_the_voter_whose_etcd_never_ends_its_start() {
+    let mut play = full(1 << 20);
+    play.end("north", Process::Starting);
+    play.wait(10);
+    play.tell("west", Input::Reclaim);
+    play.until(16 * 60, |p| !p.log(None, "SpaceNotReclaimed").is_empty());
+    assert_eq!(play.log(None, "at site north is not healthy").len(), 1, "{}", play.story());
+    assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);
+}
+
+#[test]
 fn planned_work_waits_until_the_window_is_open_by_every_clock_that_matters() {
     let mut play = Play::three(&THREE);
     let opens = play.0.now / 1_000 + 600;
