@@ -77,7 +77,7 @@ where
         };
         Box::pin(whole).await.map_err(|error| match keep_logs(sites.folder()) {
             Ok(kept) => anyhow!("{}\nall logs are in {}", sites.explain(&error), kept.display()),
-            Err(cause) => anyhow!("{}\nthe logs could not be kept: {cause:#}", sites.explain(&error)),
+            Err(why) => anyhow!("{}\nthe logs could not be kept: {why:#}", sites.explain(&error)),
         })
     })
 }
