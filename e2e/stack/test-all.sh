@@ -9,7 +9,13 @@ if [[ $# -gt 0 ]]; then
   exec "$stack/test.sh" all "$@"
 fi
 
-# The simulator has no timers, so it can use the processor time that the cases leave while they wait.
+# The long cases need more processor time than those of the gate. With as many at once, an etcd takes ten seconds to start.
+step env QUORATE_JOBS="${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}" "$stack/test.sh" all
+step "$root/e2e/charts/lint.sh"
+step "$stack/kubernetes.sh"
+
+# The simulator uses the processor time that Gardener's cases leave while they wait. They measure no time; the cases
+# above do, and a machine that is never idle makes their round trips and gaps longer.
 report=$(mktemp)
 trap 'jobs -p | xargs -r kill; rm -f "$report"' EXIT
 chrt --idle 0 "$stack/sim.sh" --histories 20000 </dev/null >"$report" 2>&1 &
@@ -20,11 +26,6 @@ simulator() {
   cat "$report"
   return "$code"
 }
-
-# The long cases need more processor time than those of the gate. With as many at once, an etcd takes ten seconds to start.
-step env QUORATE_JOBS="${QUORATE_JOBS:-$(($(cases_at_once) * 2 / 3))}" "$stack/test.sh" all
-step simulator
-step "$root/e2e/charts/lint.sh"
-step "$stack/kubernetes.sh"
 step "$stack/gardener.sh"
+step simulator
 end_of_steps
