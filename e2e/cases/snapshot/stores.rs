@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use quorate_harness::case::{Case, Cases, Minor, Suite};
 use quorate_plain_etcd::in_checkout;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::program::{done, json, passes, quorate, text};
@@ -22,6 +23,7 @@ pub(super) const CASES: Cases = Cases::of(
             .gate(&[Minor::V3_6]),
         Case::new("follow::gofakes3", |minor| passes(|| follow("gofakes3", &minor.to_string())))
             .gate(&[Minor::V3_6]),
+        Case::new("follow::interrupted_after_its_first_file", |_| passes(interrupted)).on(&[Minor::V3_6]),
         Case::new("follow::moto", |minor| passes(|| follow("moto", &minor.to_string()))),
         Case::new("follow::azurite", |minor| passes(|| follow("azurite", &minor.to_string()))),
     ],
@@ -47,8 +49,9 @@ impl Drop for Running {
 impl Running {
     /// Interrupts the program and waits until it has finished its work.
     pub(crate) fn end(mut self) {
-        done(Command::new("kill").args(["-INT", &self.0.id().to_string()]));
-        assert!(self.0.wait().unwrap().success());
+        kill_process(Pid::from_child(&self.0), Signal::INT).unwrap();
+        let status = self.0.wait().unwrap();
+        assert!(status.success(), "{status}");
     }
 }
 
@@ -153,6 +156,20 @@ pub(crate) fn follow(kind: &str, minor: &str) {
         assert!(!place.quorate(&["verify", &place.url]).output().unwrap().status.success());
         let left = json(&mut place.quorate(&["inspect", &place.url]));
         assert!(left["revision"].as_u64().unwrap() < live.revision, "{left}");
+    }
+}
+
+/// From the first file that it reports, an interruption ends it in order. The moment is short, so it is tried several times.
+fn interrupted() {
+    let folder = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start("3.6", &folder.path().join("data"));
+    for round in 0..5 {
+        let place = Place::start("folder", &folder.path().join(format!("store-{round}")));
+        let mut follow = place.quorate(&["follow", &place.url, "--endpoint", &etcd.endpoint()]);
+        let mut following = Running(follow.stdout(Stdio::piped()).spawn().unwrap());
+        let mut lines = BufReader::new(following.0.stdout.take().unwrap()).lines();
+        lines.next().unwrap().unwrap();
+        following.end();
     }
 }
 

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use futures::{FutureExt as _, future};
 use quorate_link::backup::follow::{Came, Follow, Pace};
 use quorate_snapshot::manifest::Entry;
 
@@ -47,20 +48,22 @@ pub(super) async fn run(args: Args) -> Outcome {
     let store = to_write(&args.place, &identity).await?;
     let pace =
         Pace { every: Duration::from_secs(args.every), size: args.size << 20, hash_each: args.hash_each };
-    let ended = tokio::signal::ctrl_c();
+    let ended = future::maybe_done(tokio::signal::ctrl_c());
     tokio::pin!(ended);
     loop {
         let bar = Bar::start("saving");
         let told = |done: u64, left: u64| bar.at(done, left);
         let (mut follow, entry) = Follow::begin(&client, &store, &identity, &told).await.map_err(failed)?;
         drop(bar);
+        // The first poll installs the handler: once a file is reported, an interruption writes what is pending.
+        let _ = ended.as_mut().now_or_never();
         say(&entry);
         let mut changes = follow.changes().await.map_err(failed)?;
         loop {
             let mut over = false;
             let stop = async {
                 // An error ends it too: the signal cannot be received.
-                let _ = (&mut ended).await;
+                ended.as_mut().await;
                 over = true;
             };
             let came = follow.write(&mut changes, pace, stop).await;
