@@ -2,6 +2,7 @@
 //! (docs/design/agreement.md).
 
 use crate::federation::member::Mark;
+use crate::id::Term;
 
 /// Shortest interval between two writes while the term stays the same.
 const PERIOD_MS: u64 = 10 * 60 * 1000;
@@ -13,22 +14,26 @@ pub struct Watermark {
     written: Mark,
     written_ms: u64,
     unproven: Option<Mark>,
+    /// The highest term that was read. A log may show it before the index has risen.
+    term: Term,
 }
 
 impl Watermark {
     /// Starts from the mark in the record.
     pub fn new(written: Mark, now_ms: u64) -> Self {
-        Self { written, written_ms: now_ms, unproven: None }
+        Self { written, written_ms: now_ms, unproven: None, term: written.term }
     }
 
     /// Whether another reading could lead to a write.
     pub fn due(&self, now_ms: u64) -> bool {
-        self.unproven.is_none_or(|mark| mark.term > self.written.term)
+        self.unproven.is_none()
+            || self.term > self.written.term
             || now_ms.saturating_sub(self.written_ms) >= PERIOD_MS
     }
 
     /// Takes a mark that was read from the log or from a status. Returns the mark to write, if one is due.
     pub fn observe(&mut self, seen: Mark, now_ms: u64) -> Option<Mark> {
+        self.term = self.term.max(seen.term);
         let proven = match self.unproven {
             None => {
                 self.unproven = Some(seen);
@@ -52,7 +57,7 @@ impl Watermark {
 
 #[cfg(test)]
 mod tests {
-    use crate::id::{Index, Term};
+    use crate::id::Index;
 
     use super::*;
 
@@ -75,6 +80,18 @@ mod tests {
         assert_eq!(mark.observe(at(3, 91), 2001 + PERIOD_MS), None, "the new term is not proven yet");
         assert!(mark.due(2001 + PERIOD_MS));
         assert_eq!(mark.observe(at(3, 92), 2002 + PERIOD_MS), Some(at(3, 91)));
+    }
+
+    #[test]
+    fn a_new_term_with_the_old_index_asks_for_further_readings() {
+        let mut mark = Watermark::new(at(2, 10), 0);
+        assert_eq!(mark.observe(at(2, 20), 0), None);
+        assert!(!mark.due(0));
+        assert_eq!(mark.observe(at(3, 20), 0), None);
+        assert!(mark.due(0));
+        assert_eq!(mark.observe(at(3, 21), 0), None);
+        assert_eq!(mark.observe(at(3, 22), 0), Some(at(3, 21)));
+        assert!(!mark.due(0));
     }
 
     #[test]

@@ -629,6 +629,7 @@ impl Supervisor {
             // This reads the whole log, so it is done only if it could lead to a write.
             Seen::Moved if running.watermark.due(self.clock.now_ms()) => self.read_log(),
             Seen::Moved => {}
+            Seen::Elected => self.read_log(),
             Seen::Log(facts) => self.record(&facts),
         }
     }

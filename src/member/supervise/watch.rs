@@ -29,8 +29,10 @@ pub(super) enum Seen {
     Answers(bool),
     /// The progress of a joiner whose client port was not open before.
     Joining(joiner::Look),
-    /// Its committed index or its leader has changed since the last reading.
+    /// Its committed index has changed since the last reading.
     Moved,
+    /// Its leader has changed since the last reading, and with it the term.
+    Elected,
     /// The facts in its log.
     Log(WalFacts),
 }
@@ -56,8 +58,9 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
         if answers && (round == 1 || round.is_multiple_of(PROGRESS)) {
             let progress = probe::get(address, "/metrics").await.ok().and_then(|text| probe::progress(&text));
             if progress != before {
+                let [then, now] = [before, progress].map(|read| read.map(|read| read.leader_changes));
                 before = progress;
-                if to.send((start, Seen::Moved)).await.is_err() {
+                if to.send((start, if then == now { Seen::Moved } else { Seen::Elected })).await.is_err() {
                     return;
                 }
             }

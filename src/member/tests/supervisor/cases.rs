@@ -29,6 +29,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("etcd_dies_with_its_supervisor_and_the_next_one_resumes_alone", || Box::pin(supervisor())),
     ("a_wiped_etcd_directory_is_noticed_and_refused", || Box::pin(wiped())),
     ("a_joined_etcd_directory_is_refused_when_wiped_or_foreign", || Box::pin(joined())),
+    ("the_mark_of_a_running_etcd_follows_a_new_term", || Box::pin(new_term())),
     ("an_etcd_3_6_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.6"))),
     ("an_etcd_3_7_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.7"))),
     ("an_old_copy_of_the_etcd_directory_is_refused", || Box::pin(old_copy())),
@@ -256,6 +257,42 @@ async fn joined() {
     stays_down(&seed, 2).await;
 }
 
+/// Writes until the mark beside the directory has the term of the etcd, and returns that term.
+async fn marked_term(member: &Member) -> Term {
+    let (etcd, clock) = (member.etcd().await, Clock::start());
+    loop {
+        etcd.put("key", "value").await.unwrap();
+        let term = Term(etcd.status().await.unwrap().header.raft_term);
+        let mark = member.hello().await.unwrap().incarnation.unwrap().mark;
+        if mark.term == term {
+            return term;
+        }
+        assert!(clock.elapsed() < Duration::from_mins(1), "{mark:?} in term {term:?}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn new_term() {
+    let site = Site::new("east");
+    let (mut seed, mut joiner) = (Member::new(&site, 0), Member::new(&site, 1));
+    let cluster = seed.start_seed(ONE).await.incarnation.unwrap().cluster.unwrap();
+    let etcd = seed.etcd().await;
+    let (id, _) = etcd.member_add_learner(&joiner.options.peer_url.0).await.unwrap();
+    joiner.outside(TWO, IncarnationState::Added, Mark::default());
+    joiner.start();
+    joiner.until("awaiting a grant", |report| report.process == Process::AwaitingGrant).await;
+    joiner.grant(&joiner.join(TWO, cluster, MemberId(id), &seed.seed(ONE))).await.unwrap();
+    joiner.until_running().await;
+    let before = marked_term(&seed).await;
+    let clock = Clock::start();
+    while let Err(error) = etcd.member_promote(id).await {
+        assert!(clock.elapsed() < Duration::from_mins(1), "the learner does not catch up: {error}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    etcd.move_leader(id).await.unwrap();
+    assert!(marked_term(&seed).await > before);
+}
+
 /// A joiner that receives a database snapshot can lose the proposal that publishes its name and URLs, and etcd repeats
 /// it only after seven seconds. This happened to about a third of the joiners, so the test starts several. An affected
 /// one is restarted once, on its own data.
@@ -348,10 +385,11 @@ async fn put_back() {
     member.start();
     member.until("a question to the agents", |report| report.asks && report.pid.is_none()).await;
     // No agent answers, and etcd starts nevertheless.
-    member.until_running().await;
+    let pid = member.until_running().await.pid.unwrap();
     let seen = written(&member).await;
     // The mark that agents report permits the start of the current directory, without further delay.
     member.end(Signal::KILL);
+    gone(pid).await;
     member.start();
     member.until("a question to the agents", |report| report.asks).await;
     let report = member.vouch(ONE, seen).await.unwrap();

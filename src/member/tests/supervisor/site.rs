@@ -342,7 +342,9 @@ pub(crate) fn arguments(pid: u32) -> String {
 
 pub(crate) async fn gone(pid: u32) {
     for _ in 0..200 {
-        if !runs(pid) {
+        // Its ports stay open until its last thread has ended.
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+        if !runs(pid) && threads <= 1 {
             return;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
