@@ -3,9 +3,11 @@
 use anyhow::{Context as _, Result, ensure};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
-use quorate_harness::sites::{PATIENCE, Sites, on_sites};
+use quorate_harness::programs::binary;
+use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, on_sites};
 use quorate_link::clock::Clock;
 use quorate_snapshot::manifest::Kind;
+use tokio::process::Command;
 
 use quorate_harness::federation::TestFederation;
 
@@ -44,6 +46,11 @@ fn busy(minor: Minor) -> Result<Outcome> {
             federation.saved().await?;
         }
         federation.change(&rarely, &[SITE]).await?;
+        // Other backup settings are followed by a backup, whatever the interval. It is over once a request is served.
+        let mut now = Command::new(binary()?);
+        now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(federation.site(SITE)?.state());
+        let output = now.output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let client = &federation.client(SITE).await?;
         let put =
             |number| async move { client.put(&format!("busy/{}", number % 1_000), "value").await.map(drop) };
