@@ -19,6 +19,8 @@ pub(super) const CASES: Cases = Cases::of(
 const AFTER: &str = "placementAfter: 10s";
 const FAR: Duration = Duration::from_millis(60);
 const NEAR: Duration = Duration::from_millis(4);
+/// Those of [`FAR`]. Measured ones would change after ten busy seconds, and the restarts for that move leadership too.
+const TIMERS: &str = "etcd: {heartbeatMs: 100, electionMs: 1500}";
 
 /// The bootstrap is at the site that is far from the two others. One of those takes over with one transfer, and stays.
 fn near(minor: Minor) -> Result<Outcome> {
@@ -33,9 +35,8 @@ fn near(minor: Minor) -> Result<Outcome> {
             writeln!(config, "{AFTER}")?;
         }
         let slots = ["a-0", "b-0", "c-0"];
-        let federation =
-            TestFederation::bootstrapped(std::sync::Arc::clone(&sites), &sites.spec(&names, &[]), &slots)
-                .await?;
+        let spec = sites.spec(&names, &[TIMERS]);
+        let federation = TestFederation::bootstrapped(std::sync::Arc::clone(&sites), &spec, &slots).await?;
         let begun = federation.now();
         let moves = || federation.count("LeaderMoved");
         federation.wait_for("a hand-over", || Ok((moves() > 0).then_some(()))).await?;
