@@ -83,6 +83,12 @@ fn another(minor: Minor) -> Result<Outcome> {
 async fn aged(federation: &TestFederation, place: &Path) -> Result<(Journal, Vec<Segment>)> {
     let changes = |status: &Status| status.backup.revision > Some(100) && status.backup.sites.len() == 3;
     federation.until("incremental backups", |now| now.values().all(changes)).await?;
+    // On a busy machine the full snapshot alone gets that far.
+    let clock = Clock::start();
+    while manifest::live(&federation.backups("east").await?.entries).len() < 2 {
+        ensure!(clock.elapsed() < PATIENCE, "east has no incremental backup");
+        tokio::time::sleep(LOOK).await;
+    }
     let (held, from) = (federation.backups("east").await?, backup_folder(federation.site("east")?));
     let own = folder(held.federation());
     std::fs::create_dir_all(place.join(&own).join("data"))?;

@@ -55,12 +55,26 @@ fn same_name(minor: Minor, sites: &[&str]) -> Result<Outcome> {
     })
 }
 
+/// Waits for the label of the deletion, which is written while the members stop.
+async fn labelled(operator: &Operator) -> Result<()> {
+    let uid = operator.status().await?.uid.context("no uid")?;
+    let labels = operator.backup_folder("east")?.join(format!("q1/{uid}/label"));
+    // A file has a `#` in its name until it is complete.
+    let deleted = |name: &str| name.starts_with("deleted-") && !name.contains('#');
+    let found = || {
+        let mut all = std::fs::read_dir(&labels).into_iter().flatten().flatten();
+        Ok(all.any(|label| deleted(&label.file_name().to_string_lossy())).then_some(()))
+    };
+    operator.wait_for("the label of the deletion", found).await
+}
+
 fn restarted(minor: Minor) -> Result<Outcome> {
     operate(minor, &ONE, async |operator| {
         let first = operator.raise(&[]).await?.uid.context("no uid")?.to_string();
         operator.fill("first", 5).await?;
         operator.save().await?;
         operator.delete().await?;
+        labelled(operator).await?;
         operator.power_cut().await?;
         operator.clear().await?;
         let second = operator.raise(&[]).await?.uid.context("no uid")?.to_string();
@@ -96,6 +110,7 @@ fn used_lines(minor: Minor) -> Result<Outcome> {
         operator.fill("old", 40).await?;
         operator.save().await?;
         let file = operator.delete().await?;
+        labelled(operator).await?;
         operator.power_cut().await?;
         operator.clear().await?;
         operator.apply(&file)?;

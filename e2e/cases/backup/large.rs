@@ -28,7 +28,7 @@ const HASHES: &str = "etcd_mvcc_hash_rev_duration_seconds_count ";
 fn large(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
-        let [leader, next, _] = federation.leader_and_followers().await?;
+        let leader = federation.leader().await?;
         let client = federation.client(&leader).await?;
         for number in 0..48 {
             client.put(&format!("large/{number}"), vec![b'x'; 1_000_000]).await?;
@@ -42,6 +42,7 @@ fn large(minor: Minor) -> Result<Outcome> {
         federation.ctl(&leader, &["role", "add", "another"]).await?;
         federation.writes().await?;
         federation.saved().await?;
+        let [leader, next, _] = federation.leader_and_followers().await?;
         federation.move_leader(&leader, &next).await?;
         federation.writes().await?;
         federation.saved().await?;

@@ -41,9 +41,7 @@ fn s01(minor: Minor) -> Result<Outcome> {
         plain.kill(victim).await?;
         plain.wipe(victim)?;
         plain.start(victim, "new", "raw", &[1, 2, 3])?;
-        plain.ended(victim).await?;
-        ensure!(plain.log(victim).contains("has already been bootstrapped"), "etcd bootstrapped again");
-        Ok(())
+        plain.ended(victim, "has already been bootstrapped").await
     })?;
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
@@ -103,9 +101,7 @@ fn s03(minor: Minor) -> Result<Outcome> {
         plain.kill(victim).await?;
         plain.wipe(victim)?;
         plain.start(victim, "existing", "raw", &[1, 2, 3])?;
-        plain.ended(victim).await?;
-        ensure!(plain.log(victim).contains("tocommit"), "etcd does not panic");
-        Ok(())
+        plain.ended(victim, "tocommit").await
     })?;
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
@@ -143,13 +139,7 @@ fn s05(minor: Minor) -> Result<Outcome> {
         plain.kill(gone).await?;
         plain.client(leader).await?.member_remove(id).await?;
         plain.start(gone, "existing", "raw", &[1, 2, 3])?;
-        plain.ended(gone).await?;
-        let log = plain.log(gone);
-        ensure!(
-            log.contains("the member has been permanently removed from the cluster"),
-            "etcd does not log the removal"
-        );
-        Ok(())
+        plain.ended(gone, "the member has been permanently removed from the cluster").await
     })?;
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
@@ -355,7 +345,11 @@ fn s11(minor: Minor) -> Result<Outcome> {
             client.member_remove(second).await?;
             // Within one second etcd derives the old id again, and that one is permanently removed.
             match client.member_add_learner(&PlainCluster::url(2)).await {
-                Ok((third, _)) => drop(client.member_remove(third).await?),
+                Ok((third, _)) => {
+                    client.member_remove(third).await?;
+                    // The next round must not derive this id.
+                    tokio::time::sleep(Duration::from_millis(1100)).await;
+                }
                 other => {
                     refused(other, Refused::MemberNotFound)?;
                     reused = true;
@@ -460,7 +454,7 @@ fn s14(minor: Minor) -> Result<Outcome> {
         let before = starts.len();
         // Its etcd, its supervisor, its agent: each time it is started again from the grant on disk.
         for kind in [Kind::Etcd, Kind::Member, Kind::Agent] {
-            let old = federation.etcd_at(site).await?.pid;
+            let (old, started) = (federation.etcd_at(site).await?.pid, federation.observer.starts()?.len());
             federation.kill(site, kind).await?;
             if kind == Kind::Agent {
                 federation.start(site).await?;
@@ -468,6 +462,8 @@ fn s14(minor: Minor) -> Result<Outcome> {
                 // An etcd ends with its supervisor.
                 let other = || Ok(federation.etcds_at(site).iter().any(|etcd| etcd.pid != old).then_some(()));
                 federation.wait_for("another etcd", other).await?;
+                let logged = || Ok((federation.observer.starts()?.len() > started).then_some(()));
+                federation.wait_for("its start in the log", logged).await?;
             }
             federation.settled(&THREE).await?;
         }

@@ -45,6 +45,8 @@ fn gone_and_back(minor: Minor) -> Result<Outcome> {
         for site in THREE {
             federation.gone(site, &[Kind::Member, Kind::Etcd], PATIENCE).await?;
         }
+        let silent = || Ok(federation.observer.margins().filter(|margins| margins.answering == -2));
+        federation.wait_for("the observer to find that no etcd answers", silent).await?;
         federation.apply(&spec)?;
         federation.settled(&THREE).await?;
         ensure!(federation.members() == members, "{members:?} became {:?}", federation.members());

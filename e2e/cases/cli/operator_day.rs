@@ -147,6 +147,8 @@ async fn bootstrap(sites: &Arc<Sites>) -> Result<()> {
     }
 
     // One site alone waits for the others, and reports that.
+    east.expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;
+    sites.reported(&["WaitingForClusters"]).await?;
     let late = east.expect(5, &["apply", "-f", &main, "--yes", "--timeout", "3"]).await?;
     contains(&late.err, &["timed out after 3 s", "WaitingForClusters"])?;
     desk(sites, "west").expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;

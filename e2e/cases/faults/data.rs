@@ -4,9 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_api::document::format;
+use quorate_core::intent::record::Record;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::FEDERATION;
+use quorate_harness::sites::{FEDERATION, record_file};
+use quorate_link::durable;
 
 use crate::support::neighbours::{Neighbours, OTHER, with_neighbours};
 
@@ -102,6 +105,13 @@ async fn with_bad_data(
     Ok(())
 }
 
+/// The index of the high-water mark in the record.
+fn marked(neighbours: &Neighbours) -> Result<Option<u64>> {
+    let file = record_file(neighbours.east()?, FEDERATION);
+    let record: Record = durable::read(&file, format::RECORD)?.context("no record")?;
+    Ok(record.incarnations.iter().map(|incarnation| incarnation.mark.index.0).max())
+}
+
 /// An old copy of the member's own directory: it lacks the writes that were acknowledged since.
 fn old_copy(minor: Minor) -> Result<Outcome> {
     with_neighbours(minor, |neighbours| async move {
@@ -109,10 +119,13 @@ fn old_copy(minor: Minor) -> Result<Outcome> {
         let old = neighbours.folder().join("old");
         stop(&neighbours).await?;
         copy(&data, &old)?;
+        let before = marked(&neighbours)?;
         start(&neighbours).await?;
         for _ in 0..50 {
             neighbours.accepts_writes(FEDERATION).await?;
         }
+        let newer = || Ok((marked(&neighbours)? > before).then_some(()));
+        neighbours.wait_for("a mark that the copy does not reach", newer).await?;
         stop(&neighbours).await?;
         with_bad_data(&neighbours, |place| copy(&old, place), &["DataLost", "east"]).await
     })

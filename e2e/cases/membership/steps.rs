@@ -50,9 +50,7 @@ fn s09(minor: Minor) -> Result<Outcome> {
     on_plain_etcds(minor, |plain| async move {
         plain.cluster(3).await?;
         plain.start(4, "existing", "raw", &[1, 2, 3, 4])?;
-        plain.ended(4).await?;
-        ensure!(plain.log(4).contains(WORDS), "it ended for another reason: {}", plain.log(4));
-        Ok(())
+        plain.ended(4, WORDS).await
     })?;
     on_sites(minor, &["east", "west", "north", "south", "middle"], |sites| async move {
         let one = sites.spec(&["east"], &["members: 1", "allowSingleVoter: true"]);
@@ -490,13 +488,19 @@ fn s28(minor: Minor) -> Result<Outcome> {
         let (learner, _) =
             client.member_add_learner(&PlainCluster::url(6)).await.context("5 voters, 1 down")?;
         client.member_remove(learner).await?;
-        plain.kill(*second).await?;
+        // etcd notices the end of a peer a moment later.
+        let lose = async |number: u8| {
+            let id = plain.id(number).await?;
+            plain.kill(number).await?;
+            plain.says(leader, &format!(r#"(message send to peer failed)","peer-id":"{id:x}""#)).await
+        };
+        lose(*second).await?;
         refused(client.member_add_learner(&PlainCluster::url(6)).await, Refused::UnhealthyCluster)?;
         // Scales down to three, of which one is down then.
         client.member_remove(first_id).await?;
         client.member_remove(second_id).await?;
         let third = others.get(2).context("five members")?;
-        plain.kill(*third).await?;
+        lose(*third).await?;
         refused(client.member_add_learner(&PlainCluster::url(6)).await, Refused::UnhealthyCluster)
     })?;
     on_sites(minor, &FOUR, |sites| async move {

@@ -29,6 +29,8 @@ pub(super) const CASES: Cases = Cases::of(
 );
 
 const MOMENT: Duration = Duration::from_millis(500);
+/// Time limit for a refusal, which ends the wait at once.
+const REFUSAL: Duration = Duration::from_secs(20);
 
 fn observation(site: &str) -> Result<Vec<u8>> {
     Ok(serde_json::to_vec(&SiteObservation::empty(SiteName::new(site)?))?)
@@ -61,7 +63,7 @@ fn claims(minor: Minor) -> Result<Outcome> {
         impostor.envelope = good.clone();
 
         let view = Impostor::view(impostor.next(), format::OBSERVATION, &observation("east")?, 1);
-        ended(impostor.stream(vec![view], MOMENT).await, "SpeaksForOthers")?;
+        ended(impostor.stream(vec![view], REFUSAL).await, "SpeaksForOthers")?;
         neighbours.logged(&["message refused", "SpeaksForOthers", "west speaks for east"]).await?;
 
         // West does not participate in these federations: it may neither propose nor vote, and learns nothing of them.
@@ -84,10 +86,10 @@ fn replay(minor: Minor) -> Result<Outcome> {
         let impostor = neighbours.impostor()?;
         let first = impostor.next();
         let again = vec![Impostor::ping(first.clone()), Impostor::ping(first.clone())];
-        ended(impostor.stream(again, MOMENT).await, "Replayed")?;
+        ended(impostor.stream(again, REFUSAL).await, "Replayed")?;
         let (later, latest) = (impostor.next(), impostor.next());
         let older = vec![Impostor::ping(latest), Impostor::ping(later)];
-        ended(impostor.stream(older, MOMENT).await, "Replayed")?;
+        ended(impostor.stream(older, REFUSAL).await, "Replayed")?;
         neighbours.logged(&["message refused", "west", "Replayed"]).await?;
         // In order it is fine.
         let fine = vec![Impostor::ping(impostor.next()), Impostor::ping(impostor.next())];
@@ -120,7 +122,7 @@ fn garbage(minor: Minor) -> Result<Outcome> {
         let broken = [&b"\xff\xfe\x00"[..], b"{", b"[]", b"{\"site\":7}", b"null"];
         for body in broken {
             let view = Impostor::view(impostor.next(), format::OBSERVATION, body, 1);
-            ended(impostor.stream(vec![view], MOMENT).await, "BadDocument")?;
+            ended(impostor.stream(vec![view], REFUSAL).await, "BadDocument")?;
             denied(impostor.propose(format::INTENT, body).await, "BadDocument")?;
             denied(impostor.vote(format::BALLOT, body).await, "BadDocument")?;
         }

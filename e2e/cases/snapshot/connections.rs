@@ -43,7 +43,7 @@ fn the_last_of_three_members(lab: &Lab) -> Result<usize> {
     rest.iter().try_for_each(|host| lab.kill(host))?;
     let (url, data) = (last.client(), lab.file(&last.name));
     lab.until(last, || {
-        let status = lab.ctl(last, &["endpoint", "status", "-w", "json"]).ok();
+        let status = lab.probe(last, &["endpoint", "status", "-w", "json"]).ok();
         status.is_some_and(|said| !said.out.contains("\"leader\":") || said.out.contains("\"leader\":0"))
     })?;
     let file = lab.file("one.db");
@@ -68,7 +68,7 @@ fn a_learner(lab: &Lab) -> Result<usize> {
     let all = cluster(&[one.clone(), learner.clone()]);
     lab.start(&learner, &["--initial-cluster", &all, "--initial-cluster-state", "existing"])?;
     lab.until(&learner, || {
-        let status = lab.ctl(&learner, &["endpoint", "status", "-w", "fields"]).map(|said| said.out);
+        let status = lab.probe(&learner, &["endpoint", "status", "-w", "fields"]).map(|said| said.out);
         status.is_ok_and(|text| {
             text.contains("\"IsLearner\" : true") && !text.contains("\"RaftAppliedIndex\" : 0")
         })
@@ -106,7 +106,7 @@ pub(crate) fn with_tls(lab: &Lab, flags: &[&str], own: &[&str]) -> Result<Host> 
         let key = format!("k{number}");
         let mut args = own.to_vec();
         args.extend(["put", &key, "value"]);
-        lab.ctl(&host, &args).is_ok_and(|said| said.code == 0)
+        lab.probe(&host, &args).is_ok_and(|said| said.code == 0)
     };
     for number in 0..20 {
         lab.until(&host, || put(number))?;

@@ -47,7 +47,7 @@ fn stays_outside(lab: &Lab, inside: &Host, outside: &Host) -> Result<()> {
     ensure!(lab.count(inside, "inside")? == 20, "the new cluster lost writes");
     let read = lab.count(outside, "inside").unwrap_or_default();
     ensure!(read == 0, "{} has writes of the new cluster", outside.name);
-    let put = lab.ctl(outside, &["put", "outside", "x"])?;
+    let put = lab.probe(outside, &["put", "outside", "x"])?;
     ensure!(put.code != 0, "{} takes writes", outside.name);
     Ok(())
 }
@@ -132,7 +132,7 @@ fn apart(lab: &Lab, hosts: &[Host]) -> Result<()> {
     let mut served = false;
     for _ in 0..10 {
         for host in hosts {
-            served |= lab.ctl(host, &["put", "x", "y"])?.code == 0;
+            served |= lab.probe(host, &["put", "x", "y"])?.code == 0;
         }
     }
     ensure!(!served, "hosts with other data are one cluster");

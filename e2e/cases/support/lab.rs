@@ -192,7 +192,7 @@ impl Lab {
 
     /// Waits until a member accepts writes.
     pub(crate) fn serves(&self, host: &Host) -> Result<()> {
-        self.until(host, || self.ctl(host, &["put", "serves", "yes"]).is_ok_and(|said| said.code == 0))
+        self.until(host, || self.probe(host, &["put", "serves", "yes"]).is_ok_and(|said| said.code == 0))
     }
 
     /// Waits for a condition. After the time limit the error contains the end of the member's log.
@@ -210,11 +210,14 @@ impl Lab {
         Ok(())
     }
 
+    /// Runs etcdctl at a member that serves.
     pub(crate) fn ctl(&self, host: &Host, args: &[&str]) -> Result<Said> {
-        let endpoint = host.client();
-        let mut all = vec!["--endpoints", &endpoint, "--command-timeout=3s"];
-        all.extend(args);
-        self.run("etcdctl", &all)
+        self.run("etcdctl", &[&["--endpoints", &host.client(), "--command-timeout=60s"], args].concat())
+    }
+
+    /// The same at a member that may not answer.
+    pub(crate) fn probe(&self, host: &Host, args: &[&str]) -> Result<Said> {
+        self.run("etcdctl", &[&["--endpoints", &host.client(), "--command-timeout=3s"], args].concat())
     }
 
     /// Runs a program of etcd.
@@ -268,7 +271,7 @@ impl Lab {
     /// Saves a snapshot with etcdctl.
     pub(crate) fn saved(&self, host: &Host, name: &str) -> Result<String> {
         let file = self.file(name);
-        self.ctl(host, &["snapshot", "save", &file, "--command-timeout=60s"])?.done()?;
+        self.ctl(host, &["snapshot", "save", &file])?.done()?;
         Ok(file)
     }
 

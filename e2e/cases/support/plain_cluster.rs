@@ -163,8 +163,10 @@ impl PlainCluster {
         self.run.gone(&name, &[Kind::Etcd], PATIENCE).await
     }
 
-    /// Waits until a member has exited by itself.
-    pub(crate) async fn ended(&self, number: u8) -> Result<()> {
+    /// Waits until a member has logged these words and exited by itself.
+    pub(crate) async fn ended(&self, number: u8, words: &str) -> Result<()> {
+        // First, because a process that was started a moment ago cannot be found yet.
+        self.says(number, words).await?;
         let name = format!("m{number}");
         let clock = Clock::start();
         loop {

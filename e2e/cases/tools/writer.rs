@@ -9,7 +9,7 @@ use quorate_harness::process::Run;
 use quorate_harness::programs::etcd;
 use quorate_harness::sites::without_sites;
 use quorate_harness::verify::verify;
-use quorate_harness::writer::{Writer, key};
+use quorate_harness::writer::{Writer, key, value};
 use quorate_link::clock::Clock;
 
 pub(super) const CASES: Cases = Cases::of(
@@ -45,8 +45,8 @@ fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found(_: Minor) -> Result<
         let writer = Writer::start(clients.clone(), clock);
         one_more(&writer, &clock).await;
 
-        let at = clock.elapsed();
         bare.kill(&run, leader);
+        let at = clock.elapsed();
         bare.gone(&run, leader, PATIENCE).await?;
         while writer.last().is_none_or(|last| last < at + Duration::from_millis(300)) {
             one_more(&writer, &clock).await;
@@ -58,12 +58,17 @@ fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found(_: Minor) -> Result<
         bare.spawn(&run, leader)?;
         bare.healthy(PATIENCE).await?;
 
+        while writer.acknowledged() <= 10 {
+            one_more(&writer, &clock).await;
+        }
         let acknowledged = writer.stop().await;
         assert!(acknowledged > 10);
         let proof = verify(&clients, acknowledged).await?;
         assert_eq!(proof.lost, 0);
+        // The put that was under way when the writer stopped may have arrived or not.
+        clients[0].put(&key(acknowledged), value(acknowledged)).await?;
         // A key that was never written counts as lost, and so does one with another value.
-        assert_eq!(verify(&clients, acknowledged + 2).await?.lost, 2);
+        assert_eq!(verify(&clients, acknowledged + 3).await?.lost, 2);
         clients[0].put(&key(5), "something else").await?;
         assert_eq!(verify(&clients, acknowledged).await?.lost, 1);
         Ok(())

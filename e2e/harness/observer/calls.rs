@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::{EVERY, Observer};
+use crate::sites::UP;
 
 /// Metrics come from this host and take milliseconds; a stopped process never answers.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -59,16 +60,18 @@ impl Observer {
     /// All calls up to now. From the first question on the metrics are polled, so that calls to an etcd that ends
     /// later still count.
     pub async fn calls(&self) -> Calls {
-        if !std::mem::replace(&mut self.seen().calls.polling, true) {
+        let first = !std::mem::replace(&mut self.seen().calls.polling, true);
+        if first {
             let observer = self.clone();
             self.drain.spawn_until(async move {
                 loop {
                     tokio::time::sleep(EVERY).await;
-                    observer.poll_calls().await;
+                    observer.poll_calls(PATIENCE).await;
                 }
             });
         }
-        self.poll_calls().await;
+        // No earlier poll stands in for the first one: the calls that it misses would later count as new.
+        self.poll_calls(if first { UP } else { PATIENCE }).await;
         let transfers = self.transfers();
         let seen = &mut self.seen().calls;
         seen.transfers.extend(transfers);
@@ -80,13 +83,13 @@ impl Observer {
         sum
     }
 
-    async fn poll_calls(&self) {
+    async fn poll_calls(&self, patience: Duration) {
         let etcds = self.etcds();
         let urls: BTreeSet<&str> = etcds.iter().filter_map(|etcd| etcd.flag("listen-metrics-urls")).collect();
         let mut scrapes = Vec::new();
         for url in urls {
             scrapes.push(async move {
-                Some((url, tokio::time::timeout(PATIENCE, metrics(url)).await.ok()?.ok()?))
+                Some((url, tokio::time::timeout(patience, metrics(url)).await.ok()?.ok()?))
             });
         }
         for (url, text) in futures::future::join_all(scrapes).await.into_iter().flatten() {

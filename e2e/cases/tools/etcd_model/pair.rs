@@ -9,6 +9,8 @@ use anyhow::{Context as _, Result, bail};
 use quorate_core::id::{MemberId, PeerUrl};
 use quorate_core::sim::etcd::{Answer, At, Cluster, Refusal, Request};
 use quorate_core::sim::rng::Rng;
+use quorate_harness::sites::PATIENCE;
+use quorate_link::clock::Clock;
 use serde_json::json;
 
 use super::real::Etcd;
@@ -39,6 +41,8 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) async fn new(binary: PathBuf, seed: u64) -> Result<Self> {
         let real = Etcd::three(binary)?;
+        // The calm counts from here.
+        real.serves().await?;
         let members = real
             .members
             .iter()
@@ -247,7 +251,7 @@ impl Pair {
         let request = Request::Update(id, PeerUrl(url.as_str().into()));
         self.both(asked, request, "/v3/cluster/member/update", body).await?;
         self.pass(3_000).await;
-        let first = self.alive();
+        let first = self.alive().await;
         for at in (0..3).filter(|at| *at != asked) {
             self.model.start(at);
             let real = self.real_of(at).context("a member is unknown")?;
@@ -255,12 +259,19 @@ impl Pair {
             self.real.start(real, "existing", &[0, 1, 2])?;
         }
         self.pass(3_000).await;
-        Ok([first, self.alive()])
+        Ok([first, self.alive().await])
     }
 
-    fn alive(&mut self) -> (usize, usize) {
-        let ended = self.real.ended().len();
-        (self.model.nodes.iter().filter(|node| node.running).count(), self.real.members.len() - ended)
+    /// Waits for the processes that have ended in the model: on a busy machine they take long to get that far.
+    async fn alive(&mut self) -> (usize, usize) {
+        let (model, clock) = (self.model.nodes.iter().filter(|node| node.running).count(), Clock::start());
+        loop {
+            let real = self.real.members.len() - self.real.ended().len();
+            if real <= model || clock.elapsed() > PATIENCE {
+                return (model, real);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     async fn add(&mut self, learner: bool, duplicate: bool) -> Result<()> {

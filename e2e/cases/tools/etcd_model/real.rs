@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use quorate_core::sim::etcd::Refusal;
+use quorate_harness::sites::PATIENCE;
+use quorate_link::clock::Clock;
 use quorate_plain_etcd::{Flags, free_port};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -153,6 +155,18 @@ impl Etcd {
             self.post(at, "/v3/maintenance/status", &json!({}), Duration::from_secs(1)).await.ok()??;
         let number = |value: &Value| value.as_str().and_then(|text| text.parse().ok());
         Some((number(answer.get("header")?.get("member_id")?)?, number(answer.get("leader")?)?))
+    }
+
+    /// Waits until every member knows a leader.
+    pub(crate) async fn serves(&self) -> Result<()> {
+        let clock = Clock::start();
+        for (at, member) in self.members.iter().enumerate() {
+            while self.status(at).await.is_none() {
+                ensure!(clock.elapsed() < PATIENCE, "{} does not serve", member.name);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        Ok(())
     }
 
     /// The running member that considers itself the leader.
