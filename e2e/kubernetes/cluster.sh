@@ -242,11 +242,21 @@ stop() {
   esac
 }
 
+# An API server answers before it has read the roles, and would refuse the agents. As behind a load balancer, the cluster
+# reaches it only once it is ready.
+apiserver_again() {
+  local closed=(INPUT ! -i lo ! -s 10.99.0.1 -p tcp --dport "$port" -j REJECT --reject-with tcp-reset) code=0
+  in_node 1 iptables -w -I "${closed[@]}"
+  (apiserver_up) || code=$?
+  in_node 1 iptables -w -D "${closed[@]}"
+  return "$code"
+}
+
 start() {
   recall
   case ${1:-} in
     '') switch_on ;;
-    apiserver) apiserver_up ;;
+    apiserver) apiserver_again ;;
     *) usage ;;
   esac
 }

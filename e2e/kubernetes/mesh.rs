@@ -180,6 +180,16 @@ pub(crate) fn pod(cluster: &Cluster) -> String {
     format!("{MAIN}-{}-0-0", cluster.name)
 }
 
+/// Does something that ends that pod, and waits for the next one. Until then a status may still describe the old pod.
+pub(crate) async fn replace_pod(cluster: &Cluster, end: impl Future<Output = Result<()>>) -> Result<()> {
+    let uid = async || -> Result<Option<Value>> {
+        Ok(cluster.get(namespace(), "pod", &pod(cluster)).await?.map(|pod| pod["metadata"]["uid"].clone()))
+    };
+    let before = uid().await?.context("no pod")?;
+    end.await?;
+    until("another pod", UP, async || Ok(uid().await?.filter(|after| *after != before).map(drop))).await
+}
+
 /// A `FederatedEtcd`, the same bytes for every cluster.
 pub(crate) fn federation(name: &str, clusters: &[Cluster], spec: &Value) -> Value {
     let mut spec = spec.clone();

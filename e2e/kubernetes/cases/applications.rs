@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, namespace, until};
+use crate::cluster::{Cluster, namespace};
 use crate::mesh::{self, MAIN};
 use crate::writes::Lost;
 use user::User;
@@ -115,13 +115,8 @@ impl<'a> Field<'a> {
 /// Restarts the member of a cluster, and waits for the next pod.
 async fn delete(cluster: &Cluster, how: &[&str]) -> Result<()> {
     let name = mesh::pod(cluster);
-    let uid = async || -> Result<Option<Value>> {
-        let pod = cluster.get(namespace(), "pod", &name).await?;
-        Ok(pod.map(|pod| pod["metadata"]["uid"].clone()))
-    };
-    let before = uid().await?.context("no pod")?;
-    cluster.kubectl(&[&["delete", "pod", "-n", namespace(), &name], how].concat()).await?;
-    until("another pod", HEALED, async || Ok(uid().await?.filter(|after| *after != before).map(drop))).await
+    let arguments = [&["delete", "pod", "-n", namespace(), &name], how].concat();
+    mesh::replace_pod(cluster, async { cluster.kubectl(&arguments).await.map(drop) }).await
 }
 
 fn replaced(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

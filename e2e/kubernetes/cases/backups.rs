@@ -77,8 +77,15 @@ async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
     }
     let host = format!("{service}.{}:8080", namespace());
     // From a node, since Services are known only there.
+    let network = format!("--net={}", cluster.network().display());
+    // Only the active agent opens the port, and a standby agent counts as rolled out too.
+    until("the port for backups", TOLD, async || {
+        let probe = [&network, "socat", "-u", "/dev/null", &format!("TCP:{address}:8080,connect-timeout=5")];
+        Ok(Command::new("nsenter").args(probe).output().await?.status.success().then_some(()))
+    })
+    .await?;
     let output = Command::new("nsenter")
-        .arg(format!("--net={}", cluster.network().display()))
+        .arg(&network)
         .args(["curl", "--silent", "--show-error", "--fail-with-body", "--max-time", "120"])
         .args(["--cacert", "ca.crt", "--cert", "tls.crt", "--key", "tls.key"])
         .args([

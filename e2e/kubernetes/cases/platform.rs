@@ -147,16 +147,16 @@ async fn evict(cluster: &Cluster) -> Result<()> {
     cluster.kubectl_with(&["create", "--raw", &path, "-f", "-"], &eviction.to_string()).await.map(drop)
 }
 
+async fn budget(cluster: &Cluster) -> Result<Value> {
+    let name = format!("{MAIN}-{}-0", cluster.name);
+    cluster.get(namespace(), "poddisruptionbudget", &name).await?.context("a member without budget")
+}
+
 /// The clusters whose member may be evicted now.
 async fn open(clusters: &[Cluster]) -> Result<Vec<&Cluster>> {
     let mut open = Vec::new();
     for cluster in clusters {
-        let name = format!("{MAIN}-{}-0", cluster.name);
-        let budget = cluster
-            .get(namespace(), "poddisruptionbudget", &name)
-            .await?
-            .context("a member without budget")?;
-        if budget["spec"]["minAvailable"] == 0 {
+        if budget(cluster).await?["spec"]["minAvailable"] == 0 {
             open.push(cluster);
         }
     }
@@ -203,7 +203,14 @@ async fn turn(clusters: &[Cluster]) -> Result<&Cluster> {
 async fn evicted_in_its_turn(clusters: &[Cluster]) -> Result<Measured> {
     let writes = Writes::start(clusters, MAIN).await?;
     revoked_by_its_last_agent(turn(clusters).await?).await?;
-    evict(turn(clusters).await?).await?;
+    let cluster = turn(clusters).await?;
+    // The API server refuses evictions by a budget that its controller has not seen yet.
+    until("the status of the budget", SOON, async || {
+        let budget = budget(cluster).await?;
+        Ok((budget["status"]["observedGeneration"] == budget["metadata"]["generation"]).then_some(()))
+    })
+    .await?;
+    evict(cluster).await?;
     let mut most = 0;
     until("a voter that is down", SOON, async || {
         most = most.max(open(clusters).await?.len());
@@ -224,11 +231,14 @@ fn tainted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let west = &clusters[1];
         let before = west.get(namespace(), "pod", &mesh::pod(west)).await?.context("no pod")?;
         let node = before["spec"]["nodeName"].as_str().context("no node")?;
-        west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule"]).await?;
-        let evicted = until("an eviction that is permitted", SOON, async || evict(west).await.map(Some));
-        let evicted = evicted.await;
-        west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule-"]).await?;
-        evicted?;
+        let disrupted = async {
+            west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule"]).await?;
+            let evicted = until("an eviction that is permitted", SOON, async || evict(west).await.map(Some));
+            let evicted = evicted.await;
+            west.kubectl(&["taint", "node", node, "karpenter.sh/disrupted:NoSchedule-"]).await?;
+            evicted
+        };
+        mesh::replace_pod(west, disrupted).await?;
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         ensure!(writes.fewest() >= 2, "only {} voters answered at some time", writes.fewest());
         writes.kept().await
@@ -368,9 +378,14 @@ fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     async move {
         mesh::main(&clusters).await?;
         let east = &clusters[0];
-        let refused = east.kubectl(&["delete", "all", "--all", "-n", namespace(), "--wait=false"]).await;
-        let refused = refused.err().context("everything may be deleted by mistake")?;
-        ensure!(format!("{refused:?}").contains("quorate.dev/unprotected=true"), "{refused:?}");
+        let cleaned = async {
+            let refused = east.kubectl(&["delete", "all", "--all", "-n", namespace(), "--wait=false"]).await;
+            let refused = refused.err().context("everything may be deleted by mistake")?;
+            ensure!(format!("{refused:?}").contains("quorate.dev/unprotected=true"), "{refused:?}");
+            Ok(())
+        };
+        // Pods are not protected.
+        mesh::replace_pod(east, cleaned).await?;
         let object =
             east.get(namespace(), "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
         ensure!(object["metadata"]["deletionTimestamp"].is_null(), "the FederatedEtcd is being deleted");
