@@ -57,7 +57,8 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
         // The second reading follows soon: it confirms a new term that the first one has found.
         if answers && (round == 1 || round.is_multiple_of(PROGRESS)) {
             let progress = probe::get(address, "/metrics").await.ok().and_then(|text| probe::progress(&text));
-            if progress != before {
+            // A failed reading is no change of leader.
+            if progress.is_some() && progress != before {
                 let [then, now] = [before, progress].map(|read| read.map(|read| read.leader_changes));
                 before = progress;
                 if to.send((start, if then == now { Seen::Moved } else { Seen::Elected })).await.is_err() {
