@@ -117,10 +117,7 @@ fn a_full_backup_without_a_hash_is_proven_by_the_next_file(minor: Minor) -> Resu
         // compaction, etcd has only the hash from before it.
         etcd.put("key", "removed").await?;
         etcd.compact_fully(etcd.put("key", "first").await?).await?;
-        let mut now = Command::new(binary()?);
-        now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(sites.site("west")?.state());
-        let output = now.output()?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        sites.save_now("west").await?;
 
         let written = etcd.put("key", "second").await?.cast_unsigned();
         sites.until("the next file", |now| saved(now, &THREE, written - 1)).await?;

@@ -14,6 +14,7 @@ use quorate_link::clock::Clock;
 use quorate_link::store::Store;
 use quorate_snapshot::manifest::{self, Entry, Segment};
 
+use crate::support::operator::eventually;
 use crate::support::planned::{GAPS, apply, begin, end};
 use quorate_harness::federation::TestFederation;
 
@@ -84,11 +85,12 @@ async fn aged(federation: &TestFederation, place: &Path) -> Result<(Journal, Vec
     let changes = |status: &Status| status.backup.revision > Some(100) && status.backup.sites.len() == 3;
     federation.until("incremental backups", |now| now.values().all(changes)).await?;
     // On a busy machine the full snapshot alone gets that far.
-    let clock = Clock::start();
-    while manifest::live(&federation.backups("east").await?.entries).len() < 2 {
-        ensure!(clock.elapsed() < PATIENCE, "east has no incremental backup");
-        tokio::time::sleep(LOOK).await;
-    }
+    eventually(async || {
+        let files = manifest::live(&federation.backups("east").await?.entries).len();
+        ensure!(files > 1, "east has no incremental backup");
+        Ok(())
+    })
+    .await?;
     let (held, from) = (federation.backups("east").await?, backup_folder(federation.site("east")?));
     let own = folder(held.federation());
     std::fs::create_dir_all(place.join(&own).join("data"))?;

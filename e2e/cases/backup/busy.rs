@@ -3,11 +3,9 @@
 use anyhow::{Context as _, Result, ensure};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
-use quorate_harness::programs::binary;
-use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, on_sites};
+use quorate_harness::sites::{PATIENCE, Sites, on_sites};
 use quorate_link::clock::Clock;
 use quorate_snapshot::manifest::Kind;
-use tokio::process::Command;
 
 use quorate_harness::federation::TestFederation;
 
@@ -46,11 +44,8 @@ fn busy(minor: Minor) -> Result<Outcome> {
             federation.saved().await?;
         }
         federation.change(&rarely, &[SITE]).await?;
-        // Other backup settings are followed by a backup, whatever the interval. It is over once a request is served.
-        let mut now = Command::new(binary()?);
-        now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(federation.site(SITE)?.state());
-        let output = now.output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        // A change of the backup settings causes a backup at once. That one is over when a later request is served.
+        federation.save_now(SITE).await?;
         let client = &federation.client(SITE).await?;
         let put =
             |number| async move { client.put(&format!("busy/{}", number % 1_000), "value").await.map(drop) };

@@ -191,6 +191,15 @@ impl Sites {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// Runs `quorate snapshots --now` at a site.
+    pub async fn save_now(&self, site: &str) -> Result<()> {
+        let mut now = Command::new(binary()?);
+        now.args(["snapshots", FEDERATION, "--now", "--state-dir"]).arg(self.site(site)?.state());
+        let output = now.output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
     /// The manifest of the backups that a site holds.
     pub async fn backups(&self, site: &str) -> Result<Journal> {
         let uid = self.watch.statuses().values().find_map(|status| status.uid).context("no uid")?;
