@@ -169,7 +169,7 @@ fn users_have_to_log_in(lab: &Lab) -> Result<usize> {
     let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("t")])?.done()?;
     ensure!(said.out.contains("authentication is on"), "{}", said.out);
     lab.start(&next, &[])?;
-    let read = || lab.ctl(&next, &["--user", "root:pw", "get", "k7", "--print-value-only"]);
+    let read = || lab.probe(&next, &["--user", "root:pw", "get", "k7", "--print-value-only"]);
     lab.until(&next, || read().is_ok_and(|said| said.out.trim() == "value-k7"))?;
     Ok(0)
 }

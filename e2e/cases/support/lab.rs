@@ -286,7 +286,7 @@ impl Lab {
     /// The number of keys with this prefix, according to this member.
     pub(crate) fn count(&self, host: &Host, word: &str) -> Result<u64> {
         let args = ["get", "--prefix", word, "--count-only", "-w", "fields", "--consistency=s"];
-        let said = self.ctl(host, &args)?.done()?.out;
+        let said = self.probe(host, &args)?.done()?.out;
         let count = said.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
         Ok(count.context("no count")?.trim().parse()?)
     }
