@@ -157,7 +157,8 @@ async fn create(
     drain: Drain,
 ) {
     let mut pace = tokio::time::interval(PACE);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Each client keeps its turn. Otherwise they all send at the same moments after the first pause of etcd.
+    pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for number in (client as usize..).step_by(CLIENTS as usize) {
         let metadata = ObjectMeta {
             name: Some(format!("{name}-{number}")),
