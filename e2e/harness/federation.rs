@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use quorate_link::clock::Clock;
+use quorate_verdict::limits;
 
 use crate::case::Outcome;
 use crate::lease::Holder;
@@ -134,6 +135,15 @@ impl TestFederation {
         *planned = planned.iter().copied().chain([gap]).max_by_key(|gap| gap.length());
     }
 
+    /// Holds the longest gap since then to a limit of `e2e/limits.yaml`. The error says what happened around the gap.
+    pub fn check_gap(&self, figure: &str, begun: Duration) -> Result<Gap> {
+        let gap = self.writer.longest_gap(begun, self.now());
+        if let Err(missed) = limits::check(figure, gap.ms()) {
+            bail!("{missed}\n{}", self.around(gap)?);
+        }
+        Ok(gap)
+    }
+
     /// Counts events and steps from here on.
     pub fn mark(&self) {
         self.notes().mark = self.history().pop().map(|last| last.timestamp);
@@ -255,7 +265,7 @@ impl TestFederation {
         })
     }
 
-    /// The events from two seconds before a gap until a second after it, each with its offset from the gap's start, ms.
+    /// When a gap began, and the events from two seconds before it until a second after it, each with its offset, ms.
     fn around(&self, gap: Gap) -> Result<String> {
         let begin = Timestamp::try_from(Clock::wall() - self.now().saturating_sub(gap.from))?;
         let line = |LoggedEvent { timestamp, site, event, message }| {
@@ -264,6 +274,7 @@ impl TestFederation {
                 .contains(&at)
                 .then(|| format!("{at:6} {site} {event}: {message}"))
         };
-        Ok(self.history().into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
+        let events: Vec<String> = self.history().into_iter().filter_map(line).collect();
+        Ok(format!("it began at {begin}\n{}", events.join("\n")))
     }
 }

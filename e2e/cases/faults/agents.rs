@@ -8,7 +8,6 @@ use quorate_harness::federation::TestFederation;
 use quorate_harness::process::{Kind, log_file};
 use quorate_harness::sites::{FEDERATION, THREE, on_sites};
 use quorate_harness::watch::member_ids;
-use quorate_verdict::limits;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -47,10 +46,7 @@ fn killed_agents_come_back_and_adopt_members_that_never_stopped(minor: Minor) ->
         federation.start_all().await?;
         federation.settled(&THREE).await?;
         assert_eq!(federation.etcds(), before, "an etcd was restarted");
-        limits::check(
-            "agents_killed_gap_ms",
-            federation.writer.longest_gap(Duration::ZERO, federation.now()).ms(),
-        )?;
+        federation.check_gap("agents_killed_gap_ms", Duration::ZERO)?;
         federation.end(&THREE, 1..=1).await
     })
 }

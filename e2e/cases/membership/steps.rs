@@ -13,7 +13,6 @@ use quorate_harness::socket;
 use quorate_harness::watch::member_ids;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::{Refused, Unknown};
-use quorate_verdict::limits;
 use rustix::process::Signal;
 
 use crate::support::plain_cluster::{PlainCluster, on_plain_etcds, refused, unknown};
@@ -350,7 +349,6 @@ fn s25(minor: Minor) -> Result<Outcome> {
         let desired = [second.as_str(), third.as_str(), "south"];
         federation.apply_voters(&desired)?;
         federation.settled(&desired).await?;
-        let gap = federation.writer.longest_gap(begun, federation.clock.elapsed());
         let calls = federation.observer.calls().await.since(&before);
         ensure!(calls.answered("MoveLeader", "OK") >= 1, "leadership was not moved: {calls:?}");
         // The leader's agent removes members, so another site's agent must have removed this one.
@@ -363,7 +361,7 @@ fn s25(minor: Minor) -> Result<Outcome> {
             "the leader's agent did not move leadership"
         );
         // An election takes at least the election timeout of one second.
-        limits::check("leader_removal_gap_ms", gap.ms())?;
+        let gap = federation.check_gap("leader_removal_gap_ms", begun)?;
         let mut outcome = federation.end(&desired, 0..).await?;
         outcome.planned_gap_ms = Some(gap.ms());
         Ok(outcome)
