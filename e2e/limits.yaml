@@ -15,7 +15,7 @@
 
 - name: cases
   command: every run that contains the case
-  conditions: checked by the case itself, several cases at a time
+  conditions: no other case runs beside one that measures a gap; beside five others, a gap of 1056 ms was measured
   limits:
     - {figure: leader_removal_gap_ms, at_most: 999, what: "longest time without a write while the leader is removed, which is less than an election takes"}
     - {figure: agents_killed_gap_ms, at_most: 999, what: longest time without a write while all agents are killed and started again}
