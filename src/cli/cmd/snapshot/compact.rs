@@ -1,5 +1,6 @@
 //! `quorate snapshot compact`: a smaller snapshot with the same data.
 
+use std::io::{BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -52,8 +53,9 @@ pub(super) async fn run(args: Args) -> Outcome {
                 compacted.write(&mut out)?;
                 out.sealed(None)?;
             } else {
-                compacted.write(file)?;
-                seal::append(file).map_err(Error::from)?;
+                let mut out = BufWriter::with_capacity(1 << 20, file);
+                compacted.write(&mut out)?;
+                out.flush().and_then(|()| seal::append(file)).map_err(Error::from)?;
             }
             Ok(compacted.revision)
         })
