@@ -6,7 +6,7 @@ source "$(dirname "$0")/lib.sh"
 commit=472be08
 
 compile() { # FOLDER
-  local target crate
+  local target crate profile=()
   git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || die "this checkout lacks commit $commit: git fetch --unshallow"
   say "building quorate of commit $commit, minutes the first time"
   mkdir "$1/source"
@@ -14,13 +14,13 @@ compile() { # FOLDER
   sed -i '/^\[profile\./,$d' "$1/source/Cargo.toml"
   sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$1/source/Cargo.toml"
   # A profile of their own: cargo would otherwise take today's build of a crate with the same name for a current one.
-  sed -i '/^\[profile\.dev\.package\.quorate/,/^$/d' "$1/source/Cargo.toml"
   for crate in quorate{,-core,-api,-snapshot,-link,-member,-agent}; do
-    printf '\n[profile.dev.package.%s]\nopt-level = 1\ndebug = false\n' "$crate" >>"$1/source/Cargo.toml"
+    profile+=(--config "profile.dev.package.$crate.opt-level=1" --config "profile.dev.package.$crate.debug=false")
   done
   # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
   target=$(target_dir)
-  (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit cargo build --locked --workspace --all-features --bin quorate >&2)
+  (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit \
+    cargo build "${profile[@]}" --locked --workspace --all-features --bin quorate >&2)
   cp "$target/debug/quorate" "$1/quorate"
   rm -rf "$1/source" "$target/debug/quorate"
 }
