@@ -82,7 +82,9 @@ weigh -20
 report=$reports/kubernetes/junit.xml
 rm -f "$report"
 code=0
-cargo nextest run "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(($(cases_at_once) / 2))}" "$@" >&2 || code=1
+# One case for each processor. The API servers get only the time that pods and cases leave: with more cases they answer
+# so late that agents lose their Leases.
+cargo nextest run "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(getconf _NPROCESSORS_ONLN)}" "$@" >&2 || code=1
 weigh 0
 "$target/debug/quorate-verdict" tests "$suite" "$report" ${partial:+"$partial"} || code=1
 exit "$code"
