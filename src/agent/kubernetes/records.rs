@@ -4,7 +4,7 @@ mod deleted;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,10 +61,18 @@ struct State {
     at: Option<At>,
     /// The digest of the record at the last read or write.
     text: Option<Digest>,
-    /// The digest of a record whose write had no answer. It was not reported to any site, so it may be replaced.
-    unsure: Option<Digest>,
+    /// The digests of the records whose writes have had no answer since then. Any of them may have taken effect. None
+    /// was reported to a site, so they may be replaced.
+    unsure: BTreeSet<Digest>,
     /// A write found no Secret.
     gone: bool,
+}
+
+impl State {
+    /// Whether this agent has read or written a record with this digest last, or may have written it since.
+    fn is_ours(&self, text: Digest) -> bool {
+        self.text == Some(text) || self.unsure.contains(&text)
+    }
 }
 
 /// One version of the Secret.
@@ -161,9 +169,9 @@ impl SecretRecords {
     /// The version that may be overwritten after a conflict: the Secret contains a record of this agent, and only
     /// labels or annotations have changed. Anything else means that another agent is active; this one stops, and has to
     /// read all its state again after the next start.
-    async fn conflict(&self, ours: [Option<Digest>; 3]) -> Result<Option<At>, Fault> {
+    async fn conflict(&self, state: &State) -> Result<Option<At>, Fault> {
         match self.read().await {
-            Ok(Read { at, text: Some(text), .. }) if ours.contains(&Some(text)) => Ok(at),
+            Ok(Read { at, text: Some(text), .. }) if state.is_ours(text) => Ok(at),
             Ok(_) => Err(self.end()),
             Err(error) => Err(refusal(&error)),
         }
@@ -229,7 +237,7 @@ impl Records for SecretRecords {
                         tracing::info!(federation = %self.federation, "the record is read");
                     }
                     let count = if matches!(loaded, Loaded::Found(..)) { state.count } else { 0 };
-                    *state = State { count, at, text, unsure: None, gone: false };
+                    *state = State { count, at, text, ..State::default() };
                     return match loaded {
                         Loaded::Found(record, _) => Loaded::Found(record, count),
                         other => other,
@@ -255,16 +263,16 @@ impl Records for SecretRecords {
             return Err(Fault::new(DELETED));
         }
         let text = self.encode(record)?;
-        let sent = Some(Digest::of(&text));
-        let before = std::mem::replace(&mut state.unsure, sent);
+        let sent = Digest::of(&text);
+        state.unsure.insert(sent);
         let mut written = self.send(&text, state.at.as_ref()).await?;
         if matches!(written, Sent::Conflict) {
-            state.at = self.conflict([sent, before, state.text]).await?;
+            state.at = self.conflict(&state).await?;
             written = self.send(&text, state.at.as_ref()).await?;
         }
         match written {
             Sent::Written(at) => {
-                *state = State { count: state.count + 1, at, text: sent, unsure: None, gone: false };
+                *state = State { count: state.count + 1, at, text: Some(sent), ..State::default() };
                 Ok(state.count)
             }
             Sent::Conflict => Err(Fault::new("the record is changed while it is written")),

@@ -37,8 +37,9 @@ impl SecretRecords {
             return Ok(Loaded::Fresh);
         }
         let text = self.encode(record)?;
-        let known = [state.text, state.unsure, Some(Digest::of(&text))];
-        let ours = |text: Digest| known.contains(&Some(text));
+        let sent = Digest::of(&text);
+        state.unsure.insert(sent);
+        let ours = |text: Digest| state.is_ours(text);
         let secret = self.place_held().await?;
         let at = At::of(&secret).ok_or_else(|| Fault::new("a Secret without uid and version"))?;
         let (namespace, name) = (self.federation.namespace.as_str(), names::record(&self.federation.name));
@@ -55,7 +56,7 @@ impl SecretRecords {
         match self.send(&text, Some(&at)).await? {
             Sent::Written(at) => {
                 let count = state.count;
-                *state = State { count, at, text: Some(Digest::of(&text)), unsure: None, gone: false };
+                *state = State { count, at, text: Some(sent), ..State::default() };
                 Ok(Loaded::Found(Box::new(record.clone()), count))
             }
             // The next attempt reads what the other client has written.

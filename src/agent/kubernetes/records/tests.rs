@@ -24,6 +24,8 @@ struct Inner {
     ends: bool,
     /// No member has a volume.
     bare: bool,
+    /// Requests take effect, but are not answered.
+    silent: bool,
 }
 
 impl Inner {
@@ -93,6 +95,10 @@ impl Server {
                     let (parts, body) = request.into_parts();
                     let body = body.collect_bytes().await.unwrap();
                     let (code, answer) = server.lock().answer(&parts.method, parts.uri.path(), &body);
+                    let silent = server.lock().silent;
+                    if silent {
+                        std::future::pending::<()>().await;
+                    }
                     let answer = Body::from(serde_json::to_vec(&answer).unwrap());
                     Ok::<_, std::convert::Infallible>(Response::builder().status(code).body(answer).unwrap())
                 }
@@ -172,6 +178,38 @@ async fn a_replica_that_slept_writes_nothing_old() {
     old.store(&record(1), 0).await.unwrap_err();
     assert!(old_drain.started() && !new_drain.started(), "the old one ends");
     assert_eq!(version, 1);
+}
+
+/// Three writes without an answer, of which the first takes effect. Returns the version before them.
+async fn write_without_answers(server: &Server, records: &SecretRecords) -> u64 {
+    records.load().await;
+    let version = records.store(&record(1), 0).await.unwrap();
+    server.lock().silent = true;
+    for uid in 2..5 {
+        records.store(&record(uid), version).await.unwrap_err();
+    }
+    server.lock().silent = false;
+    version
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_write_is_not_taken_for_that_of_another_agent() {
+    let server = Server::default();
+    let (records, drain) = server.replica();
+    let version = write_without_answers(&server, &records).await;
+    assert_eq!(server.replica().0.load().await, found(&record(2), 0));
+    records.store(&record(5), version).await.unwrap();
+    assert!(!drain.started());
+    assert_eq!(server.replica().0.load().await, found(&record(5), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_is_deleted_after_unanswered_writes_is_written_again() {
+    let server = Server::default();
+    let (records, _) = server.replica();
+    let version = write_without_answers(&server, &records).await;
+    server.delete();
+    assert_eq!(records.restore(&record(1), false).await, Ok(found(&record(1), version)));
 }
 
 #[tokio::test(start_paused = true)]
