@@ -103,6 +103,8 @@ impl Controller {
             if let Some(layout) = self.layout().filter(|_| wish.adopts.is_some()) {
                 wish.slots = adopt::desired(wish.adopt_mode, &layout.slots, Some(&view));
             }
+            let (members, voters) = (view.members.len(), view.voters().count());
+            self.settings.births.advance(&self.names.federation, members, voters, self.now);
             self.drains.tokens.note(&view, self.now);
             self.updating.note(&view, &mut wish, self.now);
             let decision = self.explained(plan::next(&view, &wish), &view);

@@ -179,7 +179,7 @@ impl Code {
                 "the agents measure the round-trip times; after ten seconds the bootstrap continues with etcd's default timers"
             }
             Self::BirthsUnderway => {
-                "the others are bootstrapped first; one that does not complete lets the next one start after two minutes"
+                "the others are bootstrapped first; one that makes no progress for two minutes lets the next one start"
             }
             Self::TooFar => "its learner stays a learner and does not count for the quorum",
             Self::RestartRunning => {

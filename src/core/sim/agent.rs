@@ -32,6 +32,8 @@ pub struct Agent {
     pub offset: u64,
     /// Its decisions.
     pub controller: Controller,
+    /// The bootstraps of its site, which it would share with other federations.
+    pub births: Births,
     /// The process is suspended until this time.
     pub paused_until: u64,
     /// The process ends when the current event is over.
@@ -97,11 +99,9 @@ impl World {
         let loaded = site.load();
         let names = Names { site: site.name.clone(), federation: self.key.clone() };
         let backups = self.options.backups.then(String::new);
-        let settings = Settings {
-            placement_after_ms: self.setup.placement_after_ms,
-            births: Births::default(),
-            backups,
-        };
+        let births = Births::default();
+        let settings =
+            Settings { placement_after_ms: self.setup.placement_after_ms, births: births.clone(), backups };
         let controller =
             Controller::new(names, settings, Box::new(move || ids.wide()), loaded, self.now + offset);
         site.agents.push(Box::new(Agent {
@@ -109,6 +109,7 @@ impl World {
             offset,
             follows: if controller.missing().is_some() { u32::MAX } else { 0 },
             controller,
+            births,
             paused_until: 0,
             dies: false,
             version: site.store.version,

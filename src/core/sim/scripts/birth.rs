@@ -1,6 +1,7 @@
 //! The bootstrap, and the adoption of an external etcd.
 
 use super::*;
+use crate::controller::births::{AT_ONCE, ROOM_MS};
 use crate::id::ClusterId;
 
 #[test]
@@ -11,6 +12,34 @@ fn three_sites_bootstrap_once_and_grow_one_by_one() {
     let took = play.settle(3, 25);
     assert!(took > 10_000, "the rules ask for five seconds between changes: {took}");
     assert_eq!((play.births(), play.calls()), (1, vec!["AddLearner", "Promote", "AddLearner", "Promote"]));
+}
+
+/// Whether the bootstrap has a place at some site, so that fewer others can start there.
+fn has_a_place(play: &Play) -> bool {
+    let name = |n| ObjectName::new(&format!("other-{n}")).unwrap();
+    let other = |n| FederationKey { name: name(n), ..play.0.key.clone() };
+    play.0.sites.iter().flat_map(|site| &site.agents).any(|agent| {
+        let entered = (0..AT_ONCE).filter(|n| agent.births.enter(&other(*n), play.0.now + agent.offset));
+        let full = entered.count() < AT_ONCE;
+        (0..AT_ONCE).for_each(|n| agent.births.leave(&other(n)));
+        full
+    })
+}
+
+#[test]
+fn a_slow_bootstrap_keeps_its_place_and_a_stuck_one_loses_it() {
+    let mut play = Play::of(&THREE);
+    play.apply(&THREE, &over(&THREE));
+    let cut = |play: &mut Play, cut| THREE.iter().for_each(|name| play.set(name).setup.agent_cut = cut);
+    let most = ROOM_MS / 1_000 - 20;
+    play.until(10, |p| p.calls() == ["AddLearner"]);
+    cut(&mut play, true);
+    play.keeps(most / 2, has_a_place);
+    cut(&mut play, false);
+    play.until(most / 2, |p| p.listed().len() == 3);
+    cut(&mut play, true);
+    play.keeps(most, has_a_place);
+    play.until(30, |p| !has_a_place(p));
 }
 
 #[test]
