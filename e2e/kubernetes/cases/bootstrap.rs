@@ -102,7 +102,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         for cluster in &clusters {
             cluster.apply(&file).await?;
         }
-        // A federation that once had all members counts as bootstrapped; and a slow bootstrap lets another one begin.
+        // A federation that once had all members counts as bootstrapped; and a stuck bootstrap lets another one begin.
         let (mut most, mut born, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
         let all_born = until("twenty federations", ALL_BORN, async || {
             // Each list takes processor time from the bootstraps.
