@@ -9,8 +9,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::observed::{Alarm, MemberList, Sample, Status};
-use quorate_core::id::{ClusterId, MemberId, PeerUrl, Revision, SiteName, Slot, Term, Uid};
+use quorate_core::id::{ClusterId, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_link::clock::Clock;
+use quorate_link::durable;
 use quorate_link::etcd::peer_port::{PeerPort, Permits};
 use quorate_link::etcd::remembered::Compactions;
 use quorate_link::etcd::sampler::{self, LOOK};
@@ -72,10 +73,15 @@ pub struct EtcdPorts {
     resting: Arc<Semaphore>,
     /// Clients of external members that have answered.
     foreign: Mutex<BTreeMap<Slot, EtcdClient>>,
-    peer_ports: Mutex<BTreeMap<(PeerUrl, bool), Arc<PeerPort>>>,
+    /// By URL, whether an external CA is trusted, and the sponsor of the member.
+    peer_ports: Mutex<BTreeMap<PortKey, Arc<PeerPort>>>,
+    /// The certificate for probes, while a sponsor signs it.
+    sponsored: Mutex<Option<Pair>>,
     endpoints: Mutex<ClientUrls>,
     compactions: Turn<Compactions>,
 }
+
+type PortKey = (PeerUrl, bool, Option<SiteName>);
 
 /// The client URLs of the members, as a member listed them.
 #[derive(Default)]
@@ -129,6 +135,7 @@ impl EtcdPorts {
             resting,
             foreign: Mutex::default(),
             peer_ports: Mutex::default(),
+            sponsored: Mutex::default(),
             endpoints: Mutex::default(),
             compactions: Turn::default(),
         }
@@ -187,13 +194,19 @@ impl EtcdPorts {
         self.peer_ports.lock().clear();
     }
 
+    /// Probes peer ports with the certificate of a sponsor, or with that of this site again.
+    pub fn probe_with(&self, sponsored: Option<Pair>) {
+        *self.sponsored.lock() = sponsored;
+        self.renew();
+    }
+
     fn peer_port(&self, target: &Target) -> Option<Arc<PeerPort>> {
         let foreign = self.abroad.peers.active();
-        let key = (target.peer_url.clone(), foreign);
+        let key = (target.peer_url.clone(), foreign, target.sponsor.clone());
         if let Some(port) = self.peer_ports.lock().get(&key) {
             return Some(Arc::clone(port));
         }
-        let port = self.open(target.uid, &target.site, &target.peer_url, foreign);
+        let port = self.open(target, foreign);
         let port = port.map(|port| match &self.permits {
             Some(permits) if target.site.as_str() != self.pki.site() => port.only(Arc::clone(permits)),
             _ => port,
@@ -211,7 +224,8 @@ impl EtcdPorts {
         }
     }
 
-    fn open(&self, uid: Uid, site: &SiteName, url: &PeerUrl, foreign: bool) -> Result<PeerPort, String> {
+    fn open(&self, target: &Target, foreign: bool) -> Result<PeerPort, String> {
+        let Target { uid, site, sponsor, peer_url: url, .. } = target;
         if foreign {
             // While an etcd is adopted, its CA signs the probe certificate and is trusted for local members too.
             let Abroad { peers, .. } = &self.abroad;
@@ -224,7 +238,18 @@ impl EtcdPorts {
         self.pki
             .ensure(&Leaf::Probe { uid: uid.to_string() }, &pair)
             .map_err(|error| crate::chain(&error))?;
-        let roots = self.pki.trust().peer_path(site.as_str());
+        let mut roots = self.pki.trust().peer_path(site.as_str());
+        if let Some(sponsor) = sponsor {
+            let both = self
+                .pki
+                .trust()
+                .peer_bundle(&[site.as_str(), sponsor.as_str()])
+                .map_err(|error| crate::chain(&error))?;
+            roots = self.folder.join(format!("roots-{site}.crt"));
+            durable::write_file(&roots, both.as_bytes(), durable::PUBLIC)
+                .map_err(|error| crate::chain(&error))?;
+        }
+        let pair = self.sponsored.lock().clone().unwrap_or(pair);
         let tls = EtcdTls::load(roots, pair).map_err(|error| crate::chain(&error))?;
         PeerPort::new(&url.0, tls).map_err(|error| crate::chain(&error))
     }

@@ -23,6 +23,7 @@ use crate::peers::{FederationPeers, Mesh};
 use crate::ports::{Records, Runtime};
 use crate::process::{ProcessAdoption, credentials, foreign_peers};
 use crate::rotation::{Local, Members, Rotator};
+use crate::sponsorship::Sponsored;
 use crate::store;
 
 /// What all federations of a site share, whatever the runtime.
@@ -110,6 +111,7 @@ impl Site {
                 Arc::clone(resting),
             )),
             runtime: Arc::clone(&runtime),
+            sponsored: Sponsored::new(pki, federation, &folder, runtime.certificates()),
             adoption: ProcessAdoption::new(
                 foreign,
                 federation.clone(),

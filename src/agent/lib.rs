@@ -16,6 +16,7 @@ pub mod process;
 pub mod registry;
 pub mod rotation;
 mod run;
+pub mod sponsorship;
 pub mod store;
 pub mod supervisors;
 

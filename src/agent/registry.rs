@@ -252,14 +252,8 @@ impl Registry {
             protocol: crate::peers::PROTOCOL.1,
             state_dir: config.state_dir.clone(),
             manifests: config.manifests.clone(),
-            peers: config
-                .peers
-                .iter()
-                .map(|peer| PeerReport {
-                    endpoint: peer.endpoint.clone(),
-                    trusted: tls.trusts(peer.site.as_str()),
-                    ..mesh.contact(&peer.site)
-                })
+            peers: (mesh.peers().iter())
+                .map(|peer| PeerReport { trusted: tls.trusts(peer.as_str()), ..mesh.contact(peer) })
                 .collect(),
             certificates: expiries.map(certificate).collect(),
             problems: [self.problems(), tls.problems()].concat(),

@@ -31,6 +31,12 @@ const REMIND: Duration = Duration::from_mins(1);
 const PROBES: Duration = Duration::from_hours(24);
 /// For so long after the agent's start a federation without a status may still find members.
 const STARTING_MS: u64 = 60_000;
+/// Interval of checks of the trust folder and of the clock.
+const FOLLOW: Duration = Duration::from_secs(2);
+
+/// A clock that has changed by so much was corrected, s.
+const JUMP_S: u128 = 60;
+
 /// Federations that are asked at the same time.
 const AT_ONCE: usize = 32;
 /// Reasons that one site reports.
@@ -65,6 +71,7 @@ pub(crate) struct Local<T> {
 impl<T: Runtime> Members for Local<T> {
     fn renew(&self) {
         self.runtime.renew();
+        self.runtime.supervisors().touched();
         self.renew_probe();
     }
 
@@ -208,6 +215,7 @@ impl Rotator {
     /// Has everything at this site use the roots that are stored.
     fn spread(&self) {
         self.tls.reload();
+        self.mesh.reread_roots();
         self.mesh.roots_changed();
         self.all().iter().for_each(|members| members.renew());
     }
@@ -260,7 +268,30 @@ impl Rotator {
                 self.all().iter().for_each(|members| members.renew_probe());
             }
         };
-        future::join(rotations, probes).await;
+        future::join3(rotations, probes, self.follow_host()).await;
+    }
+
+    /// Follows what changes outside this agent: the trusted roots, and the wall clock. Certificates that were issued with a
+    /// wrong one are not valid yet, or have expired. Never ends.
+    async fn follow_host(&self) {
+        let clock = Clock::start();
+        let origin = || i128::from(Clock::unix_seconds()) - i128::from(clock.elapsed().as_secs());
+        let mut before = origin();
+        loop {
+            tokio::time::sleep(FOLLOW).await;
+            let _alone = self.writing.lock().await;
+            let jumped = std::mem::replace(&mut before, origin()).abs_diff(before) >= JUMP_S;
+            if jumped && let Err(error) = self.pki.renew() {
+                tracing::error!(error = crate::chain(&error), "the agent's certificate cannot be renewed");
+            }
+            if self.mesh.reread_roots() || jumped {
+                tracing::info!(
+                    jumped,
+                    "the trusted CA roots or the clock have changed; renewing certificates and bundles"
+                );
+                self.spread();
+            }
+        }
     }
 
     /// Returns the time until the next step. `spread`: the generation that this site uses.

@@ -10,7 +10,7 @@ use axum::Router;
 use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::births::Births;
-use quorate_core::id::BootId;
+use quorate_core::id::{BootId, SiteName};
 use quorate_link::clock::{self, Clock};
 use quorate_link::drain::Drain;
 use quorate_link::identity::Identity;
@@ -19,7 +19,7 @@ use quorate_link::telemetry::Recent;
 use quorate_link::tls::{Admit, Source, TlsStore, Trust, store as tls};
 use quorate_link::transport::{self, Limits, dial::DialError};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::backup::keeper::Keeper;
 use crate::backup::{leftovers, vault};
@@ -56,6 +56,8 @@ pub struct Options {
     pub executable: Option<PathBuf>,
     /// The last lines of this process's log.
     pub log: Recent,
+    /// The peers of the configuration as it is now.
+    pub peers: watch::Receiver<Vec<Peer>>,
 }
 
 /// Why the agent cannot run.
@@ -101,7 +103,7 @@ pub enum Error {
 
 /// Runs the agent until `drain` is signalled.
 pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
-    let Options { config, stop_members, executable, log } = options;
+    let Options { config, stop_members, executable, log, peers } = options;
     let config = Arc::new(config);
     let executable = match executable {
         Some(path) => path,
@@ -168,8 +170,12 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     // Messages of peers are accepted from the start: a federation that has their state goes idle immediately.
     mesh.opening(true);
     let router = peers::router(Arc::clone(&mesh), None, drain.clone());
-    hear(mesh_listener, tls, Admit::AnyAgent, router, &drain);
+    hear(mesh_listener, tls.clone(), Admit::AnyAgent, router, &drain);
     mesh.start(&drain);
+    // On Kubernetes a change of the chart's values replaces the pod.
+    if active.is_none() {
+        drain.spawn_until(follow_peers(peers, Arc::clone(&mesh), tls, drain.clone()));
+    }
     // Records first: a member without a manifest still belongs to this site.
     futures::stream::iter(known)
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
@@ -263,7 +269,7 @@ fn mesh(
     let setup = peers::Setup {
         site: config.site.clone(),
         mesh: config.mesh.clone(),
-        peers: others.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect(),
+        peers: endpoints(others),
         from,
         boot: BootId(host::uuid()),
         tls: tls.clone(),
@@ -272,6 +278,23 @@ fn mesh(
         clock,
     };
     Ok(Mesh::new(setup, Arc::clone(metrics))?)
+}
+
+fn endpoints(peers: &[Peer]) -> Vec<(SiteName, String)> {
+    peers.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect()
+}
+
+/// Connects to the peers of a changed configuration, until dropped.
+async fn follow_peers(mut peers: watch::Receiver<Vec<Peer>>, mesh: Arc<Mesh>, tls: TlsStore, drain: Drain) {
+    while peers.changed().await.is_ok() {
+        let now = endpoints(&peers.borrow_and_update());
+        match mesh.set_peers(now, &tls, &drain) {
+            Ok(()) => {
+                tracing::info!(peers = mesh.peers().len(), "the peers of the configuration have changed");
+            }
+            Err(error) => tracing::error!(error = crate::chain(&error), "the changed peers cannot be used"),
+        }
+    }
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {

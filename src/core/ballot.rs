@@ -134,6 +134,10 @@ pub fn next(s: Situation<'_>) -> BallotMove {
     }
     match &s.record.vote {
         Some(ballot) if current(s, ballot, &sites) => voted(s, ballot),
+        Some(ballot) if ballot.restore.is_some() && s.spec.restore.is_some() => {
+            let epoch = ballot.epoch;
+            BallotMove::Wait(Reason::new(Code::RestoreOutdated).site(s.me).numbers(epoch.0, epoch.next().0))
+        }
         Some(_) | None => beside_backups(s, &sites).map_or_else(BallotMove::Wait, |()| fresh(s, &sites)),
     }
 }
@@ -393,6 +397,9 @@ fn risen(record: &Record, uid: Uid, epoch: Epoch) -> Record {
         retired: None,
         deleted: false,
         hibernated: None,
+        voters: None,
+        // After a restore that has not started, the spec is what the operator has corrected.
+        served: record.served.clone().filter(|_| record.seeded.is_some()),
         ..record.clone()
     };
     // An interrupted seeding of a lower epoch is fenced by this; its directory is archived before any start.

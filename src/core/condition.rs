@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup;
 use crate::federation::change::Change::AddLearner;
-use crate::federation::member::Process;
+use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
 pub use crate::federation::status::{
     ArithmeticStatus, BackupStatus, HibernatedStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus,
@@ -16,10 +16,11 @@ use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{arithmetic, at_risk, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
-use crate::membership::{disruption, upgrade};
+use crate::membership::{disruption, safety, upgrade};
 use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
-use crate::timing;
+use crate::remedy::Remedy;
+use crate::{timing, trust};
 
 /// Condition types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -183,6 +184,10 @@ pub struct Status {
     /// The reason of a wait or refusal, for `quorate explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
+    /// What ends that wait or refusal, for programs. The entries are alternatives: the first one that applies is meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub remedies: Vec<Remedy>,
     /// The sites as seen from this cluster.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<SiteStatus>,
@@ -224,7 +229,7 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
 /// clients use others while it still serves. `told` are the client URLs as a member lists them.
 pub fn endpoints(view: &View, wish: &Wish, told: &[(MemberId, String)]) -> Vec<String> {
     let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
-    let leaves = |id: MemberId| crate::membership::safety::leaving(view, wish).any(|m| m.id == id);
+    let leaves = |id: MemberId| safety::leaving(view, wish).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
         told.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();
     all.sort();
@@ -236,8 +241,10 @@ pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
     let now = arithmetic(view);
     let safe = |zones: bool| {
         let risky = at_risk(view, zones);
+        // A site whose voters are all missing is lost already.
         let mut names: Vec<String> = view
             .voters()
+            .filter(|m| m.life.alive())
             .filter_map(|m| m.slot.as_ref())
             .map(|slot| if zones { format!("{}/{}", slot.site, slot.zone) } else { slot.site.to_string() })
             .filter(|name| now.margin() >= 0 && !risky.iter().any(|(d, _)| d.to_string() == *name))
@@ -313,7 +320,7 @@ pub fn conditions(
 
 fn trust_ready(view: &View, wish: &Wish) -> Condition {
     let kind = ConditionType::TrustReady;
-    match wish.slots.iter().find_map(|slot| plan::stranger(view, &slot.site)) {
+    match wish.slots.iter().find_map(|slot| trust::distrusting(view, &slot.site)) {
         Some(m) => {
             from_reason(kind, false, &Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()))
         }
@@ -332,7 +339,8 @@ fn missing(view: &View, arithmetic: String) -> String {
     let told = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| {
         let member = |m: &LocalMember| {
             let id = m.member?;
-            Some(format!("member {id} at {}: {:?}, {}", o.site, m.state, process_words(&m.process)))
+            let lost = if m.state == IncarnationState::Lost { "its data are lost, " } else { "" };
+            Some(format!("member {id} at {}: {lost}{}", o.site, process_words(&m.process)))
         };
         o.members.iter().filter_map(member)
     });
@@ -344,9 +352,16 @@ fn missing(view: &View, arithmetic: String) -> String {
 
 fn process_words(process: &Process) -> String {
     match process {
-        Process::Quarantined(reason) => reason.to_string(),
-        other => format!("{other:?}"),
+        Process::Quarantined(reason) => return reason.to_string(),
+        Process::Unknown => "its supervisor does not answer",
+        Process::AwaitingGrant => "it has no data directory",
+        Process::Starting => "its etcd does not answer yet",
+        Process::Running => "its etcd runs",
+        Process::Exited => "its etcd has exited",
+        Process::Stopped => "its etcd is stopped",
+        Process::Fenced => "it is fenced",
     }
+    .to_owned()
 }
 
 /// A fault of some site's host that blocks a member, as its agent reports it now.
@@ -361,7 +376,15 @@ fn members_ready(view: &View, wish: &Wish) -> Condition {
         return from_reason(AllMembersReady, false, reason);
     }
     if let Some(m) = view.members.iter().find(|m| !m.life.alive()) {
-        let reason = Reason::new(Code::Starting).member(m.id).maybe_site(m.site());
+        let reason = match m.life {
+            Life::DeadAttested | Life::DeadDeclared => {
+                Reason::new(Code::MemberLost).member(m.id).maybe_site(m.site())
+            }
+            Life::Unknown(Code::QuorumLost) => {
+                safety::i11_quorum_lost_hands_off(view).err().unwrap_or_else(|| plan::missing(view, m))
+            }
+            Life::Alive | Life::Unknown(_) => plan::missing(view, m),
+        };
         return from_reason(AllMembersReady, false, &reason);
     }
     let as_wished = view.voters().count() == wish.slots.len() && view.learners().next().is_none();
@@ -398,7 +421,7 @@ fn spec_agreed(view: &View, wish: &Wish) -> Condition {
     if let Some(reason) = deletion_waits(view) {
         return from_reason(SpecAgreed, false, &reason);
     }
-    if let Err(reason) = crate::membership::safety::i13_spec_drift(view, wish) {
+    if let Err(reason) = safety::i13_spec_drift(view, wish) {
         return from_reason(SpecAgreed, false, &reason);
     }
     match &wish.pending {

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::condition::{Condition, ConditionStatus, ConditionType, Status};
 use crate::federation::observed::Link;
 use crate::federation::spec::{DEFAULT_VERSION, Spec};
-use crate::federation::view::View;
+use crate::federation::view::{SiteView, View};
+use crate::id::Slot;
 use crate::reason::Code;
 use crate::report::{FederationReport, SiteReport};
 
@@ -410,21 +411,27 @@ fn digests(federation: &FederationReport) -> Vec<Finding> {
 
 /// Every site should reach every member's peer port.
 fn links(status: &Status, view: &View) -> Vec<Finding> {
+    // Without quorum there may be no member list.
+    let members: Vec<_> = match view.list {
+        Some(_) => view.members.iter().map(|m| (m.id, m.slot.as_ref(), &m.peer_url)).collect(),
+        None => view.reported().filter_map(|m| Some((m.member?, Some(&m.slot), &m.peer_url))).collect(),
+    };
+    let hosted = |slot: Option<&Slot>, site: &SiteView| slot.is_some_and(|slot| slot.site == site.name);
     let mut found = Vec::new();
     for site in view.sites.iter().filter(|site| site.heard()) {
         let Some(observation) = &site.observation else { continue };
         // A site without a member need not reach any other.
-        if !view.members.iter().any(|m| m.site() == Some(&site.name)) {
+        if !members.iter().any(|(_, slot, _)| hosted(*slot, site)) {
             continue;
         }
-        for member in view.members.iter().filter(|m| m.site() != Some(&site.name)) {
-            let down = observation.link(member.id).is_some_and(|link: &Link| !link.up());
+        for (id, slot, peer_url) in members.iter().filter(|(_, slot, _)| !hosted(*slot, site)) {
+            let down = observation.link(*id).is_some_and(|link: &Link| !link.up());
             if !down {
                 continue;
             }
-            let to = member.slot.as_ref().map_or_else(|| member.id.to_string(), ToString::to_string);
+            let to = slot.map_or_else(|| id.to_string(), ToString::to_string);
             let place = format!("{}/{}: {} to {to}", status.namespace, status.name, site.name);
-            let message = format!("the peer port {} does not answer", member.peer_url);
+            let message = format!("the peer port {peer_url} does not answer");
             let remedy =
                 "check the member, the address behind that name, and the peer port in firewalls on the way";
             found.push(error("links", &place, &message, remedy));

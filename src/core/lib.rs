@@ -28,9 +28,13 @@ pub mod node;
 pub mod progress;
 pub mod reason;
 pub mod recovery;
+pub mod remedy;
 pub mod report;
+pub mod restart;
 pub mod returned;
 pub mod rotation;
+pub mod served;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod timing;
+pub mod trust;

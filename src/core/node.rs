@@ -60,6 +60,8 @@ pub struct Local<'a> {
     pub settled: Option<Digest>,
     /// All votes are there: the seed may start.
     pub may_seed: bool,
+    /// Slots whose supervisors have to report the data in their archives, for a recovery.
+    pub surviving: &'a [Slot],
     /// Reports of the running supervisors, by slot.
     pub reports: &'a [MemberReport],
     /// The incarnations that may go on although they were found lost; see [`crate::returned`].
@@ -114,9 +116,12 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
             }
         }
     }
+    if let Some(slot) = l.surviving.iter().find(|slot| l.reports.iter().all(|report| report.slot != **slot)) {
+        return Some(LocalAction::Supervise(slot.clone()));
+    }
     // Supervisors of slots that are no longer needed are stopped once no member is left there.
     for report in l.reports {
-        let wanted = own_slots().any(|slot| *slot == report.slot);
+        let wanted = own_slots().chain(l.surviving).any(|slot| *slot == report.slot);
         let left =
             |i: &Incarnation| i.slot == report.slot && i.state > IncarnationState::Planned && !i.archived;
         if !wanted && !l.record.incarnations.iter().any(left) {
@@ -521,6 +526,7 @@ mod tests {
             list: l,
             settled: l.map(|(l, _)| l.digest()),
             may_seed: false,
+            surviving: &[],
             reports,
             returned: &[],
             urls: &urls,
@@ -550,6 +556,7 @@ mod tests {
             list: Some((&l, Term(5))),
             settled: None,
             may_seed: false,
+            surviving: &[],
             reports: &reports,
             returned: &[],
             urls: &urls,

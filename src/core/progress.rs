@@ -5,16 +5,22 @@ use crate::federation::status::{MaintenanceStatus, PlanLine, WorkStatus};
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::FederationKey;
 use crate::membership::quorum::arithmetic;
-use crate::membership::{disruption, space, upgrade, window};
+use crate::membership::{upgrade, window};
 use crate::reason::Reason;
+use crate::restart::{self, Cause, Restart};
 
 const DEFRAGMENTATION: &str = "Defragmentation";
 const BACKUP_MOVE: &str = "BackupMove";
+const RESTART: &str = "Restart";
 /// The operations of the lines of [`plan`]. No exception applies to them.
-pub const OPERATIONS: [&str; 4] = ["Upgrade", "Downgrade", DEFRAGMENTATION, BACKUP_MOVE];
+pub const OPERATIONS: [&str; 5] = ["Upgrade", "Downgrade", DEFRAGMENTATION, BACKUP_MOVE, RESTART];
 
-fn direction(view: &View, wish: &Wish) -> &'static str {
-    OPERATIONS[usize::from(upgrade::goes_down(view, wish))]
+fn operation(view: &View, wish: &Wish, cause: Cause) -> &'static str {
+    match cause {
+        Cause::Version => OPERATIONS[usize::from(upgrade::goes_down(view, wish))],
+        Cause::Defragmentation => DEFRAGMENTATION,
+        Cause::Site | Cause::Options => RESTART,
+    }
 }
 
 fn name(key: &FederationKey, m: &MemberView) -> String {
@@ -28,61 +34,78 @@ pub fn status(
     wish: &Wish,
     refused: Option<&Reason>,
 ) -> Option<MaintenanceStatus> {
-    let work = |kind: &str, left: Vec<&MemberView>, waits: Option<Reason>| WorkStatus {
-        kind: kind.to_owned(),
-        version: None,
-        done: view.voters().filter(|m| m.life.alive() && !left.contains(m)).count(),
-        of: view.voters().count(),
-        member: view
-            .voters()
-            .find(|m| !m.life.alive())
-            .or_else(|| left.first().copied())
-            .map(|m| name(key, m)),
-        waits_for: waits.as_ref().or(refused).map(ToString::to_string),
+    let queue = restart::queue(view, wish);
+    let work = |kind: &str, waits: Option<Reason>| {
+        let left = || queue.iter().filter(|restart| operation(view, wish, restart.cause) == kind);
+        let waits = waits.or_else(|| left().next()?.blocked_by.clone());
+        let first = || view.member(left().next()?.member);
+        WorkStatus {
+            kind: kind.to_owned(),
+            version: None,
+            done: view
+                .voters()
+                .filter(|m| m.life.alive() && left().all(|restart| restart.member != m.id))
+                .count(),
+            of: view.voters().count(),
+            member: view.voters().find(|m| !m.life.alive()).or_else(first).map(|m| name(key, m)),
+            waits_for: waits.as_ref().or(refused).map(ToString::to_string),
+        }
     };
-    let closed = window::open(view, wish).err();
+    // A change of the version lasts beyond its last restart.
     let update = upgrade::next(view, wish).map(|next| WorkStatus {
         version: Some(wish.options.version.to_string()),
-        ..work(direction(view, wish), upgrade::behind(view, wish), next.err())
+        ..work(operation(view, wish, Cause::Version), next.err())
     });
-    let defragmentation =
-        space::next(view, wish).map(|next| work(DEFRAGMENTATION, space::due(view, wish), next.err()));
-    let mut outdated: Vec<_> = view.voters().filter(|m| disruption::is_outdated(m, &wish.options)).collect();
-    outdated.sort_by_key(|m| (!m.restart, view.leader == Some(m.id)));
-    let restart = outdated.first().map(|first| {
-        let waits = space::quota(view, wish.options.quota_bytes).err().or_else(|| closed.clone());
-        work("Restart", outdated.clone(), waits.filter(|_| !first.restart))
-    });
-    let due: Vec<_> = [update, defragmentation, restart].into_iter().flatten().collect();
+    let mut due: Vec<_> = update.into_iter().collect();
+    for kind in queue.iter().map(|restart| operation(view, wish, restart.cause)) {
+        if due.iter().all(|work| work.kind != kind) {
+            due.push(work(kind, None));
+        }
+    }
+    let closed = window::open(view, wish).err();
     let next = closed.and_then(|reason| reason.place).map(String::from);
     (!due.is_empty() || next.is_some()).then_some(MaintenanceStatus { due, next })
 }
 
-/// One line for each restart that is left, and one for a copy of backups.
+/// One line for each restart that is left, in their order, and one for a copy of backups.
 pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
-    let (behind, version) = (upgrade::behind(view, wish), &wish.options.version);
-    let line = |m: &MemberView, operation: &str, what: String, last: bool| {
+    let queue = restart::queue(view, wish);
+    let raises = |restart: &&Restart| {
+        restart.cause == Cause::Version
+            && view.member(restart.member).is_some_and(|m| upgrade::is_older(m, wish))
+    };
+    let last = queue.iter().rfind(raises);
+    let line = |restart: &Restart| {
+        let m = view.member(restart.member)?;
+        let what = match restart.cause {
+            Cause::Site => "for its CA roots, its peer ports or its host".to_owned(),
+            Cause::Version => format!("with etcd {}", wish.options.version),
+            Cause::Options => "with the settings of the spec".to_owned(),
+            Cause::Defragmentation => "to defragment it".to_owned(),
+        };
         let remarks = [
             (view.leader == Some(m.id) && view.voters().count() > 1, "leadership is moved away first"),
-            (last, "point of no return: afterwards only a downgrade can undo the upgrade"),
+            (view.voters().count() == 1, "writes pause until it is back"),
+            (last == Some(restart), "point of no return: afterwards only a downgrade can undo the upgrade"),
         ];
-        PlanLine {
+        Some(PlanLine {
             step: format!("Restart {} {what}", name(key, m)),
-            operation: operation.to_owned(),
+            operation: operation(view, wish, restart.cause).to_owned(),
             before: arithmetic(view).to_string(),
             after: arithmetic(view).to_string(),
-            waits: Vec::new(),
+            waits: restart
+                .blocked_by
+                .iter()
+                .filter(|_| restart.postponed())
+                .map(ToString::to_string)
+                .collect(),
             remarks: remarks
                 .into_iter()
                 .filter(|(holds, _)| *holds)
                 .map(|(_, text)| text.to_owned())
                 .collect(),
-        }
+        })
     };
-    let last = behind.iter().rfind(|m| upgrade::is_older(m, wish)).map(|m| m.id);
-    let updates = behind
-        .iter()
-        .map(|m| line(m, direction(view, wish), format!("with etcd {version}"), last == Some(m.id)));
     let moving = backup::moving(view).filter(|moving| !moving.done).map(|moving| PlanLine {
         step: format!("Copy the backups from {} to {}", moving.from, moving.to),
         operation: BACKUP_MOVE.to_owned(),
@@ -91,10 +114,5 @@ pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
         waits: moving.waits_for.iter().cloned().collect(),
         remarks: Vec::new(),
     });
-    let due = space::due(view, wish);
-    due.iter()
-        .map(|m| line(m, DEFRAGMENTATION, "to defragment it".to_owned(), false))
-        .chain(updates)
-        .chain(moving)
-        .collect()
+    queue.iter().filter_map(line).chain(moving).collect()
 }

@@ -37,11 +37,12 @@ pub enum Rule {
     I18,
     I19,
     I20,
+    I21,
 }
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -62,6 +63,7 @@ impl Rule {
         Self::I18,
         Self::I19,
         Self::I20,
+        Self::I21,
     ];
 
     /// The rule in a few words.
@@ -89,6 +91,7 @@ impl Rule {
             Self::I18 => "an agent never accepts a lower number than it has seen",
             Self::I19 => "backups belong to one history, and count only while their files are whole",
             Self::I20 => "no empty etcd starts beside the backups of an earlier one",
+            Self::I21 => "trouble ends by waiting, or by the remedy that the status names",
         }
     }
 }
@@ -259,11 +262,11 @@ codes! {
     EvenStateUnprepared, Some(Rule::I12), "the step after this one is not prepared at site {site}",
         "start the agent of that site";
     /// A NOSPACE or CORRUPT alarm is active.
-    AlarmActive, Some(Rule::I13), "member {member} at site {site} has an alarm",
-        "see runbooks/alarm";
+    AlarmActive, Some(Rule::I13), "etcd refuses writes: member {member} at site {site} has the alarm {place}",
+        "NOSPACE: delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim; CORRUPT: see runbooks/alarm";
     /// Alive members run different minors, or a downgrade is enabled.
     MixedVersions, Some(Rule::I13), "members run different minors; {member} at site {site} differs",
-        "none needed while spec.version is being changed; else install the same minor at the named site and restart that member, or end the downgrade (etcdctl downgrade cancel)";
+        "none needed while spec.version is being changed and all voters are alive; to replace a dead voter meanwhile, override I13 as quorate plan prints";
     /// There were two or more unplanned leader changes in five minutes.
     LeaderUnstable, Some(Rule::I13), "{have} unplanned leader changes in five minutes",
         "check disk latency, CPU and round-trip times";
@@ -375,6 +378,9 @@ codes! {
     /// A restore has started, and the spec does not request it any more.
     RestoreUnfinished, Some(Rule::I7), "site {site} has voted for a restore; no empty etcd is bootstrapped instead",
         "put spec.restore back into the file in every cluster";
+    /// The sites have voted for a restore, and the spec has changed before the first member was started.
+    RestoreOutdated, Some(Rule::I7), "site {site} has voted for the restore of epoch {have} with another spec",
+        "run quorate recover again, or raise the epoch in spec.restore.confirm by one in every cluster";
     /// A lower number than one already seen.
     Stale, Some(Rule::I18), "site {site} has already seen number {have}, {need} was offered",
         "none needed: the proposer reads the records again";
@@ -419,7 +425,7 @@ codes! {
         "none needed: members are restarted one at a time, the leader last";
     /// A change of etcd's version goes on only while every voter is healthy.
     HealthUnproven, None, "member {member} at site {site} is not healthy: {place}",
-        "none needed after its restart; if it does not start with the new version, set spec.version back";
+        "none needed after a restart; if it lasts, the condition AllMembersReady names the cause";
     /// All voters have to be healthy for some time before the next one changes its version.
     Soaking, None, "member {member} at site {site} is next, once all voters have been healthy for {need} s",
         "wait, or lower spec.update.soakSeconds";
@@ -441,8 +447,8 @@ codes! {
     /// etcd changes by one minor at a time.
     UpgradeSkipsMinor, None, "member {member} at site {site} cannot go from {place} in one step",
         "set spec.version to the minor in between first";
-    /// If the new minor does not start on a single voter, no quorum is left that could take the change back.
-    UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor",
+    /// A single voter changes its minor only after a verified backup, and this etcd has no automatic backups.
+    UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor without backups",
         "scale up to three voters first, or set spec.version back";
     /// A supervisor keeps running when quorate is upgraded. An older one cannot take a new version back, nor defragment.
     SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old for this",
@@ -452,7 +458,7 @@ codes! {
         "set spec.version back, or set spec.update.allowDowngrade";
     /// etcd changes the format of its data some seconds after the last member of an upgrade, or the start of a downgrade.
     StorageVersionPending, None, "etcd at site {site} has not changed the format of its data yet",
-        "wait; a downgrade that is no longer wanted is cancelled if spec.update.allowDowngrade is set";
+        "wait; a downgrade that is no longer wanted is cancelled";
     /// No member is stopped for a hibernation before two sites hold a verified backup with the newest changes.
     HibernationBackup, None, "site {site} waits for a verified backup at two sites before the members are stopped",
         "wait; the condition BackupReady names what blocks the backup";
@@ -483,6 +489,15 @@ codes! {
     /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
     PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
+    /// The voters have to read the CA roots of a new site, no voter can be spared, and an older agent rules out a sponsor.
+    RestartPausesWrites, Some(Rule::I3), "member {member} at site {site} has to be restarted before site {place} can join; that pauses writes for about {have} s",
+        "upgrade quorate at all sites, which needs no pause; or override I3 for this restart, as quorate plan prints";
+    /// The agent that answers at the address of a site has other CA roots than the trusted ones, as after a reinstallation.
+    RootsDiffer, Some(Rule::I21), "the agent that answers as site {site} has other CA roots than those that are trusted here",
+        "if the site was installed again, accept its new roots: quorate mesh connect --replace SITE, on machines mesh invite --replace SITE";
+    /// The agent of a site answers, and the two sites have not exchanged their CA roots.
+    SiteUntrusted, Some(Rule::I21), "the agent of site {site} answers, but none of its CA roots is trusted here",
+        "exchange the roots: quorate mesh connect, on machines quorate mesh invite and accept";
     /// A rotation of CA roots waits until the files of every member are up to date; on Kubernetes that takes a minute.
     RootsUndelivered, None, "{place} at site {site} does not have the current CA roots and certificates yet",
         "wait; if it takes more than some minutes, read the log of the agent at that site";
@@ -578,6 +593,24 @@ codes! {
         "add it to `peers` in the agent's configuration and exchange trust (quorate mesh invite, accept), or correct the spec";
     /// A member is starting.
     Starting, None, "member {member} at site {site} is starting",
+        "wait";
+    /// etcd is started again and again, and exits each time. The member is not replaced for that, unless its database is damaged.
+    EtcdExits, Some(Rule::I21), "etcd at site {site} keeps exiting: {place}",
+        "repair what the message names; the start is retried, and etcd.log of that member has more";
+    /// A member has exited with the version or the settings of the spec, and has gone back to those that last served.
+    OptionsRejected, Some(Rule::I21), "etcd of member {member} at site {site} exits with the version or settings of the spec: {place}",
+        "correct spec.etcd or spec.version in every cluster; if the cause is on the host, repair it and change the spec once, for example back and forth";
+    /// The process or the supervisor of a member does not answer, although its agent does.
+    MemberUnresponsive, Some(Rule::I21), "member {member} at site {site} does not answer its agent",
+        "none needed if it passes; else check its disk and its process or pod, and restart that";
+    /// A member answers, but does not apply what the leader has committed. It does not count as alive.
+    MemberStalled, Some(Rule::I21), "member {member} at site {site} does not keep up with the leader",
+        "check its disk and its link to the leader; if they cannot be repaired, list its id in spec.clusters[].lostMembers";
+    /// A member has lost its data, or the operator has declared it lost.
+    MemberLost, Some(Rule::I5), "member {member} at site {site} is lost",
+        "none needed: it is replaced, and the condition Progressing names what that waits for";
+    /// After a learner was removed, its slot stays empty for half a minute.
+    JoinBackoff, None, "a learner at site {site} was removed; the next one is added after a pause",
         "wait";
     /// The independent check refused a planned step: a bug in quorate. Nothing was changed.
     PlanRejected, None, "the independent check refused the planned step for member {member} at site {site}",
@@ -702,7 +735,7 @@ mod tests {
         let reason = Reason::new(Code::AlarmActive).member(MemberId(0));
         assert_eq!(
             reason.to_string(),
-            "I13 AlarmActive: member (not known) at site (not known) has an alarm"
+            "I13 AlarmActive: etcd refuses writes: member (not known) at site (not known) has the alarm (not known)"
         );
     }
 

@@ -4,14 +4,18 @@
 //! epoch. One seed starts with the newest reachable backup, with the most recent log of a member, or empty; all others
 //! join it as learners.
 
+use std::sync::Arc;
+
 use crate::backup::{Copies, earlier};
 use crate::ballot::{Ballot, BallotMove, HEARD_MS, Joining, Situation, Source, agrees, joinable};
+use crate::federation::change::Change::Promote;
 use crate::federation::member::{Incarnation, IncarnationState, Left, MemberReport, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::federation::view::{SiteView, View};
 use crate::id::{Confirmed, Epoch, MemberId, SiteName, Slot};
 use crate::intent::record::Record;
+use crate::intent::{HeldIntent, IntentKind, IntentState, OperationKind};
 use crate::membership::quorum::quorum;
 use crate::reason::{Code, Reason};
 
@@ -59,8 +63,7 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     // needs the votes of those that can.
     if !fenced(s.record) && !diverged {
         let have: usize = heard().map(|(_, heard)| survivors(&heard.observation)).sum();
-        let before = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
-        let need = quorum(before.map_or(s.layout.slots.len(), |layout| layout.slots.len()));
+        let need = quorum(last_voters(s));
         if have >= need {
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
@@ -80,6 +83,20 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
         Some(coordinator) if coordinator == s.me => Ok(BallotMove::Mint { uid: Some(uid), epoch }),
         coordinator => Err(Reason::new(Code::WaitingForClusters).maybe_site(coordinator)),
     }
+}
+
+/// The number of voters in the last known member list. A promotion of unknown outcome counts: it may have happened.
+fn last_voters(s: Situation<'_>) -> usize {
+    let desired = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
+    let desired = desired.map_or(s.layout.slots.len(), |layout| layout.slots.len());
+    let promotes = |held: &Arc<HeldIntent>| {
+        let replaces = held.intent.operation.kind == OperationKind::ReplaceLive;
+        replaces
+            && held.state != IntentState::Void
+            && matches!(held.intent.kind, IntentKind::Change(Promote { .. }))
+    };
+    let more = usize::from(s.record.intent.as_ref().is_some_and(promotes));
+    s.record.voters.unwrap_or(desired + more)
 }
 
 /// Waits until each site has read its backup files and passed them on. An older agent does not.
@@ -146,16 +163,23 @@ pub fn fenced(record: &Record) -> bool {
     record.incarnations.iter().all(over)
 }
 
+/// Whether an incarnation was fenced for a recovery. One that was removed while etcd was running lacks all later changes,
+/// and so does one of an earlier epoch.
+pub fn may_have_left_data(record: &Record, i: &Incarnation) -> bool {
+    let fenced = i.member.is_some_and(|member| !record.removed.contains(&member));
+    i.epoch == record.epoch && i.state == IncarnationState::Removed && fenced
+}
+
 /// The data that members of this site have left, once none of them can run again. None until every supervisor has
 /// reported: a missing one may have the most recent data.
 pub fn left(record: &Record, wanted: &[Slot], reports: &[MemberReport]) -> Option<Vec<Left>> {
-    // A member that was removed while etcd was running lacks all later changes, and its slot may have no supervisor any
-    // more. The same is true of the slots of an earlier epoch.
     let counts = |member: &MemberId| !record.removed.contains(member);
-    // And of a slot that was planned, but given up before it had a member.
-    let used = |i: &Incarnation| i.state > IncarnationState::Planned || wanted.contains(&i.slot);
-    let awaited =
-        |i: &&Incarnation| i.epoch == record.epoch && used(i) && i.member.as_ref().is_none_or(counts);
+    // A slot that is still desired may have the data of an earlier member; any other one may have no supervisor any more.
+    let awaited = |i: &&Incarnation| {
+        let desired =
+            i.epoch == record.epoch && wanted.contains(&i.slot) && i.member.as_ref().is_none_or(counts);
+        desired || may_have_left_data(record, i)
+    };
     let told = |i: &Incarnation| reports.iter().any(|report| report.slot == i.slot);
     let known = record.incarnations.iter().filter(awaited).all(told)
         && reports.iter().all(|report| report.process != Process::Unknown);
@@ -198,10 +222,14 @@ fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
         let told = heard.and_then(|(_, heard)| heard.observation.left.as_ref());
         left.extend(told.ok_or_else(|| Reason::new(Code::WaitingForClusters).site(&site))?);
     }
-    left.sort_by_key(|left| left.reach());
+    // A member keeps its ordinal, whichever the spec would give it.
+    let desired = |left: &Left| {
+        s.layout.slots.iter().any(|slot| (&slot.site, &slot.zone) == (&left.slot.site, &left.slot.zone))
+    };
+    left.sort_by_key(|left| (left.reach(), desired(left)));
     let furthest = left.pop().ok_or(Code::NothingSurvives)?;
     // Only its volume has these data.
-    if !s.layout.slots.contains(&furthest.slot) {
+    if !desired(furthest) {
         return Err(Reason::new(Code::SurvivorLeftOut).site(&furthest.slot.site));
     }
     Ok((furthest.slot.clone(), Source::Survivor(furthest.clone())))

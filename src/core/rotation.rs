@@ -100,7 +100,7 @@ impl Rotation {
         if self.phase.is_none() {
             if compromised {
                 // Their keys were beside the stolen one.
-                self.retired.extend(self.sets.drain(1..).flatten());
+                self.discard_spare();
             }
             self.sets.extend(fresh);
             self.sets.truncate(3);
@@ -108,6 +108,13 @@ impl Rotation {
         }
         self.compromised |= compromised;
         self.generation += 1;
+    }
+
+    /// Gives up the roots that were made in advance, because they would expire too soon. Not during a rotation.
+    pub fn discard_spare(&mut self) {
+        if self.phase.is_none() {
+            self.retired.extend(self.sets.drain(1..).flatten());
+        }
     }
 
     /// Ends the phase. Its demand must hold at every site.

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl Drill<'_> {
         let (client, peer) = (free().map_err(start)?, free().map_err(start)?);
         let pki = SitePki::init(self.scratch, "drill", "drill.invalid")?;
         let [server, user] = ["server", "user"].map(|name| Pair::at(self.scratch, name));
-        let addresses = vec![IpAddr::V4(Ipv4Addr::LOCALHOST)];
+        let addresses = vec![client.ip()];
         pki.ensure(&Leaf::EtcdServer { hosts: vec!["localhost".to_owned()], addresses }, &server)?;
         // If the backup has users, `root` has all permissions.
         pki.ensure(&Leaf::User { name: ETCD_ROOT.to_owned() }, &user)?;

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use quorate_core::reason::{Code, Reason};
@@ -104,9 +104,11 @@ pub(crate) async fn replayed(
     Ok(scratch)
 }
 
-/// A free port on the loopback address.
+/// A free port on the loopback address, of IPv6 if the host has no other.
 pub(crate) fn free() -> io::Result<SocketAddr> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
+    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .or_else(|_| TcpListener::bind((Ipv6Addr::LOCALHOST, 0)))?
+        .local_addr()
 }
 
 /// Arguments for the same etcd in isolation: on random loopback ports, and without the other members of its old

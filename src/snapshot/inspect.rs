@@ -46,6 +46,8 @@ pub struct Facts {
     pub rows: u64,
     /// Number of leases.
     pub leases: u64,
+    /// Whether etcd asks clients for a user.
+    pub authentication: bool,
     /// The members of the cluster.
     pub members: Vec<Member>,
     /// The cluster version, since etcd 3.5.
@@ -161,6 +163,7 @@ pub fn inspect<S: Source>(source: S) -> Result<Facts, Error> {
         hash,
         rows,
         leases,
+        authentication: mvcc::auth(&db, &buckets)?.0,
         members,
         cluster_version,
         storage_version,

@@ -1554,6 +1554,59 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              remedies:
+                description: "What ends that wait or refusal, for programs. The entries are alternatives: the first one that applies is meant."
+                items:
+                  description: >-
+                    One way to end a wait or a refusal. The comments of its fields are shown to
+                    users.
+                  properties:
+                    action:
+                      description: Wait, ChangeSpec, Override, Command or Repair.
+                      type: string
+                    command:
+                      description: "With Command: the command, without the flags that select a cluster or a configuration."
+                      nullable: true
+                      type: string
+                    edit:
+                      description: "With ChangeSpec: Apply, Set, Append, Remove, Correct or ReplaceSite."
+                      nullable: true
+                      type: string
+                    fault:
+                      description: "With Repair: Agent, Network, Member, Program, Backup, Certificate or ExternalEtcd."
+                      nullable: true
+                      type: string
+                    field:
+                      description: "With ChangeSpec: the path of the field."
+                      nullable: true
+                      type: string
+                    onlyIf:
+                      description: >-
+                        What has to be true, and only the operator can know. Without that it may lose
+                        data or availability.
+                      nullable: true
+                      type: string
+                    operation:
+                      description: "With Override: the operation."
+                      nullable: true
+                      type: string
+                    rule:
+                      description: "With Override: the rule."
+                      nullable: true
+                      type: string
+                    site:
+                      description: The site that it concerns.
+                      nullable: true
+                      type: string
+                    value:
+                      description: "With Set and Append: the value, as JSON."
+                      nullable: true
+                      type: string
+                  required:
+                  - action
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
               sites:
                 description: The sites as seen from this cluster.
                 items:

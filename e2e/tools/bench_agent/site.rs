@@ -113,7 +113,7 @@ impl Peer {
 
     /// Whether the measured agent was reachable during the last five seconds.
     pub(crate) fn hears(&self) -> bool {
-        self.mesh.peers().all(|peer| self.mesh.age_ms(peer).is_some_and(|age| age < 5_000))
+        self.mesh.peers().iter().all(|peer| self.mesh.age_ms(peer).is_some_and(|age| age < 5_000))
     }
 }
 

@@ -62,7 +62,7 @@ impl<R: Runtime> Backups<R> {
             files.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
             match Box::pin(async {
-                self.bring(assignment, self.peers.way(site)?, &self.offered(), None).await
+                self.bring(assignment, &self.peers.way(site)?, &self.offered(), None).await
             })
             .await
             {

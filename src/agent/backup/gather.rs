@@ -82,7 +82,7 @@ impl<R: Runtime> Backups<R> {
         loop {
             let passed = async {
                 let sets = self.vault.sets()?;
-                self.bring(assignment, self.peers.way(site)?, &sets.worth_passing_on(), Some(epoch)).await
+                self.bring(assignment, &self.peers.way(site)?, &sets.worth_passing_on(), Some(epoch)).await
             };
             match passed.await {
                 Ok(_) => return,

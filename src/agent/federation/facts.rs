@@ -51,6 +51,8 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             leaving: runtime.leaving(),
             outdated: runtime.outdated(),
             stale: runtime.supervisors().stale(),
+            roots: peers.roots(),
+            untrusted: peers.untrusted(),
             autoscaled: runtime.autoscaled(),
             images: runtime.images(),
             // No runtime restores a member of a running cluster.

@@ -66,6 +66,8 @@ pub struct Ports<T, R> {
     pub runtime: Arc<T>,
     /// The CA of an external etcd.
     pub adoption: ProcessAdoption,
+    /// The peer certificates that another site signs.
+    pub sponsored: crate::sponsorship::Sponsored,
     /// The other agents.
     pub peers: FederationPeers,
     /// Its record.

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender};
+use quorate_core::controller::{Action, Command, Failure, Input, Question, Reply, Sender, Sponsorship};
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::member::Origin;
 use quorate_core::federation::observed::Version;
@@ -13,8 +13,9 @@ use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
 use crate::backup::vault::Vault;
+use crate::peers::FederationPeers;
 use crate::ports::{Fault, Records, Runtime};
-use crate::process::Wanted;
+use crate::process::{ProcessAdoption, Wanted};
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
 const ACTION: Duration = Duration::from_secs(20);
@@ -110,12 +111,24 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 let (me, from) = (self.names.site.clone(), self.controller.sender());
                 self.spawn(|io| async move {
                     let signer = other.as_ref().map(|site| (site, from));
-                    Input::Certified(certify(&io, uid, &me, signer, &slots).await.map_err(Into::into))
+                    Input::Certified(certify(&io.adoption, &io.peers, uid, &me, signer, &slots).await.map_err(Into::into))
                 });
             }
             Command::Sign(id, site, uid, request) => self.spawn(|io| async move {
                 let chain = io.adoption.certify(&site, uid, &request).await.map_err(Into::into);
                 Input::Signed { id, site, chain }
+            }),
+            Command::Sponsor(id, site, uid, request) => {
+                let chain = self.ports.sponsored.sign(&site, uid, &request).map(Some).map_err(Into::into);
+                self.controller.take(self.ports.clock.now_ms(), Input::Signed { id, site, chain });
+            }
+            Command::Sponsorship(change) => {
+                let (me, from) = (self.names.site.clone(), self.controller.sender());
+                self.spawn(|io| async move { Input::SponsorshipChanged(Box::pin(sponsorship(&io, &me, from, *change)).await) });
+            }
+            Command::ReadRoots(slot) => self.spawn(|io| async move {
+                let held = Box::pin(io.runtime.supervisors().held(&slot)).await.ok();
+                Input::RootsRead(slot, held)
             }),
             Command::Ask { round, site, question, limit_ms } => {
                 let (io, from) = (Arc::clone(&self.ports), self.controller.sender());
@@ -186,21 +199,47 @@ async fn act(runtime: &impl Runtime, vault: Option<Vault>, action: Action) -> Re
     }
 }
 
-/// Has the external CA sign what the local slots need, here or at another site. Returns how many necessary certificates
-/// are still missing, and the last error.
-async fn certify<T, R>(
+/// Has a sponsor sign the peer certificates of the local members and of the probes, or the local site again.
+async fn sponsorship<T: Runtime, R>(
     io: &Ports<T, R>,
+    me: &SiteName,
+    from: Sender,
+    change: Sponsorship,
+) -> Result<(), Failure> {
+    let Sponsorship { uid, sponsor, slots } = change;
+    if let Some(sponsor) = &sponsor {
+        io.sponsored.expect(sponsor)?;
+        let signed =
+            certify(&io.sponsored.certificates, &io.peers, uid, me, Some((sponsor, from)), &slots).await?;
+        if let (1.., failure) | (_, failure @ Some(_)) = signed {
+            return Err(failure.unwrap_or_else(|| Failure::new("the sponsor has not signed")));
+        }
+    } else {
+        let files = io.sponsored.clone();
+        let ended = tokio::task::spawn_blocking(move || files.end(uid, &slots)).await;
+        ended.map_err(|error| Fault::from_error(&error))??;
+    }
+    io.etcd.probe_with(sponsor.map(|_| io.sponsored.probe_pair()));
+    io.runtime.renew();
+    Ok(())
+}
+
+/// Has the external CA or a sponsor sign what the local slots need, here or at another site. Returns how many necessary certificates
+/// are still missing, and the last error.
+async fn certify(
+    files: &ProcessAdoption,
+    peers: &FederationPeers,
     uid: Uid,
     me: &SiteName,
     signer: Option<(&SiteName, Sender)>,
     slots: &[(Slot, PeerUrl)],
 ) -> Result<(usize, Option<Failure>), Fault> {
     let (mut missing, mut failed) = (0, None);
-    for Wanted { request, missing: needed } in io.adoption.requests(uid, slots).await? {
+    for Wanted { request, missing: needed } in files.requests(uid, slots).await? {
         let chain = match signer {
-            None => io.adoption.certify(me, uid, &request).await,
+            None => files.certify(me, uid, &request).await,
             Some((site, from)) => {
-                match io.peers.ask(site, from, &Question::Certify(request.clone().into())).await {
+                match peers.ask(site, from, &Question::Certify(request.clone().into())).await {
                     Ok(Reply::Certified(Ok(chain))) => Ok(chain),
                     Ok(Reply::Certified(Err(reason))) | Err(reason) => Err(Fault::new(reason.to_string())),
                     Ok(_) => Ok(None),
@@ -208,7 +247,7 @@ async fn certify<T, R>(
             }
         };
         let taken = match chain {
-            Ok(Some(chain)) => io.adoption.install(uid, &request.kind, &chain).await.map(|()| true),
+            Ok(Some(chain)) => files.install(uid, &request.kind, &chain).await.map(|()| true),
             other => other.map(|_| false),
         };
         missing += usize::from(needed && taken != Ok(true));

@@ -436,14 +436,25 @@ impl Cluster {
             .map(Box::new);
         let running = set.as_deref().and_then(image);
         // The Secret outlives the StatefulSet: after a hibernation the spec may name a version that is not checked yet.
-        let image = match (version, running.as_ref().or_else(|| before.annotations().get(names::LAST_IMAGE)))
-        {
-            (Some(version), _) => found(section, version)?,
-            (None, Some(last)) => last.clone(),
-            (None, None) => found(section, described.version.as_deref().unwrap_or(spec::DEFAULT_VERSION))?,
+        // Its image may have moved to another registry meanwhile.
+        let noted = |name| before.annotations().get(name).map(String::as_str);
+        let (image, chosen_for) = match (version, &running, noted(names::LAST_IMAGE)) {
+            (Some(version), ..) => (found(section, version)?, Some(version)),
+            (None, Some(running), _) => (running.clone(), noted(names::LAST_VERSION)),
+            (None, None, Some(last)) => {
+                let version = noted(names::LAST_VERSION);
+                (version.and_then(|version| section.etcd_image(version)).unwrap_or(last).to_owned(), version)
+            }
+            (None, None, None) => {
+                let version = described.version.as_deref().unwrap_or(spec::DEFAULT_VERSION);
+                (found(section, version)?, Some(version))
+            }
         };
         let mut secret = objects::member_secret(&owner, slot, files);
         secret.annotations_mut().insert(names::LAST_IMAGE.to_owned(), image.clone());
+        secret
+            .annotations_mut()
+            .extend(chosen_for.map(|version| (names::LAST_VERSION.to_owned(), version.to_owned())));
         let changed = before.data.is_some() && before.data != secret.data;
         self.apply(federation, &secret).await?;
         // The budget has to exist before a pod that could be evicted.

@@ -48,7 +48,7 @@ impl Host for KubernetesHost {
             let listens = Arc::new(runtime.listen());
             let runtime = Arc::new(runtime);
             // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
-            let opened = site.open(federation, Arc::clone(&runtime), records, listens, None).await;
+            let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
             if section.backup_endpoints {
                 site.drain.spawn_until(runtime.answering(opened.handle.clone()));
             }

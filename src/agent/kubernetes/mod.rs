@@ -157,7 +157,7 @@ impl Active {
         let beside = async {
             mesh::lead(&self.client, &self.section, &self.config, &renewed).await;
             let led = mesh::keep(&self.client, &self.section, &self.config, &renewed);
-            let trust = site::trust(self.client.clone(), self.section.clone(), pki);
+            let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
             let sight = self.sight.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);

@@ -26,6 +26,8 @@ pub(super) const LEAVE: &str = "quorate.dev/leave";
 pub(super) const OUTDATED: &str = "quorate.dev/outdated";
 /// On the Secret of a member: the image that its StatefulSet had last.
 pub(super) const LAST_IMAGE: &str = "quorate.dev/last-image";
+/// On the Secret of a member: the version of etcd that this image was chosen for.
+pub(super) const LAST_VERSION: &str = "quorate.dev/last-version";
 /// Label of pods that may connect to a federation as clients, with its name; used where NetworkPolicies are enabled.
 pub(super) const CLIENT: &str = "quorate.dev/client";
 /// Annotation set by the operator on a `FederatedEtcd`: each new value triggers a full reconcile of all its objects.

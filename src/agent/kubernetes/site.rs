@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Client;
 use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
-use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_api::config::{Kubernetes, Peer, SiteConfig};
 use quorate_link::pki::{Announced, SitePki, SiteRoots};
 use quorate_link::repeats::Failing;
 use serde_json::json;
@@ -46,7 +46,8 @@ pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteCo
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), section.namespace.as_str());
     // Problems are reported by `trust`, which repeats this.
     let announced = SiteSecret::new(client, section).announced().await?;
-    believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?, &announced).await;
+    believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?, &announced, &config.peers)
+        .await;
     Ok(())
 }
 
@@ -135,7 +136,7 @@ fn unpack(state: &Path, secret: &Secret) -> Result<(), Fault> {
 
 /// Publishes the site's roots for connections with other sites, and trusts the roots of others as they are added: from
 /// the chart's values (a folder) and from ConfigMaps (`kubectl quorate mesh connect`). Never ends.
-pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
+pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki, peers: &[Peer]) {
     let secret = SiteSecret::new(&client, &section);
     let maps: Api<ConfigMap> = Api::namespaced(client, section.namespace.as_str());
     let (mut shown, mut announced, failing) = (None, None, Failing::default());
@@ -163,7 +164,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
             announced = secret.announced().await.ok();
         }
         let problems = match &announced {
-            Some(announced) => believe(&maps, &section, &pki, announced).await,
+            Some(announced) => believe(&maps, &section, &pki, announced, peers).await,
             None => vec![format!("Secret {} cannot be read", secret_name(&section))],
         };
         let learned = client_roots(&pki);
@@ -183,23 +184,44 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki) {
     }
 }
 
-/// Trusts the roots that were added; returns the problems with some of them.
+/// Trusts the roots that were added or replaced, and no longer those of a site that was removed; returns the problems.
 async fn believe(
     maps: &Api<ConfigMap>,
     section: &Kubernetes,
     pki: &SitePki,
     announced: &BTreeMap<String, Announced>,
+    peers: &[Peer],
 ) -> Vec<String> {
     let mut problems = Vec::new();
-    for (site, text) in given(maps, section).await {
-        let added =
-            serde_json::from_str::<SiteRoots>(&text).map_err(|error| error.to_string()).and_then(|roots| {
-                add(pki, &site, &roots, announced.get(&site)).map_err(|error| crate::chain(&error))
-            });
-        match added {
+    let (all, complete) = given(maps, section).await;
+    let mut newest: BTreeMap<&String, SiteRoots> = BTreeMap::new();
+    for (site, text) in &all {
+        match serde_json::from_str::<SiteRoots>(text) {
+            // The chart's values and a ConfigMap may have roots of two installations.
+            Ok(roots) if newest.get(site).is_some_and(|other| other.created() > roots.created()) => {}
+            Ok(roots) => drop(newest.insert(site, roots)),
+            Err(error) => problems.push(format!("roots of site {site}: {error}")),
+        }
+    }
+
+    for (site, roots) in newest {
+        // Without all of them an outdated entry would seem to be the newest one.
+        let replaces = complete && site != pki.site();
+        match add(pki, site, &roots, announced.get(site), replaces) {
             Ok(true) => tracing::info!(site, "roots of another site are now trusted"),
             Ok(false) => {}
-            Err(error) => problems.push(format!("roots of site {site}: {error}")),
+            Err(error) => problems.push(format!("roots of site {site}: {}", crate::chain(&error))),
+        }
+    }
+    let known = |site: &String| {
+        site == pki.site()
+            || all.iter().any(|(given, _)| given == site)
+            || peers.iter().any(|peer| peer.site.as_str() == site)
+    };
+    for site in pki.trust().sites().unwrap_or_default().into_iter().filter(|site| complete && !known(site)) {
+        match pki.trust().forget(&site) {
+            Ok(_) => tracing::info!(site, "roots of a removed site are no longer trusted"),
+            Err(error) => problems.push(format!("roots of site {site}: {}", crate::chain(&error))),
         }
     }
     // Client roots that an earlier agent received: applications would otherwise lack them until the next hello.
@@ -213,15 +235,24 @@ async fn believe(
     problems
 }
 
-/// Trusts a site. The roots that an operator has given may have been rotated since.
+/// Trusts a site. The roots that an operator has given may have been rotated since. With `replaces`, those of another
+/// installation take the place of the trusted ones.
 fn add(
     pki: &SitePki,
     site: &str,
     given: &SiteRoots,
     announced: Option<&Announced>,
+    replaces: bool,
 ) -> Result<bool, quorate_link::pki::Error> {
     let trust = pki.trust();
-    let Some(newer) = announced.filter(|newer| newer.succeeds(given)) else { return trust.add(site, given) };
+    let Some(newer) = announced.filter(|newer| newer.succeeds(given)) else {
+        return match trust.add(site, given) {
+            Err(quorate_link::pki::Error::OtherRoot { which: "agent", .. }) if replaces => {
+                trust.replace(site, given)
+            }
+            added => added,
+        };
+    };
     let first = trust.read(site)?.is_none() && trust.write(site, &newer.roots)?;
     match trust.follow(site, newer) {
         Ok(_) | Err(quorate_link::pki::Error::NotNewer { .. }) => Ok(first),
@@ -281,8 +312,8 @@ async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Res
     applied.map(drop).map_err(|error| fault(&error))
 }
 
-/// The roots of other sites that were added, by site.
-async fn given(maps: &Api<ConfigMap>, section: &Kubernetes) -> Vec<(String, String)> {
+/// The roots of other sites that were added, by site; and whether the ConfigMaps could be read.
+async fn given(maps: &Api<ConfigMap>, section: &Kubernetes) -> (Vec<(String, String)>, bool) {
     let mut found = Vec::new();
     let mut take = |file: &str, text: String| {
         if let Some(site) = file.strip_suffix(".json") {
@@ -301,9 +332,12 @@ async fn given(maps: &Api<ConfigMap>, section: &Kubernetes) -> Vec<(String, Stri
                 take(&file, text);
             }
         }
-        Err(error) => tracing::debug!(error = crate::chain(&error), "no ConfigMaps with roots"),
+        Err(error) => {
+            tracing::debug!(error = crate::chain(&error), "no ConfigMaps with roots");
+            return (found, false);
+        }
     }
-    found
+    (found, true)
 }
 
 #[cfg(test)]

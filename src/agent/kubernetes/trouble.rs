@@ -2,6 +2,8 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
+use super::names::VOLUME;
+
 /// Waiting reasons of containers that do not resolve by themselves, unlike `PodInitializing` and `ContainerCreating`.
 const STUCK: [&str; 7] = [
     "CrashLoopBackOff",
@@ -29,7 +31,15 @@ pub(super) fn of(pod: &Pod) -> Option<String> {
     let homeless = placed.filter(|placed| placed.status == "False");
     if let Some(condition) = homeless {
         let why = condition.message.as_deref().or(condition.reason.as_deref()).unwrap_or("no node takes it");
-        return Some(format!("pod {name} has no node: {why}"));
+        // An ordinal may be used again in another zone, and its claim outlives the member.
+        let bound = why.contains("volume node affinity") || why.contains("PersistentVolume's node affinity");
+        let remedy = bound.then(|| {
+            format!(
+                "; if its claim {VOLUME}-{name} is left from a removed member in another zone, annotate it with \
+                 quorate.dev/unprotected=true, and delete it and the pod"
+            )
+        });
+        return Some(format!("pod {name} has no node: {why}{}", remedy.unwrap_or_default()));
     }
     let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     containers.into_iter().find_map(stuck).map(|why| format!("pod {name}: {why}"))
@@ -77,6 +87,18 @@ mod tests {
         assert_eq!(waits("ImagePullBackOff").as_deref(), Some(said));
         assert_eq!(waits("ContainerCreating"), None);
         assert_eq!(of(&pod(&json!({"phase": "Running"}))), None);
+    }
+
+    #[test]
+    fn a_volume_in_another_zone_has_a_remedy() {
+        for why in [
+            "1 node(s) had volume node affinity conflict",
+            "1 node(s) didn't match PersistentVolume's node affinity",
+        ] {
+            let unplaced =
+                json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
+            assert!(of(&pod(&unplaced)).unwrap().contains("its claim data-main-east-0-0 is left"));
+        }
     }
 
     #[test]

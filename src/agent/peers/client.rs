@@ -12,8 +12,8 @@ use quorate_api::peer::{Contact, Fresh, HelloRequest, Ping, SyncMessage, ViewUpd
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
-use quorate_link::transport::Channel;
-use tokio::sync::mpsc;
+use quorate_link::transport::{Channel, dial};
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Mesh, parting};
@@ -40,15 +40,14 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(3);
 const SETTLED_MS: u64 = 5_000;
 
 /// Keeps a stream to one peer until dropped.
-pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
+pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel, called: Arc<Notify>) {
     let mut wait = Backoff::new(BACK_OFF, BACK_OFF_MAX);
     let mut told = String::new();
     loop {
         let began = mesh.clock.now_ms();
-        let why = match session(&mesh, &peer, channel.clone()).await {
-            Ok(()) => "the peer ended the stream".to_owned(),
-            Err(status) => status.to_string(),
-        };
+        let ended = session(&mesh, &peer, channel.clone()).await.err();
+        let why = ended.as_ref().map_or_else(|| "the peer ended the stream".to_owned(), dial::failure);
+        mesh.contacts.distrusted(&peer, ended.as_ref().and_then(dial::untrusted));
         mesh.contacts.lost(&peer, &why);
         // Logged once per cause: a peer that is unreachable for a day would fill the log.
         if why != told {
@@ -59,15 +58,9 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel) {
             wait.reset();
             told.clear();
         }
-        let called = async {
-            match mesh.called.get(&peer) {
-                Some(called) => called.notified().await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             () = tokio::time::sleep(wait.pause()) => {}
-            () = called => wait.reset(),
+            () = called.notified() => wait.reset(),
         }
     }
 }
@@ -215,7 +208,8 @@ fn fresh(mesh: &Mesh, peer: &SiteName) -> (u64, Message) {
             sample_age_ms: now.saturating_sub(said.true_at),
         })
         .collect();
-    let contacts = mesh.peers().map(|site| Contact {
+    let peers = mesh.peers();
+    let contacts = peers.iter().map(|site| Contact {
         site: site.to_string(),
         age_ms: mesh.age_ms(site),
         rtt_us: mesh.round_trip(site).map(|distance| distance.rtt_us.into()),

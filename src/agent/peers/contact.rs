@@ -1,5 +1,5 @@
 //! Diagnostic data of the other agents: versions, round trips, clocks, certificates, and which peers they can reach.
-//! For users only (`quorate doctor`); no decision depends on it.
+//! For users only (`quorate doctor`, the status); no decision depends on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::SystemTime;
@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use quorate_api::peer::Contact;
 use quorate_core::id::SiteName;
+use quorate_core::reason::{Code, Reason};
 use quorate_core::report::{Hears, PeerReport};
 use quorate_link::clock;
 
@@ -22,6 +23,8 @@ struct Known {
     clocks: VecDeque<i64>,
     certificate_ends: Option<u64>,
     trouble: Option<String>,
+    /// Set while it answers with CA roots that are not trusted here.
+    untrusted: Option<Code>,
     hears: Vec<Hears>,
 }
 
@@ -40,13 +43,27 @@ impl Contacts {
     pub(super) fn connected(&self, peer: &SiteName, version: &str) {
         self.with(peer, |known| {
             known.version = Some(version.chars().take(64).collect());
-            known.trouble = None;
+            (known.trouble, known.untrusted) = (None, None);
         });
     }
 
     /// The outgoing connection to a peer was lost.
     pub(super) fn lost(&self, peer: &SiteName, why: &str) {
         self.with(peer, |known| known.trouble = Some(why.to_owned()));
+    }
+
+    /// The last connection to a peer has failed because of its CA roots, or for another cause.
+    pub(super) fn distrusted(&self, peer: &SiteName, code: Option<Code>) {
+        self.with(peer, |known| known.untrusted = code);
+    }
+
+    /// The peers that answer with CA roots that are not trusted here.
+    pub(super) fn untrusted(&self) -> Vec<Reason> {
+        self.peers
+            .lock()
+            .iter()
+            .filter_map(|(site, known)| Some(Reason::new(known.untrusted?).site(site)))
+            .collect()
     }
 
     /// The peer has connected with a certificate that expires then.

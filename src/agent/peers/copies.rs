@@ -10,6 +10,7 @@ use quorate_core::id::{Epoch, FileId, SiteName};
 use quorate_link::backup::journal::folder;
 use quorate_link::store::Store;
 use quorate_link::transport::Channel;
+use quorate_link::transport::dial;
 use quorate_snapshot::manifest::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -43,8 +44,8 @@ pub struct Offer {
 
 impl FederationPeers {
     /// The connection to the agent of another site.
-    pub fn way(&self, site: &SiteName) -> Result<&Channel, Fault> {
-        let channel = self.mesh.channels.get(site);
+    pub fn way(&self, site: &SiteName) -> Result<Channel, Fault> {
+        let channel = self.mesh.channel(site);
         channel.ok_or_else(|| Fault::new(format!("{site} is not a configured peer")))
     }
 
@@ -79,7 +80,7 @@ impl FederationPeers {
         request.set_timeout(PATIENCE);
         let answer = PeerClient::new(to.clone()).keep(request).await;
         let Document { envelope: _, format: given, body } =
-            answer.map_err(|status| Fault::new(status.message()))?.into_inner();
+            answer.map_err(|status| Fault::new(dial::failure(&status)))?.into_inner();
         let sha256: String =
             document::decode(format::COPY, &given, &body).map_err(|error| Fault::from_error(&error))?;
         if sha256 == segment.sha256 { Ok(()) } else { Err(Fault::new("the stored checksum differs")) }
@@ -90,5 +91,5 @@ impl FederationPeers {
 pub(super) fn parts(
     stream: Streaming<KeepPart>,
 ) -> impl futures::Stream<Item = Result<Vec<u8>, Fault>> + Send {
-    stream.map(|part| part.map(|part| part.data).map_err(|status| Fault::from_error(&status)))
+    stream.map(|part| part.map(|part| part.data).map_err(|status| Fault::new(dial::failure(&status))))
 }

@@ -5,6 +5,7 @@ mod client;
 mod contact;
 mod copies;
 mod envelope;
+mod links;
 mod parting;
 mod questions;
 mod reach;
@@ -30,17 +31,18 @@ use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_core::report::PeerReport;
+use quorate_core::trust::Roots;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+
 use quorate_link::durable;
-use quorate_link::identity::Identity;
+
 use quorate_link::pki::SitePki;
 use quorate_link::repeats::Repeats;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, dial};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::federation::{Handle, Input, Question, Reply};
 use crate::metrics::Metrics;
@@ -86,7 +88,7 @@ pub struct Mesh {
     from: Vec<Cidr>,
     seq: AtomicU64,
     clock: Clock,
-    channels: BTreeMap<SiteName, Channel>,
+    links: Mutex<BTreeMap<SiteName, links::Link>>,
     metrics: Arc<Metrics>,
     said: Mutex<BTreeMap<FederationKey, Said>>,
     wake: watch::Sender<u64>,
@@ -99,11 +101,11 @@ pub struct Mesh {
     heard: Mutex<BTreeMap<SiteName, u64>>,
     /// The distance to the agents of the peers, measured by the pings on outgoing streams.
     distances: Mutex<BTreeMap<SiteName, Window>>,
-    /// Notified when a peer connects: it is reachable again, so the delay before the next connection to it can end.
-    called: BTreeMap<SiteName, Notify>,
     /// The standby replicas of this site.
     keepers: watch::Sender<Keepers>,
     pki: SitePki,
+    /// The names of the roots in its trust folder, as last read.
+    roots: Mutex<Arc<Roots>>,
     /// Counts the client roots that peers have sent.
     client_roots: watch::Sender<u64>,
     rotator: OnceLock<Weak<crate::rotation::Rotator>>,
@@ -147,11 +149,7 @@ impl Mesh {
     /// Creates the mesh without a connection.
     pub fn new(setup: Setup, metrics: Arc<Metrics>) -> Result<Arc<Self>, dial::DialError> {
         let Setup { site, mesh, peers, from, boot, tls, pki, memory, clock } = setup;
-        let mut channels = BTreeMap::new();
-        for (peer, endpoint) in peers {
-            let channel = dial::connect(&endpoint, &tls, Identity::agent(peer.to_string()))?;
-            channels.insert(peer, channel);
-        }
+        let links = Mutex::new(links::of(peers, &tls)?);
         let highest = durable::read(&memory, HIGHEST).unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "cannot read the protocol versions of the peers");
             None
@@ -163,9 +161,9 @@ impl Mesh {
             from,
             seq: AtomicU64::new(1),
             clock,
-            called: channels.keys().map(|peer| (peer.clone(), Notify::new())).collect(),
-            channels,
+            links,
             keepers: watch::Sender::default(),
+            roots: Mutex::new(Arc::new(pki.trust().digests())),
             pki,
             client_roots: watch::Sender::default(),
             rotator: OnceLock::new(),
@@ -190,13 +188,6 @@ impl Mesh {
     /// wait, since "not known here" would be a definite answer.
     pub fn opening(&self, opening: bool) {
         self.opening.store(opening, Ordering::Release);
-    }
-
-    /// Keeps a stream to each peer until `drain` is signalled.
-    pub fn start(self: &Arc<Self>, drain: &Drain) {
-        for (peer, channel) in &self.channels {
-            drain.spawn_until(client::speak(Arc::clone(self), peer.clone(), channel.clone()));
-        }
     }
 
     /// The client root of this site, for a hello.
@@ -264,11 +255,6 @@ impl Mesh {
         self.told.lock().retain(|(_, key), told| used(key, told));
     }
 
-    /// The names of all peers.
-    pub fn peers(&self) -> impl Iterator<Item = &SiteName> {
-        self.channels.keys()
-    }
-
     /// Milliseconds since the last message of a peer.
     pub fn age_ms(&self, peer: &SiteName) -> Option<u64> {
         self.heard.lock().get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
@@ -292,7 +278,8 @@ impl Mesh {
     pub fn contact(&self, peer: &SiteName) -> PeerReport {
         let protocol = self.highest.lock().get(peer).copied();
         let rtt_us = self.round_trip(peer).map(|distance| u64::from(distance.rtt_us));
-        PeerReport { age_ms: self.age_ms(peer), protocol, rtt_us, ..self.contacts.report(peer) }
+        let endpoint = self.endpoint(peer).unwrap_or_default();
+        PeerReport { endpoint, age_ms: self.age_ms(peer), protocol, rtt_us, ..self.contacts.report(peer) }
     }
 
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
@@ -388,7 +375,7 @@ impl FederationPeers {
             Rpc::Copies => client.copies(request).await,
         };
         let Document { envelope: _, format: given, body } =
-            answer.map_err(|status| status.to_string())?.into_inner();
+            answer.map_err(|status| dial::failure(&status))?.into_inner();
         document::decode(expected, &given, &body).map_err(|error| crate::chain(&error))
     }
 
@@ -403,7 +390,17 @@ impl FederationPeers {
 
     /// All other agents of the mesh, including those that do not participate in this federation.
     pub fn mesh(&self) -> Vec<SiteName> {
-        self.mesh.peers().cloned().collect()
+        self.mesh.peers()
+    }
+
+    /// The CA roots that this site trusts.
+    pub fn roots(&self) -> Arc<Roots> {
+        Arc::clone(&self.mesh.roots.lock())
+    }
+
+    /// The agents that answer with CA roots that are not trusted here.
+    pub fn untrusted(&self) -> Vec<Reason> {
+        self.mesh.contacts.untrusted()
     }
 
     /// Publishes the local observation to the agents of some sites. Does not block.

@@ -11,7 +11,7 @@ macro_rules! questions {
     ($($question:ident $(($body:ident))?: $rpc:ident, $asked:ident => $reply:ident, $answered:ident;)*) => {
         impl FederationPeers {
             pub(super) async fn send(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, String> {
-                let to = (self.way(site).map_err(|fault| fault.to_string())?, from);
+                let to = (&self.way(site).map_err(|fault| fault.to_string())?, from);
                 match question {
                     $(Question::$question $(($body))? => {
                         let asked = (format::$asked, &($($body)?));

@@ -58,21 +58,18 @@ pub(super) async fn dial(allowed: &[Cidr], address: &str) -> Result<(), String> 
 impl Mesh {
     /// The error of a connection from this site and from each peer to an address; none if it is reachable.
     pub async fn reach(self: &Arc<Self>, address: &str) -> BTreeMap<SiteName, Option<String>> {
-        let ask = |(site, channel): (&SiteName, &Channel)| {
-            let (site, channel) = (site.clone(), channel.clone());
-            async move {
-                let envelope = Some(self.envelope(None, Sender::default()));
-                let mut request = tonic::Request::new(ReachRequest { envelope, address: address.to_owned() });
-                request.set_timeout(super::CALL);
-                let answer = PeerClient::new(channel).reach(request).await;
-                let error = match answer {
-                    Ok(reply) => reply.into_inner().error,
-                    Err(status) => format!("the agent does not answer: {}", status.message()),
-                };
-                (site, Some(error).filter(|error| !error.is_empty()))
-            }
+        let ask = |(site, channel): (SiteName, Channel)| async move {
+            let envelope = Some(self.envelope(None, Sender::default()));
+            let mut request = tonic::Request::new(ReachRequest { envelope, address: address.to_owned() });
+            request.set_timeout(super::CALL);
+            let answer = PeerClient::new(channel).reach(request).await;
+            let error = match answer {
+                Ok(reply) => reply.into_inner().error,
+                Err(status) => format!("the agent does not answer: {}", status.message()),
+            };
+            (site, Some(error).filter(|error| !error.is_empty()))
         };
-        let asked = futures::future::join_all(self.channels.iter().map(ask));
+        let asked = futures::future::join_all(self.channels().into_iter().map(ask));
         let (others, own) = futures::future::join(asked, dial(&self.from, address)).await;
         others.into_iter().chain([(self.site.clone(), own.err())]).collect()
     }

@@ -31,6 +31,17 @@ impl Mesh {
         self.client_roots.send_modify(|count| *count += 1);
     }
 
+    /// Reads the trust folder again; true if it has other roots.
+    pub(crate) fn reread_roots(&self) -> bool {
+        let now = Arc::new(self.pki.trust().digests());
+        let mut known = self.roots.lock();
+        let changed = *known != now;
+        if changed {
+            *known = now;
+        }
+        changed
+    }
+
     /// Sends the message to every peer; returns why its demand is not known to hold there.
     pub(crate) async fn announce(&self, message: &Message) -> Vec<Reason> {
         let ask = async |(site, channel): (SiteName, Channel)| {
@@ -39,7 +50,7 @@ impl Mesh {
             let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).place(why)]);
             waits.into_iter().take(NAMED).map(|reason| reason.site(&site)).collect::<Vec<_>>()
         };
-        futures::future::join_all(self.channels.clone().into_iter().map(ask)).await.concat()
+        futures::future::join_all(self.channels().into_iter().map(ask)).await.concat()
     }
 
     async fn tell_roots(&self, channel: Channel, message: &Message) -> Result<Vec<Reason>, String> {

@@ -150,10 +150,7 @@ impl Peer for Service {
         let site = self.certified(&request)?;
         envelope::check(&self.mesh, &site, request.get_ref().envelope.as_ref())
             .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
-        if let Some(called) = self.mesh.called.get(&site) {
-            // `notify_waiters` stores nothing: a call during a running stream must not shorten the delay after its end.
-            called.notify_waiters();
-        }
+        self.mesh.called_by(&site);
         self.mesh.greeted(&site, &request.get_ref().client_root);
         Ok(Response::new(HelloReply {
             envelope: Some(self.mesh.envelope(None, Sender::default())),

@@ -204,6 +204,25 @@ impl Addresses {
         Ok(())
     }
 
+    /// Whether the member of a slot listens on another IP address than the configuration has now.
+    pub fn has_moved(&self, key: &FederationKey, slot: &Slot) -> bool {
+        self.get(key, slot).is_some_and(|address| address.bind != self.site.address)
+    }
+
+    /// Gives a slot the IP address of the configuration; durable when it returns. Writes to the disk.
+    pub fn rebind(&self, key: &FederationKey, slot: &Slot) -> Result<(), Error> {
+        let mut plans = self.plans.lock();
+        let Some(Ok(plan)) = plans.get_mut(key) else { return Ok(()) };
+        let mut next = plan.clone();
+        next.members
+            .iter_mut()
+            .filter(|address| address.ordinal == slot.ordinal)
+            .for_each(|address| address.bind = self.site.address);
+        durable::write(&path(&self.site, key), FORMAT, &next)?;
+        *plan = next;
+        Ok(())
+    }
+
     /// Assigns a block of ports to a federation that has none. The order of these calls determines the blocks. Writes
     /// to the disk.
     pub fn reserve(&self, key: &FederationKey) -> Result<(), Error> {

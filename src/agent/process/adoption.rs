@@ -39,6 +39,12 @@ pub struct ProcessAdoption {
     credentials: PathBuf,
 }
 
+/// The peer certificates of the member of a slot.
+pub(crate) fn kinds_of((slot, url): &(Slot, PeerUrl)) -> [CertificateKind; 2] {
+    let server = CertificateKind::PeerServer { slot: slot.clone(), host: url.host().into() };
+    [server, CertificateKind::PeerClient { slot: slot.clone() }]
+}
+
 fn fault(error: &pki::Error) -> Fault {
     Fault::from_error(error)
 }
@@ -55,7 +61,7 @@ impl ProcessAdoption {
         Self { peers, federation, members: folder.join("members"), certificates, credentials }
     }
 
-    fn leaf(&self, uid: Uid, kind: &CertificateKind) -> Leaf {
+    pub(crate) fn leaf(&self, uid: Uid, kind: &CertificateKind) -> Leaf {
         let uid = uid.to_string();
         match kind {
             CertificateKind::PeerServer { host, .. } => {
@@ -68,7 +74,7 @@ impl ProcessAdoption {
         }
     }
 
-    fn pair(&self, kind: &CertificateKind) -> Pair {
+    pub(crate) fn pair(&self, kind: &CertificateKind) -> Pair {
         let files = |slot: &Slot| {
             Certificates::in_folder(
                 &self.members.join(slot.name(&self.federation.name)).join(self.certificates),
@@ -88,12 +94,8 @@ impl ProcessAdoption {
     }
 
     fn wanted(&self, uid: Uid, slots: &[(Slot, PeerUrl)]) -> Result<Vec<Wanted>, Fault> {
-        let of_slot = |(slot, url): &(Slot, PeerUrl)| {
-            let server = CertificateKind::PeerServer { slot: slot.clone(), host: url.host().into() };
-            [server, CertificateKind::PeerClient { slot: slot.clone() }]
-        };
         let mut wanted = Vec::new();
-        for kind in slots.iter().flat_map(of_slot).chain([CertificateKind::Probe]) {
+        for kind in slots.iter().flat_map(kinds_of).chain([CertificateKind::Probe]) {
             let (leaf, pair) = (self.leaf(uid, &kind), self.pair(&kind));
             if let Some(request) = self.peers.request(&leaf, &pair).map_err(|error| fault(&error))? {
                 let missing = !self.peers.usable(&leaf, &pair);

@@ -32,6 +32,7 @@ use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{self, Lasting};
 pub use addresses::{Address, Addresses};
+pub(crate) use adoption::kinds_of;
 pub use adoption::{ProcessAdoption, Wanted, credentials};
 pub use host::ProcessHost;
 
@@ -145,6 +146,22 @@ impl Shared {
         }
     }
 
+    /// Moves a slot to the IP address of the configuration. Its supervisor ends, and the next one listens there.
+    async fn rebind(self: &Arc<Self>, slot: &Slot) -> Result<(), Fault> {
+        let of = slot.clone();
+        self.on_disk(move |shared| shared.addresses.rebind(&shared.federation, &of)).await?;
+        tracing::info!(%slot, address = %self.site.address, "the member moves to the address of the configuration");
+        let process = self.processes.lock().remove(slot);
+        child::stop(&self.volume(slot), process, STOP_PATIENCE).await;
+        Ok(())
+    }
+
+    /// Whether a member runs at the address that its slot has, and the host still has that.
+    fn serves(&self, slot: &Slot) -> bool {
+        let exists = |address: Address| std::net::UdpSocket::bind((address.bind, 0)).is_ok();
+        child::working(&self.volume(slot)).is_some() && self.address(slot).is_ok_and(exists)
+    }
+
     /// Takes note of the supervisor process of a slot.
     fn started(&self, slot: &Slot, process: child::Identity) {
         self.processes.lock().insert(slot.clone(), process);
@@ -211,6 +228,12 @@ impl Runtime for ProcessRuntime {
         if supervisors.has(&wanted.slot) {
             return Ok(());
         }
+        // One that serves is restarted in its turn.
+        if self.shared.addresses.has_moved(&self.shared.federation, &wanted.slot)
+            && !self.shared.serves(&wanted.slot)
+        {
+            self.shared.rebind(&wanted.slot).await?;
+        }
         let asked = self.shared.renewals.subscribe();
         slot::prepared(&self.shared, wanted).await?;
         let channel = supervisors.connect(wanted, &slot::member_api(&self.shared, &wanted.slot)?)?;
@@ -272,8 +295,19 @@ impl Runtime for ProcessRuntime {
         Vec::new()
     }
 
-    async fn admit(&self, _: Option<&Slot>) -> Result<(), Fault> {
-        Ok(())
+    fn outdated(&self) -> Vec<Slot> {
+        let slots = self.shared.processes.lock().keys().cloned().collect::<Vec<_>>();
+        slots
+            .into_iter()
+            .filter(|slot| self.shared.addresses.has_moved(&self.shared.federation, slot))
+            .collect()
+    }
+
+    async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
+        match slot.filter(|slot| self.shared.addresses.has_moved(&self.shared.federation, slot)) {
+            Some(slot) => self.shared.rebind(slot).await,
+            None => Ok(()),
+        }
     }
 
     /// Nothing to publish: every site can resolve the names in peer URLs.

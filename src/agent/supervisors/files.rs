@@ -106,7 +106,7 @@ fn lasts(path: &Path) -> bool {
     let Ok(validity) = pki::validity(path) else { return false };
     let life = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
     let left = validity.not_after.duration_since(Clock::wall()).unwrap_or_default();
-    left > DAY.min(life / 4)
+    validity.not_before <= Clock::wall() && left > DAY.min(life / 4)
 }
 
 /// Whether the certificates of each slot are valid for long enough, as of the last minute.

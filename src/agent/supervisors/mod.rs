@@ -83,7 +83,7 @@ fn settled(mut report: MemberReport) -> MemberReport {
 }
 
 fn refused(status: &tonic::Status) -> Fault {
-    Fault::new(format!("the supervisor returned {:?}: {}", status.code(), status.message()))
+    Fault::new(format!("the call of the supervisor has failed: {}", dial::failure(status)))
 }
 
 impl Supervisors {

@@ -57,7 +57,8 @@ impl Supervisors {
         waits
     }
 
-    async fn held(&self, slot: &Slot) -> Result<Held, Fault> {
+    /// The CA roots of the member of a slot.
+    pub(crate) async fn held(&self, slot: &Slot) -> Result<Held, Fault> {
         let answer = tokio::time::timeout(PATIENCE, self.client(slot)?.roots(RootsRequest {})).await;
         let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
         let Report { format: told, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();

@@ -5,10 +5,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_agent::{Error, Options};
-use quorate_api::config::Key;
+use quorate_api::config::{Key, Peer};
 use quorate_link::drain::Drain;
 use quorate_link::host;
+use quorate_link::repeats::Failing;
 use quorate_link::telemetry::{self, Format};
+use tokio::sync::watch;
 
 use super::Outcome;
 use super::target::load;
@@ -40,6 +42,9 @@ pub(super) struct Args {
     log_format: Format,
 }
 
+/// Interval of the checks for other peers in the configuration.
+const REREAD: Duration = Duration::from_secs(2);
+
 /// Time limit for reconcile loops and connections on shutdown. The rest is aborted, and the next start resumes it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -53,16 +58,37 @@ pub(super) fn run(args: &Args) -> Outcome {
     }
     let (_, log) = telemetry::init_kept(*log_format, &site.log_level)
         .map_err(|error| Failure::new(Exit::Usage, error))?;
-    let options = Options { config: site, stop_members: *stop_members, executable: None, log };
+    let (configured, peers) = watch::channel(site.peers.clone());
+    let options = Options { config: site, stop_members: *stop_members, executable: None, log, peers };
     super::runtime(true)?.block_on(async {
         let drain = Drain::new();
         drain.on_signals()?;
+        drain.spawn_until(follow(config.clone(), flags, configured));
         let result = Box::pin(quorate_agent::run(options, drain.clone())).await;
         drain.start();
         drain.finish(PATIENCE).await;
         result.map_err(failure)?;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Reads the configuration again and again for its peers; nothing else changes without a restart. A file that cannot be
+/// used, as while it is being edited, changes nothing.
+async fn follow(config: PathBuf, flags: Vec<(Key, String)>, peers: watch::Sender<Vec<Peer>>) {
+    let failing = Failing::default();
+    loop {
+        tokio::time::sleep(REREAD).await;
+        match load(&config, &flags) {
+            Ok(site) => {
+                failing.is_over();
+                peers.send_if_modified(|peers| std::mem::replace(peers, site.peers) != *peers);
+            }
+            Err(failure) if failing.is_new(&failure.to_string()) => {
+                tracing::warn!("the peers stay as they are: {failure}");
+            }
+            Err(_) => {}
+        }
+    }
 }
 
 fn failure(error: Error) -> Failure {

@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use quorate_core::reason::{Code, Rule};
+use quorate_core::condition::Status;
+use quorate_core::reason::{Code, Reason, Rule};
+use quorate_core::remedy;
 use serde_json::{Value, json};
 
 use super::Outcome;
@@ -20,7 +22,7 @@ Examples:
   $ quorate explain I3                       # a rule, with its reasons
   $ quorate explain QuorumLost -o json")]
 pub(super) struct Args {
-    /// A reason from a condition, an event or a metric, or a rule (I1 to I20)
+    /// A reason from a condition, an event or a metric, or a rule (I1 to I21)
     reason: Option<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
@@ -122,6 +124,7 @@ fn plain(code: Code) -> Value {
         "message": placeholders(code.template()),
         "meanwhile": code.meanwhile(),
         "remedy": placeholders(code.remedy()),
+        "remedies": remedy::of(&Reason::new(code), &Status::default()),
         "look": code.look().iter().map(|(command, shows)| json!({"command": command, "shows": shows})).collect::<Vec<_>>(),
         "runbook": code.runbook().map(|page| format!("docs/runbooks/{page}.md")),
     })

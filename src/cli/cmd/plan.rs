@@ -34,7 +34,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { federation, output, target } = args;
     let all = federations(&target.client()?, federation.as_deref()).await?;
-    let plain = |s: &Status| json!({"federation": full_name(s), "decision": s.decision, "reason": s.reason, "plan": s.plan, "paste": paste(s)});
+    let plain = |s: &Status| json!({"federation": full_name(s), "decision": s.decision, "reason": s.reason, "remedies": s.remedies, "plan": s.plan, "paste": paste(s)});
     let plain: Vec<_> = all.iter().map(plain).collect();
     print(&match output {
         Plain::Json => json::json(&plain)?,
@@ -50,12 +50,14 @@ fn text(status: &Status) -> String {
         (Some(reason), 0) => {
             format!("{name}: no step is possible now\n\n{}\n", wrap(&reason.to_string(), 2, 110))
         }
-        (Some(_), n) => format!("{name}: {} planned, the first one waits\n", count(n, "step")),
+        (reason, n @ 1..) if reason.is_some() || !status.plan[0].waits.is_empty() => {
+            format!("{name}: {} planned, the first one waits\n", count(n, "step"))
+        }
         (None, 0) if status.decision == "Done" => {
             format!("{name}: up to date: the members match the spec\n")
         }
         (None, 0) => format!("{name}: {}\n", status.decision),
-        (None, n) => format!("{name}: {} planned, the first one starts now\n", count(n, "step")),
+        (_, n) => format!("{name}: {} planned, the first one starts now\n", count(n, "step")),
     };
     text.push_str(&steps(&status.plan));
     if let Some(reason) = &status.reason {
@@ -135,7 +137,7 @@ fn restore(status: &Status) -> Option<Paste> {
 /// The lines for one reason, with the current members and the blocked operation.
 pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Option<&str>) -> Option<Paste> {
     match reason.code {
-        Code::LostMemberUnconfirmed => {
+        Code::LostMemberUnconfirmed | Code::MemberStalled => {
             let member = reason.member?.to_string();
             let known = members.iter().find(|m| m.id == member);
             lost(known.map(|m| m.site.as_str()).or_else(|| reason.site.as_ref().map(SiteName::as_str))?, &[&member])
@@ -154,8 +156,14 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             when: "If you want a single voter, which has no fault tolerance, add to the FederatedEtcd in every cluster:".into(),
             lines: "spec:\n  allowSingleVoter: true\n".into(),
         }),
-        // These end by themselves or are corrected in the file; an override would only hide them.
-        Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
+        Code::RestartPausesWrites => {
+let paste = exception(&quorate_core::restart::operation(reason.member?), Rule::I3)?;
+let when = format!("Only if writes may pause for about {} s, add to the FederatedEtcd in every cluster; it applies to this restart only:", reason.have);
+Some(Paste { when, ..paste })
+}
+// These end by themselves or by their remedy; an override would only hide them.
+Code::AlarmActive if reason.place.as_deref() == Some("NOSPACE") => None,
+Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
         _ => exception(operation?, reason.rule()?),
     }
 }

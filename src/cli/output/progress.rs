@@ -32,9 +32,10 @@ impl Spinner {
         spinner
     }
 
-    /// Shows what the command waits for now; the same text again has no effect.
+    /// Shows what the command waits for now; the same text again has no effect. Without a terminal, neither has one
+    /// that differs only in a number of milliseconds.
     pub fn say(&mut self, text: &str) {
-        if self.last == text {
+        if self.last == text || (self.bar.is_none() && timeless(&self.last) == timeless(text)) {
             return;
         }
         text.clone_into(&mut self.last);
@@ -51,6 +52,22 @@ impl Spinner {
             None => eprintln!("{text}"),
         }
     }
+}
+
+/// The words of a text without the numbers of milliseconds.
+fn timeless(text: &str) -> Vec<&str> {
+    let words: Vec<&str> = text.split(' ').collect();
+    let timed =
+        |at: usize| words.get(at + 1).is_some_and(|unit| unit.trim_end_matches([',', ';', '.']) == "ms");
+    words.iter().enumerate().filter(|(at, _)| !timed(*at)).map(|(_, word)| *word).collect()
+}
+
+#[test]
+fn texts_that_differ_only_in_an_age_are_the_same() {
+    let age =
+        |ms: u32, alive: u32| format!("{alive} of 3 alive; the last change is {ms} ms old, 5000 are needed");
+    assert_eq!(timeless(&age(0, 2)), timeless(&age(1_250, 2)));
+    assert_ne!(timeless(&age(0, 2)), timeless(&age(0, 3)));
 }
 
 impl Drop for Spinner {

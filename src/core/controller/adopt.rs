@@ -2,12 +2,12 @@
 //! was seen as declared.
 
 use crate::adopt::{self, CertificateRequest, Foreign};
-use crate::ballot;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{ListedMember, LocalMember, Status};
 use crate::federation::spec::AdoptSpec;
 use crate::id::{Digest, IncarnationId, PeerUrl, SiteName, Slot};
 use crate::reason::{Code, Reason};
+use crate::{ballot, trust};
 
 use super::durable::{After, Change};
 use super::{Command, Controller, Failure, Note, Reply, RequestId};
@@ -143,7 +143,8 @@ impl Controller {
         Some(about(Code::AdoptPeerUnreachable).member(silent.id))
     }
 
-    /// Signs for a site of this federation, or returns what the operator has signed (only at the declaring site).
+    /// Signs for a site of this federation as its sponsor. During an adoption the declaring site signs with the external
+    /// CA, or returns what the operator has signed.
     pub(super) fn sign(&mut self, id: RequestId, site: SiteName, request: Box<CertificateRequest>) {
         let here = self.adopts().is_some_and(|adopt| adopt.cluster == self.names.site);
         match self.record.uid {
@@ -151,6 +152,13 @@ impl Controller {
             Some(uid) if here && request.kind.belongs_to(&site, &self.names.federation.name) => {
                 self.commands.push(Command::Sign(id, site, uid, request));
             }
+            Some(uid)
+                if self.adopts().is_none()
+                    && self.view().is_some_and(|view| trust::signs(view, &site, &request.kind)) =>
+            {
+                self.commands.push(Command::Sponsor(id, site, uid, request));
+            }
+            Some(_) if self.adopts().is_none() => self.unsigned(id, Code::NotAcknowledged),
             Some(_) => self.unsigned(id, Code::AdoptCertificateMissing),
         }
     }
@@ -159,7 +167,7 @@ impl Controller {
         match chain {
             Ok(chain) => self.commands.push(Command::Reply(id, Reply::Certified(Ok(chain)))),
             Err(failure) => {
-                let message = "no certificate of the external CA";
+                let message = "cannot sign a peer certificate";
                 self.note(Note::Warning { peer: Some(site), message, cause: failure.text });
                 self.unsigned(id, Code::AdoptCertificateMissing);
             }

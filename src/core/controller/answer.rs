@@ -111,7 +111,10 @@ impl Controller {
             Question::Certify(request) => return self.sign(id, site, request),
             Question::Record => Reply::Record(Box::new(RecordSummary::clone(&self.summary()))),
             Question::WholeRecord => {
-                Reply::WholeRecord(self.missing.is_none().then(|| Box::new(Record::clone(&self.record))))
+                // Without what only this site uses, and an older agent could not read.
+                let shared =
+                    || Box::new(Record { served: None, voters: None, ..Record::clone(&self.record) });
+                Reply::WholeRecord(self.missing.is_none().then(shared))
             }
             Question::NameTaken => Reply::NameTaken(self.record.uid.is_some() || self.missing.is_some()),
             Question::Spec(digest) => Reply::Spec(self.spec_of(digest)),

@@ -100,6 +100,12 @@ pub enum Command {
     Certify(Uid, SiteName, Vec<(Slot, PeerUrl)>),
     /// Signs the request of a site with the external CA: `Signed`.
     Sign(RequestId, SiteName, Uid, Box<CertificateRequest>),
+    /// Signs the request of a site with the local peer root: `Signed`.
+    Sponsor(RequestId, SiteName, Uid, Box<CertificateRequest>),
+    /// Changes the issuer of the local peer certificates: `SponsorshipChanged`.
+    Sponsorship(Box<Sponsorship>),
+    /// Asks the supervisor of a slot for the CA roots of its member: `RootsRead`.
+    ReadRoots(Slot),
     /// Asks the agent of another site. `Replied` may be late, repeated or missing.
     Ask {
         /// Identifies the reply.
@@ -165,6 +171,17 @@ pub enum Action {
     Retire(Slot),
 }
 
+/// The issuer of the peer certificates of local members, and of the agent's probes; see [`crate::trust`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sponsorship {
+    /// The federation.
+    pub uid: Uid,
+    /// The site that signs them; none = this one again.
+    pub sponsor: Option<SiteName>,
+    /// The members.
+    pub slots: Vec<(Slot, PeerUrl)>,
+}
+
 /// The parameters of a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Supervised {
@@ -181,6 +198,8 @@ pub struct Target {
     pub uid: Uid,
     /// The site that hosts it; the port's certificate must be signed by a CA of that site.
     pub site: SiteName,
+    /// Or by that of this site, which the host names as its sponsor.
+    pub sponsor: Option<SiteName>,
     /// The member.
     pub member: MemberId,
     /// Its address.

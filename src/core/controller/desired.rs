@@ -7,7 +7,7 @@ use super::{Controller, Declared};
 use crate::backup::Schedule;
 use crate::federation::layout::Layout;
 use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState};
-use crate::federation::spec::{AdoptMode, BackupSpec, Spec};
+use crate::federation::spec::{AdoptMode, BackupSpec, RestoreMode, Spec};
 use crate::federation::track::Frame;
 use crate::federation::view::{Maintenance, Pending, View, Wish};
 use crate::federation::{distance, seating};
@@ -17,7 +17,7 @@ use crate::membership::step::Decision;
 use crate::membership::{address, plan, window};
 use crate::reason::{Code, Reason};
 use crate::timing::{self, Steady, Timing};
-use crate::{adopt, node, returned};
+use crate::{adopt, node, recovery, restart, returned};
 
 /// The spec of the local CR.
 #[derive(Debug, Clone)]
@@ -112,8 +112,9 @@ impl Controller {
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
             self.last.closed = window::open(&view, &wish).err();
             self.set_view(Some(Arc::clone(&view)));
+            self.drains.queue = restart::queue(&view, &wish);
             self.update(&view, &wish);
-            self.reclaim(&view, &wish);
+            self.reclaim(&view);
             self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &wish);
             self.execute(&view, &wish);
         } else {
@@ -147,10 +148,22 @@ impl Controller {
             let seated = |layout: &Layout| Layout { slots: self.seated(&layout.slots), ..layout.clone() };
             let layout = self.record.layout().map(seated);
             let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
-            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives);
+            let surviving = self.surviving();
+            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives).chain(&surviving);
             let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
             Derived { own_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
         })
+    }
+
+    /// The local slots whose fenced members may have the most recent data, while a recovery from survivors is requested.
+    pub(super) fn surviving(&self) -> Vec<Slot> {
+        let restore = self.own.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
+        let lives = self
+            .record
+            .incarnations
+            .iter()
+            .filter(|_| restore.is_some_and(|restore| restore.mode == RestoreMode::Survivors));
+        lives.filter(|i| recovery::may_have_left_data(&self.record, i)).map(|i| i.slot.clone()).collect()
     }
 
     /// The view of the last reconcile; none before the bootstrap and after the end.
@@ -302,6 +315,15 @@ impl Controller {
             let slots = if i.state == IncarnationState::Planned { &mut planned } else { &mut there };
             slots.push(i.slot.clone());
         }
+        // The seed of a recovery from survivors starts on the volume that has the data.
+        there.splice(
+            ..0,
+            self.record
+                .vote
+                .iter()
+                .filter(|vote| vote.restore.is_some() && self.record.seeded.is_none())
+                .map(|vote| vote.seed.clone()),
+        );
         planned.extend(self.view().into_iter().flat_map(offered).cloned());
         seating::seated(wanted, &there, &planned)
     }

@@ -1,16 +1,19 @@
 //! Planned restarts and evictions of local members. This agent requests the one token from the executor, and grants it
-//! as executor (docs/design/rules.md). The decisions are made in [`crate::membership::disruption`].
+//! as executor (docs/design/rules.md). The decisions are made in [`crate::restart`] and
+//! [`crate::membership::disruption`].
 
-use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
+use crate::federation::member::{EtcdOptions, Incarnation, MemberReport, Process};
 use crate::id::{MemberId, SiteName, Slot};
 use crate::membership::disruption::{self, DrainGrant, DrainRequest, Tokens};
 use crate::membership::spare::{self, Turn};
 use crate::membership::step::Decision;
+use crate::membership::upgrade;
 use crate::reason::{Code, Reason};
+use crate::restart::{self, Cause, Restart};
 
 use super::local::Done;
 use super::rounds::{Purpose as Round, Replies};
-use super::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Serving, Stale};
+use super::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Stale};
 
 /// After a refusal: what blocks a restart takes seconds to pass.
 const AGAIN_MS: u64 = 2_000;
@@ -31,8 +34,12 @@ const ADMIT: &str = "admit";
 pub(super) struct Drains {
     /// The tokens that this agent grants as executor.
     pub(super) tokens: Tokens,
+    /// The restarts that are due, as of the last view.
+    pub(super) queue: Vec<Restart>,
     asked: Option<Box<Asked>>,
     again_at: u64,
+    /// A host that has not used its permission waits until then.
+    unused_until: u64,
     /// No turn of a local member is requested before this.
     spare_at: u64,
     /// The number of the last turn in which a local member was evicted: one eviction per turn.
@@ -73,6 +80,7 @@ impl Drains {
         self.asked.is_none()
             && self.changing.is_none()
             && self.refused.is_none()
+            && self.unused_until == 0
             && matches!(self.host, Host::Bound | Host::Spared(..))
     }
 
@@ -159,6 +167,9 @@ impl Controller {
 
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
     pub(super) fn restart(&mut self) {
+        if self.now >= self.drains.unused_until {
+            self.drains.unused_until = 0;
+        }
         if self.drains.changing.is_none() {
             self.bind_host();
         }
@@ -193,62 +204,69 @@ impl Controller {
         self.drains.asked = Some(Box::new(Asked { due, at: self.now, answer }));
     }
 
-    /// The local member that is to be interrupted next; the leader only if it is the only voter.
+    /// The local member that is to be interrupted next.
     fn due(&self) -> Option<Due> {
-        let view = self.last.view.as_ref()?;
-        let effective = self.options()?;
-        let (reports, leaving) = (&self.facts.reports, &self.facts.leaving);
-        let due = |i: &Incarnation| {
-            let member = i
-                .member
-                .filter(|_| matches!(i.state, IncarnationState::Started | IncarnationState::Voter))?;
-            // A member that does not run yet starts with the options of its last grant, and is handled here later.
-            let here = |r: &&MemberReport| {
-                let same = r.incarnation.as_ref().is_some_and(|there| there.id == i.id);
-                r.slot == i.slot && r.process == Process::Running && same
-            };
-            let report = reports.iter().find(here)?;
-            let due = |purpose, urgent: bool| {
-                let windowed = self.opening.is_some() && !urgent;
-                (urgent || self.window().is_ok()).then(|| Due {
-                    incarnation: i.clone(),
-                    member,
-                    purpose,
-                    windowed,
-                })
-            };
-            if self.leaves(&i.slot) && !self.drains.lets_go(&i.slot) {
-                view.member(member)?;
-                return due(Purpose::Leave, leaving.contains(&i.slot));
-            }
-            let from = report.options.clone()?;
-            let serving = self.facts.serving(&i.slot)?;
-            let trusts = self.trusts(&from, serving);
-            let effective = EtcdOptions { peer_ports: serving.ports.clone(), trusts, ..effective.clone() };
-            view.member(member).filter(|m| !m.learner)?;
-            let to = self.updated(member, &from, disruption::options_for(view, member, &from, &effective));
-            // A change of the membership may wait for these.
-            let urgent = (&to.peer_ports, &to.trusts) != (&from.peer_ports, &from.trusts);
-            let now = to != from && (urgent || !self.awaits_patch(member, &from));
-            let options = now.then(|| Purpose::Options { from: Box::new(from), to: Box::new(to) });
-            let defragment = || {
-                let (_, requested) = self.space.next.filter(|(next, _)| *next == member)?;
-                due(Purpose::Defragment, requested)
-            };
-            // Last, since every restart reads the roots.
-            let roots = || due(Purpose::Roots, self.stale(&i.slot)?.urgent);
-            options.and_then(|purpose| due(purpose, urgent)).or_else(defragment).or_else(roots)
+        restart::head(&self.drains.queue).and_then(|next| self.local_restart(next)).or_else(|| self.spare())
+    }
+
+    /// What an entry of the queue means here, if its member is a local one. The leader waits until it is no longer leader,
+    /// unless it is the only voter.
+    fn local_restart(&self, next: &Restart) -> Option<Due> {
+        let (view, member) = (self.view()?, next.member);
+        let own =
+            self.record.incarnations.iter().find(|i| i.member == Some(member) && i.state.may_have_run());
+        let i = own.filter(|_| view.leader != Some(member) || view.voters().count() == 1)?;
+        let here = |r: &&MemberReport| {
+            r.slot == i.slot
+                && r.process == Process::Running
+                && r.incarnation.as_ref().is_some_and(|there| there.id == i.id)
         };
-        let mut all = self.record.incarnations.iter().filter_map(due);
-        // The leader waits until it is no longer leader, unless it is the only voter.
-        let leads = |due: &Due| view.leader == Some(due.member) && view.voters().count() > 1;
-        all.find(|due| !leads(due)).or_else(|| self.spare())
+        let from = self.facts.reports.iter().find(here)?.options.as_ref()?;
+        let to = self.options_after(next, &i.slot, from)?;
+        let (purpose, urgent) = match next.cause {
+            Cause::Site if self.leaves(&i.slot) => (
+                Some(Purpose::Leave).filter(|_| !self.drains.lets_go(&i.slot))?,
+                self.facts.leaving.contains(&i.slot),
+            ),
+            Cause::Defragmentation => (Purpose::Defragment, next.urgent),
+            // Any restart reads the roots.
+            _ if to != *from => {
+                let options = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to) };
+                (Some(options).filter(|_| self.served_is_stored())?, next.urgent)
+            }
+            Cause::Site if self.lacks_roots(&i.slot, from) => (Purpose::Roots, true),
+            Cause::Site => (Purpose::Roots, self.stale(&i.slot)?.urgent),
+            Cause::Version | Cause::Options => return None,
+        };
+        Some(Due { incarnation: i.clone(), member, purpose, windowed: self.opening.is_some() && !urgent })
+    }
+
+    /// The options of a local voter after a restart. Another minor goes alone, so that a failure has one cause; any other
+    /// restart brings the options that are due.
+    fn options_after(&self, next: &Restart, slot: &Slot, from: &EtcdOptions) -> Option<EtcdOptions> {
+        let (view, effective, serving) = (self.view()?, self.options()?, self.facts.serving(slot)?);
+        let patch = upgrade::minor(&effective.version) == upgrade::minor(&from.version);
+        let due =
+            |r: &Restart| r.member == next.member && r.cause == Cause::Options && r.blocked_by.is_none();
+        let brings = if next.cause == Cause::Version { patch } else { self.drains.queue.iter().any(due) };
+        let mut to = from.clone();
+        if brings {
+            to = disruption::options_for(view, next.member, from, &effective.beside(from));
+        }
+        if next.cause == Cause::Version {
+            to.version = effective.version;
+        }
+        to.peer_ports.clone_from(&serving.ports);
+        if self.lacks_roots(slot, from) {
+            to.trusts.clone_from(&serving.trusts);
+        }
+        Some(to)
     }
 
     /// Whether the host waits for the permission to stop the member of a slot.
     pub(super) fn leaves(&self, slot: &Slot) -> bool {
-        self.facts.leaving.contains(slot)
-            || (self.facts.outdated.contains(slot) && self.last.closed.is_none())
+        let outdated = self.facts.outdated.contains(slot) && self.last.closed.is_none();
+        self.now >= self.drains.unused_until && (self.facts.leaving.contains(slot) || outdated)
     }
 
     /// Why the etcd of a slot may be restarted now for its CA roots.
@@ -284,15 +302,6 @@ impl Controller {
             purpose: Purpose::Spare(turn),
             windowed: false,
         })
-    }
-
-    /// The sites that an etcd with these options should trust. They change only if it has to connect to a new one:
-    /// sites may be introduced at any time, but only a new member is worth a restart.
-    pub(super) fn trusts(&self, own: &EtcdOptions, serving: &Serving) -> Vec<SiteName> {
-        let effective = self.record.effective.as_ref();
-        let mut needed = effective.into_iter().flat_map(|effective| effective.spec.sites());
-        let unread = |site: &SiteName| !own.trusts.contains(site) && serving.trusts.contains(site);
-        if needed.any(unread) { serving.trusts.clone() } else { own.trusts.clone() }
     }
 
     /// Handles the executor's answer to a request for the token.
@@ -385,7 +394,7 @@ impl Controller {
             Host::Bound => true,
             Host::Unsure => false,
             Host::Admitted(slot, until) if now >= *until && runs(slot) => {
-                self.drains.again_at = now + UNUSED_AGAIN_MS;
+                self.drains.unused_until = now + UNUSED_AGAIN_MS;
                 false
             }
             Host::Admitted(slot, _) => runs(slot),
@@ -438,7 +447,10 @@ impl Controller {
             || matches!(self.last.decision, Decision::Step(_));
         let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
         let open = if request.windowed { self.window() } else { Ok(()) };
-        let granted = open.and_then(|()| self.drains.tokens.grant(view, request, busy, now));
+        let pauses = |(wish, m)| !request.spare && restart::may_pause_writes(view, &wish, m);
+        let pauses = self.wish().zip(view.member(request.member)).is_some_and(pauses);
+        let grant = if pauses { Tokens::grant_without_margin } else { Tokens::grant };
+        let granted = open.and_then(|()| grant(&mut self.drains.tokens, view, request, busy, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
         if let Ok(DrainGrant { term, .. }) = granted {
             let inherited = self.drains.tokens.relies_on_handover(now);

@@ -1,5 +1,7 @@
 //! What the agent knows without waiting. The controller reads it at the start of a reconcile and after each write.
 
+use std::sync::Arc;
+
 use super::Controller;
 use crate::backup::Copies;
 use crate::federation::distance::Distance;
@@ -9,6 +11,8 @@ use crate::federation::spec::WindowSpec;
 use crate::federation::view::Opening;
 use crate::id::{PeerUrl, SiteName, Slot, Uid};
 use crate::membership::window;
+use crate::reason::Reason;
+use crate::trust::Roots;
 
 /// The source of the facts. No method waits or changes anything.
 pub trait Env {
@@ -41,6 +45,10 @@ pub struct Facts {
     pub outdated: Vec<Slot>,
     /// The local members whose etcd has to read its CA roots again.
     pub stale: Vec<Stale>,
+    /// The CA roots that this site trusts.
+    pub roots: Arc<Roots>,
+    /// Agents of the mesh that answer with CA roots that this site does not trust.
+    pub untrusted: Vec<Reason>,
     /// The host only starts an eviction that is permitted already.
     pub autoscaled: bool,
     /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be

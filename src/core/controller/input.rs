@@ -116,7 +116,11 @@ pub enum Input {
     Trusted(Result<bool, Failure>),
     /// Of `Certify`: how many necessary certificates are missing, and the last error.
     Certified(Result<(usize, Option<Failure>), Failure>),
-    /// Of `Sign`.
+    /// Of `ReadRoots`; none if the supervisor has not answered.
+    RootsRead(Slot, Option<crate::rotation::Held>),
+    /// Of `Sponsorship`.
+    SponsorshipChanged(Result<(), Failure>),
+    /// Of `Sign` and `Sponsor`.
     Signed {
         /// The request.
         id: RequestId,

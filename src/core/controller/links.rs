@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use smol_str::SmolStr;
+
 use super::{Command, Controller, Due, Target};
 use crate::federation::distance::{Distance, Window};
-use crate::federation::observed::{Link, ListedMember, MemberList, PROBE_MS, PeerLink, Reached};
-use crate::federation::view::HEARD_MS;
+use crate::federation::observed::{Link, ListedMember, LocalMember, MemberList, PROBE_MS, PeerLink, Reached};
+use crate::federation::view::{HEARD_MS, View};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::membership::safety::PROVEN_MS;
 
@@ -103,11 +105,28 @@ impl Links {
 }
 
 impl Controller {
+    /// The members whose peer ports are probed: the listed ones, and without a list those that the sites report.
+    fn probed_list(&self) -> MemberList {
+        if let Some(list) = self.list() {
+            return list.clone();
+        }
+        let told = self.view().into_iter().flat_map(View::reported).filter(|m| m.state.may_have_run());
+        let listed = |m: &LocalMember| {
+            Some(ListedMember {
+                id: m.member?,
+                name: SmolStr::default(),
+                peer_url: m.peer_url.clone(),
+                learner: false,
+            })
+        };
+        MemberList::new(told.filter_map(listed).collect())
+    }
+
     pub(super) fn probe(&mut self) {
         let period = if self.busy() { BUSY_MS } else { CALM_MS };
-        let list = self.list().cloned();
-        self.look.links.listed.retain(|id, _| list.as_ref().is_some_and(|list| list.get(*id).is_some()));
-        for member in list.iter().flat_map(MemberList::iter) {
+        let list = self.probed_list();
+        self.look.links.listed.retain(|id, _| list.get(*id).is_some());
+        for member in list.iter() {
             let Some(target) = self.target(member) else { continue };
             let row = self.look.links.listed.entry(member.id).or_default();
             // After a miss the next probe does not wait for a quarter of a minute.
@@ -138,7 +157,14 @@ impl Controller {
         for (member, peer_url, site) in moves {
             if self.look.links.moves.entry((member, peer_url.clone())).or_default().begin(self.now, BUSY_MS) {
                 let limit_ms = self.probe_limit_ms(&site);
-                let target = Target { uid, site, member, peer_url, cluster: seeded.cluster };
+                let target = Target {
+                    uid,
+                    sponsor: self.sponsor_of(&site),
+                    site,
+                    member,
+                    peer_url,
+                    cluster: seeded.cluster,
+                };
                 self.commands.push(Command::Reach(Box::new(target), limit_ms));
             }
         }
@@ -156,11 +182,16 @@ impl Controller {
         let site = known.or_else(told).or_else(|| self.adopts().map(|adopt| adopt.cluster.clone()))?;
         Some(Target {
             uid: self.record.uid?,
+            sponsor: self.sponsor_of(&site),
             site,
             member: member.id,
             peer_url: member.peer_url.clone(),
             cluster: self.record.seeded?.cluster,
         })
+    }
+
+    fn sponsor_of(&self, site: &SiteName) -> Option<SiteName> {
+        self.tracker.observation(site)?.sponsor.clone()
     }
 
     /// A new connection and the request take four round trips: a distant member answers later, not worse.
@@ -177,7 +208,7 @@ impl Controller {
             let link = self.look.links.listed.get(&m.id)?.link(m.id, self.now);
             Some(Link { stale: link.stale || (!busy && link.misses == 0), ..link })
         };
-        self.listed().filter_map(row).collect()
+        self.probed_list().iter().filter_map(row).collect()
     }
 
     pub(super) fn peer_links(&self) -> Vec<PeerLink> {

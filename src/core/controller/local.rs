@@ -8,10 +8,10 @@ use crate::federation::member::{
 };
 use crate::federation::observed::Seeded;
 use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
-use crate::membership::upgrade;
+
 use crate::node::{self, Local, LocalAction};
 use crate::reason::Code;
-use crate::returned;
+use crate::{returned, served};
 
 use super::durable::{After, Change};
 use super::{Action, Command, Controller, Failure, Supervised};
@@ -106,6 +106,8 @@ impl Controller {
                 })));
             }
             LocalAction::Mark(id, IncarnationState::Removed) if self.denies_removal(id) => {}
+            LocalAction::Mark(id, IncarnationState::Started)
+                if self.record.incarnation(id).is_some_and(|i| !i.seed && !self.may_join(&i.slot)) => {}
             LocalAction::Mark(id, state) => self.mark(id, state),
             LocalAction::Revive(id) => self.revive(id),
             LocalAction::Seeded(id, seeded) => self.seeded(id, seeded),
@@ -115,10 +117,7 @@ impl Controller {
                 self.act(Done::Other("supervise"), Action::Supervise(Supervised { uid, slot }));
             }
             LocalAction::Grant(mut grant) => {
-                let listed = self.view().and_then(|view| Some((view, view.member(grant.member?)?)));
-                if let Some(((view, m), wish)) = listed.zip(self.wish()) {
-                    grant.settings.version = upgrade::for_new_member(view, &wish, m);
-                }
+                grant.settings = self.first_options(&grant);
                 self.grant(*grant);
             }
             LocalAction::Archive(id, reason) => self.archive(id, reason),
@@ -132,6 +131,14 @@ impl Controller {
             }
             LocalAction::Retire(slot) => self.act(Done::Other("retire"), Action::Retire(slot)),
         }
+    }
+
+    /// The options for a member that is not running: those that last served, since the ones of the spec may be refused.
+    fn first_options(&self, grant: &Grant) -> EtcdOptions {
+        let listed = self.view().and_then(|view| Some((view, view.member(grant.member?)?)));
+        let beside =
+            listed.zip(self.wish()).and_then(|((view, m), wish)| served::for_new_member(view, &wish, m));
+        beside.unwrap_or_else(|| served::for_lone_member(self.record.served.as_deref(), &grant.settings))
     }
 
     fn archive(&mut self, id: IncarnationId, reason: &'static str) {
@@ -223,6 +230,7 @@ impl Controller {
             list,
             settled: self.settled(),
             may_seed: self.ballot.may_seed,
+            surviving: &self.surviving(),
             reports: &reports,
             returned: &self.returned(),
             urls: &urls,
@@ -318,6 +326,7 @@ impl Controller {
         // afterwards it is not.
         let first = grant.kind != GrantKind::Resume;
         let before = if first { IncarnationState::Added } else { i.state };
+        self.expect_start(&grant.slot, &grant.settings);
         self.local.what = Some(Done::Granted(i.id));
         let change = Change::default().mark(&Incarnation { state: before, ..i });
         self.write(change.then(Command::Member(Action::Grant(Box::new(grant)))).after(After::Grant));

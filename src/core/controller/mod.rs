@@ -14,6 +14,7 @@ pub mod births;
 mod bootstrap;
 mod command;
 mod compare;
+mod crashes;
 mod deletion;
 mod desired;
 mod drain;
@@ -40,6 +41,7 @@ mod routes;
 mod space;
 mod specs;
 mod status;
+mod trust;
 mod update;
 mod upkeep;
 mod vouch;
@@ -54,7 +56,8 @@ use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
 use births::Births;
 pub use command::{
-    Action, Command, Comparison, Granted, Moment, Note, Parting, Publication, Supervised, Target, Turn, Write,
+    Action, Command, Comparison, Granted, Moment, Note, Parting, Publication, Sponsorship, Supervised,
+    Target, Turn, Write,
 };
 pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
@@ -73,7 +76,7 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 29] = [
+const STEPS: [Step; 33] = [
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
     Step::Always(Controller::end_rounds),
@@ -86,6 +89,8 @@ const STEPS: [Step; 29] = [
     Step::Always(Controller::vouch),
     Step::Always(Controller::heed_loss),
     Step::Always(Controller::mark_again),
+    Step::Always(Controller::note_starts),
+    Step::Always(Controller::read_roots),
     Step::Always(Controller::observe),
     Step::Always(Controller::note_own),
     Step::Always(Controller::recover),
@@ -99,6 +104,8 @@ const STEPS: [Step; 29] = [
     Step::Recorded(Controller::tend),
     Step::Always(Controller::fetch_specs),
     Step::Always(Controller::decide),
+    Step::Recorded(Controller::keep_served),
+    Step::Recorded(Controller::follow_sponsor),
     Step::Always(Controller::assign_backups),
     Step::Always(Controller::restart),
     Step::Always(Controller::answer),
@@ -188,6 +195,8 @@ pub struct Controller {
     ballot: bootstrap::Asking,
     adopting: adopt::Adopting,
     local: local::Doing,
+    starts: Vec<crashes::Starts>,
+    trusting: trust::Trusting,
     vouching: vouch::Vouching,
     drains: drain::Drains,
     updating: update::Updating,
@@ -240,6 +249,8 @@ impl Controller {
             ballot: bootstrap::Asking::default(),
             adopting: adopt::Adopting::default(),
             local: local::Doing::default(),
+            starts: Vec::new(),
+            trusting: trust::Trusting::default(),
             vouching: vouch::Vouching::default(),
             drains: drain::Drains::default(),
             updating: update::Updating::default(),
@@ -300,6 +311,8 @@ impl Controller {
             Input::Admitted(result) => self.admitted(result),
             Input::Trusted(result) => self.trusted(result),
             Input::Certified(result) => self.certified(result),
+            Input::RootsRead(slot, held) => self.roots_read(&slot, held),
+            Input::SponsorshipChanged(result) => self.sponsorship_changed(result),
             Input::Signed { id, site, chain } => self.signed(id, site, chain),
         }
         Due::Reconcile
@@ -390,6 +403,7 @@ impl Controller {
             && self.rounds.is_empty()
             && self.drains.rest()
             && !self.specs.wanting()
+            && !self.awaits_roots()
             && !self.vouching.waits()
             && !self.busy()
             && env.backups() == self.facts.backups

@@ -15,7 +15,7 @@ use crate::federation::spec::RestoreMode;
 use crate::federation::view::HEARD_MS;
 use crate::federation::watermark::Watermark;
 use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
-use crate::reason::{Code, Reason};
+
 use crate::{node, recovery};
 
 /// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
@@ -87,16 +87,6 @@ impl Look {
     /// The slot of the local member that is leader.
     pub(super) fn leading(&self) -> Option<&Slot> {
         self.claim.as_ref().map(|(slot, ..)| slot)
-    }
-}
-
-/// Replaces reason codes that older agents do not know: they could not read the observation at all.
-fn portable(hindrance: Hindrance) -> Hindrance {
-    match hindrance.reason.code {
-        Code::NamespaceTerminating | Code::RestoreRunning | Code::BackupNewer => {
-            Hindrance { reason: Reason { code: Code::HostFault, ..hindrance.reason }, ..hindrance }
-        }
-        _ => hindrance,
     }
 }
 
@@ -215,7 +205,7 @@ impl Controller {
             held_up,
             moved: self.tracker.moved(),
             handover: self.drains.tokens.handover(),
-            hindered: self.hindrances().map(portable).collect(),
+            hindered: self.hindrances().collect(),
             endpoints: self.facts.endpoints.clone(),
             backup: self.facts.backups.clone(),
             left: self.left(),
@@ -223,6 +213,9 @@ impl Controller {
             installed: self.updating.installed.clone(),
             reclaims: self.space.published(),
             hibernation: self.hibernation(),
+            rejected: self.rejected().cloned().map(Box::new),
+            sponsoring: !self.facts.roots.peers.is_empty(),
+            sponsor: self.sponsor().cloned(),
         }
     }
 
@@ -237,7 +230,10 @@ impl Controller {
     /// The host problems of the local members and of this agent.
     pub(super) fn hindrances(&self) -> impl Iterator<Item = Hindrance> {
         let members = self.facts.reports.iter().filter_map(|report| {
-            Some(Hindrance { reason: report.hindered.clone()?, slot: Some(report.slot.clone()) })
+            Some(Hindrance {
+                reason: report.hindered.clone().or_else(|| self.crash_loop(report))?,
+                slot: Some(report.slot.clone()),
+            })
         });
         members.chain(self.troubles().map(|reason| Hindrance { slot: None, reason: reason.clone() }))
     }
@@ -259,9 +255,9 @@ impl Controller {
             let listed = view.map(|m| &m.peer_url).filter(|url| serving.also.contains(url));
             // A learner is not promoted before its start is recorded: until then it could start again without its data.
             let shown = |s: &&Status| Some(s.member) == i.member && (i.granted || !s.learner);
-            let options = here.and_then(|r| r.options.clone());
-            let listens = options.as_ref().map(|options| options.peer_ports == serving.ports);
-            let strange = options.as_ref().is_some_and(|o| self.trusts(o, serving) != o.trusts);
+            let options = here.and_then(|r| r.options.as_ref());
+            let listens = options.map(|options| options.peer_ports == serving.ports);
+            let unread = options.is_some_and(|options| self.lacks_roots(&i.slot, options));
             Some(LocalMember {
                 slot: i.slot.clone(),
                 incarnation: i.id,
@@ -269,10 +265,10 @@ impl Controller {
                 member: i.member,
                 peer_url: listed.unwrap_or(&serving.peer_url).clone(),
                 process: here.map_or(Process::Unknown, |r| r.process.clone()),
-                options,
+                options: options.map(|options| self.with_loaded_roots(&i.slot, options)),
                 moves_to: serving.moves_to.clone().filter(|_| listens == Some(true)),
                 restart: listens == Some(false)
-                    || strange
+                    || unread
                     || self.leaves(&i.slot)
                     || self.stale(&i.slot).is_some(),
                 admitted: self.admits(&i.slot),

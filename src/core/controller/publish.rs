@@ -6,15 +6,20 @@ use super::events::Events;
 use super::{Command, Controller, Publication, status};
 use crate::backup::Earlier;
 use crate::condition::{Status, endpoints};
+use crate::federation::member::{MemberReport, Process};
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
 use crate::id::{Digest, MemberId, SiteName};
-use crate::recovery;
+use crate::reason::Reason;
+use crate::{recovery, remedy};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
 const STATUS_BUSY_MS: u64 = 1_000;
 const STATUS_CALM_MS: u64 = 2_000;
+
+/// How long an agent waits for its first member list before it reports that there is no quorum.
+const FIRST_LIST_MS: u64 = 10_000;
 
 /// What was published last.
 #[derive(Debug, Default)]
@@ -24,6 +29,8 @@ pub(super) struct Said {
     sites: Vec<SiteName>,
     version: u64,
     status_at: Option<u64>,
+    /// Local clock at the first view without a member list.
+    unlisted_since: Option<u64>,
 }
 
 /// The state of a federation, for users.
@@ -108,10 +115,27 @@ impl Controller {
         }
         let now = self.now;
         let period = if self.last.attention { STATUS_BUSY_MS } else { STATUS_CALM_MS };
-        if changed || self.said.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
+        if self.first_list_is_near() {
+            self.said.status_at = None;
+        } else if changed || self.said.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
             self.said.status_at = Some(now);
             self.commands.push(Command::Show);
         }
+    }
+
+    /// Whether nothing is known of the etcd yet, as after a start of the agent: that is no loss of quorum.
+    fn first_list_is_near(&mut self) -> bool {
+        if self.view().is_none_or(|view| view.list.is_some())
+            || self.hibernation().is_some()
+            || self.missing.is_some()
+        {
+            return false;
+        }
+        let down = |report: &MemberReport| {
+            matches!(report.process, Process::Exited | Process::Quarantined(_) | Process::Fenced)
+        };
+        let since = *self.said.unlisted_since.get_or_insert(self.now);
+        self.now.saturating_sub(since) < FIRST_LIST_MS && !self.facts.reports.iter().any(down)
     }
 
     /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
@@ -154,6 +178,12 @@ impl Controller {
             Some(site) => status::without_peer(status, &site),
             None => status,
         };
+        let untrusted =
+            |reason: &&Reason| reason.site.as_ref().is_some_and(|site| self.others().contains(site));
+        let status = match self.facts.untrusted.iter().find(untrusted).filter(|_| !self.at_rest()) {
+            Some(reason) => status::without_trust(status, reason),
+            None => status,
+        };
         let status = match self.namespace_ends().filter(|_| !self.at_rest()) {
             Some(reason) => status::without_namespace(status, reason),
             None => status,
@@ -163,7 +193,7 @@ impl Controller {
             _ => Vec::new(),
         };
         Snapshot {
-            status: Status { endpoints, ..status },
+            status: Status { endpoints, remedies: remedy::of_status(&status), ..status },
             view: self.last.view.clone(),
             wish,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),

@@ -4,10 +4,11 @@
 use super::local::Done;
 use super::{Action, Command, Controller};
 use crate::federation::member::{Incarnation, Process};
-use crate::federation::view::{MemberView, Space, View, Wish};
+use crate::federation::view::{MemberView, Space, View};
 use crate::id::{MemberId, Revision, Slot};
 use crate::membership::{disruption, space};
 use crate::reason::{Code, Reason};
+use crate::restart::Cause;
 
 /// The other members compact at the same time as the local one. They get as long again, and this much more.
 const COMPACTING_MS: u64 = 1_000;
@@ -26,8 +27,6 @@ const LITTLE: u64 = 1 << 20;
 /// What this agent does about space.
 #[derive(Debug, Default)]
 pub(super) struct Reclaiming {
-    /// The voter that is defragmented next, once nothing blocks that; and whether that was requested.
-    pub(super) next: Option<(MemberId, bool)>,
     /// The local member that is being defragmented, with its space before.
     running: Option<Box<(Slot, MemberId, Space)>>,
     /// The stage of the operator's request, and since when it has made no progress.
@@ -92,10 +91,7 @@ impl Controller {
     }
 
     /// Takes the next step that is this site's.
-    pub(super) fn reclaim(&mut self, view: &View, wish: &Wish) {
-        let next = space::next(view, wish);
-        let member = next.as_ref().and_then(|next| view.member(*next.as_ref().ok()?));
-        self.space.next = member.map(|m| (m.id, space::requested(view, m)));
+    pub(super) fn reclaim(&mut self, view: &View) {
         if let Some((slot, member, before)) = self.space.running.as_deref()
             && let Some(m) = view.member(*member)
             && m.life.alive()
@@ -106,7 +102,8 @@ impl Controller {
             self.event("Defragmented", text);
         }
         let Some((stage, since)) = self.space.request.take().map(|request| *request) else { return };
-        let blocked = next.and_then(Result::err).or_else(|| self.drains.refused.clone());
+        let next = self.drains.queue.iter().find(|restart| restart.cause == Cause::Defragmentation);
+        let blocked = next.and_then(|next| next.blocked_by.clone()).or_else(|| self.drains.refused.clone());
         let next = match blocked {
             Some(reason)
                 if reason.code == Code::NoRoomToDefragment && matches!(stage, Stage::Restarting(_)) =>
@@ -147,6 +144,8 @@ impl Controller {
                     Err(reason) if reason.code == Code::HealthUnproven && self.now < until => {
                         return Ok(Some(Stage::Asked(until)));
                     }
+                    // etcd refuses writes, so the voters that are alive are enough.
+                    Err(reason) if reason.code == Code::HealthUnproven && space::is_full(view) => {}
                     verdict => verdict?,
                 }
                 let none = || Reason::new(Code::SlotNotReady).site(&view.me);
@@ -159,19 +158,25 @@ impl Controller {
             Stage::Resting(until) if self.now >= until => {
                 // The compaction makes an automatic defragmentation due, which may have been faster.
                 let before = std::mem::take(&mut self.space.before);
-                let needs =
-                    |m: &&MemberView| before.contains(&mark(m)) || m.space.size > m.space.in_use + LITTLE;
+                let needs = |m: &&MemberView| {
+                    let missing = !m.life.alive() && space::is_full(view) && !disruption::starts(view, m);
+                    !missing && (before.contains(&mark(m)) || m.space.size > m.space.in_use + LITTLE)
+                };
                 Stage::Restarting(view.voters().filter(needs).map(mark).collect())
             }
             Stage::Restarting(mut left) if view.leader.is_some() => {
                 let done = |id, before| {
-                    view.member(id).is_none_or(|m| m.life.alive() && m.space.defragmented_s() != before)
+                    view.member(id).is_none_or(|m| {
+                        m.life.dead() || (m.life.alive() && m.space.defragmented_s() != before)
+                    })
                 };
                 left.retain(|(id, before)| !done(*id, *before));
                 if left.is_empty() { Stage::Ending(0) } else { Stage::Restarting(left) }
             }
-            Stage::Ending(at) if view.leader.is_some() && view.voters().all(|m| m.life.alive()) => {
-                if space::alarms(view).next().is_none() {
+            Stage::Ending(at)
+                if view.leader.is_some() && !view.voters().any(|m| disruption::starts(view, m)) =>
+            {
+                if !space::is_full(view) {
                     return Ok(None);
                 }
                 match (space::relieved(view), local) {

@@ -10,6 +10,7 @@ use crate::federation::observed::{AlarmKind, Heard, LocalMember, SiteObservation
 use crate::federation::view::{MemberView, SiteView, View, Wish};
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
+use crate::membership::quorum::{Arithmetic, arithmetic};
 use crate::membership::step::Decision;
 use crate::membership::{hibernation, plan};
 use crate::reason::{Code, Reason};
@@ -157,7 +158,7 @@ pub(super) fn living(
     let (plan, _) = plan::plan(view, wish);
     let decision = &seen_by_the_executor(view, wish, decision);
     let lost = data_lost(view);
-    Status {
+    let status = Status {
         conditions: condition::conditions(view, wish, decision, lost.as_ref()),
         arithmetic: condition::arithmetic_status(view),
         members: match view.list {
@@ -168,10 +169,10 @@ pub(super) fn living(
         executor: view.leader.and_then(|id| view.site_of(id)).map(ToString::to_string),
         plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, wish)].concat(),
         maintenance: progress::status(&names.federation, view, wish, refused),
-        alarms: [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")]
+        alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
             .into_iter()
-            .filter(|(kind, _)| view.alarms.iter().any(|alarm| alarm.kind == *kind))
-            .map(|(_, name)| name.to_owned())
+            .filter(|kind| view.alarms.iter().any(|alarm| alarm.kind == *kind))
+            .map(|kind| kind.name().to_owned())
             .collect(),
         decision: match decision {
             Decision::Step(step) => step.to_string(),
@@ -182,7 +183,28 @@ pub(super) fn living(
         backup: backup::status(view),
         sites: sites(view),
         ..from_record(names, record)
+    };
+    if view.list.is_some() { status } else { without_list(status, record, view, wish) }
+}
+
+/// Without a member list the view has no voters to count: the record tells how many there are.
+fn without_list(mut status: Status, record: &Record, view: &View, wish: &Wish) -> Status {
+    let counted = Arithmetic::new(record.voters.unwrap_or(wish.slots.len()), 0);
+    let (nothing, known) = (arithmetic(view).to_string(), counted.to_string());
+    let now = &mut status.arithmetic;
+    (now.voters, now.quorum, now.margin) = (counted.voters, counted.quorum, counted.margin());
+    let Some(before) = status.reason.clone().filter(|reason| reason.code == Code::QuorumLost) else {
+        return status;
+    };
+    let down = view.reported().find(|m| m.status.is_none());
+    let silent = view.sites.iter().find(|site| !site.heard()).map(|site| &site.name);
+    let reason = Reason { member: down.and_then(|m| m.member), ..before.clone() };
+    let reason = reason.maybe_site(down.map(|m| &m.slot.site).or(silent)).numbers(0, counted.quorum as u64);
+    for condition in &mut status.conditions {
+        condition.message =
+            condition.message.replace(&nothing, &known).replace(&before.to_string(), &reason.to_string());
     }
+    Status { decision: reason.to_string(), reason: Some(reason), ..status }
 }
 
 /// A site that does not execute reports the decision that the executor derives from the same facts, so that all sites
@@ -223,6 +245,17 @@ pub(super) fn without_peer(status: Status, site: &SiteName) -> Status {
     failing(status, ConditionType::PeersReachable, &reason, reason.to_string())
 }
 
+/// Adds that the agent of a site answers with CA roots that are not trusted here. That explains every wait for the site.
+pub(super) fn without_trust(status: Status, reason: &Reason) -> Status {
+    let status = failing(status, ConditionType::PeersReachable, reason, reason.to_string());
+    let waits = status.reason.as_ref().is_some_and(|waits| waits.site.is_none() || waits.site == reason.site);
+    if waits || status.members.is_empty() {
+        Status { decision: reason.to_string(), reason: Some(reason.clone()), ..status }
+    } else {
+        status
+    }
+}
+
 /// Replaces a condition with one that is false.
 fn failing(mut status: Status, kind: ConditionType, reason: &Reason, message: String) -> Status {
     status.conditions.retain(|c| c.kind != kind);
@@ -244,12 +277,24 @@ fn data_lost(view: &View) -> Option<Reason> {
 /// The members that the sites report while the member list is unavailable. The operator decides on a recovery by the
 /// state of their directories (`QuorumLost`).
 fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
-    let told = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| &o.members);
     let member = |m: &LocalMember| {
         let (state, reason) = match (&m.state, &m.process) {
             (IncarnationState::Lost, _) => ("dead", Some(Code::DataLost.name().to_owned())),
             (_, Process::Quarantined(reason)) => ("unknown", Some(reason.to_string())),
-            (_, _) => ("unknown", None),
+            (_, _) => {
+                let cut = view
+                    .heard(&view.me)
+                    .and_then(|own| own.link(m.member?))
+                    .is_some_and(|link| link.misses >= 3);
+                let code = match view.hindrance(&m.slot) {
+                    Some(hindrance) => hindrance.code,
+                    None if view.heard(&m.slot.site).is_none() => Code::PeerUnreachable,
+                    None if m.status.is_none() => Code::MemberUnresponsive,
+                    None if cut => Code::LearnerUnreachable,
+                    None => Code::QuorumLost,
+                };
+                ("unknown", Some(code.name().to_owned()))
+            }
         };
         let voter = matches!(m.state, IncarnationState::Voter | IncarnationState::Lost);
         Some(MemberStatus {
@@ -266,7 +311,7 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
             ..MemberStatus::default()
         })
     };
-    told.filter_map(member).collect()
+    view.reported().filter_map(member).collect()
 }
 
 fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
@@ -301,6 +346,5 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
 }
 
 fn db_size(view: &View, id: MemberId) -> u64 {
-    let members = view.sites.iter().filter_map(|s| s.observation.as_ref()).flat_map(|o| &o.members);
-    members.filter(|m| m.member == Some(id)).find_map(|m| m.status.as_ref()).map_or(0, |s| s.db_size)
+    view.reported().filter(|m| m.member == Some(id)).find_map(|m| m.status.as_ref()).map_or(0, |s| s.db_size)
 }

@@ -12,8 +12,8 @@ use crate::federation::spec::Spec;
 use crate::federation::view::{Update, View, Wish};
 use crate::id::{MemberId, Slot};
 use crate::membership::upgrade::{self, Move};
-use crate::node;
 use crate::reason::{Code, Reason};
+use crate::{node, served};
 
 /// Between two runs of the new program: the operator may install it meanwhile, or replace it.
 const INSPECT_MS: u64 = 5_000;
@@ -31,10 +31,6 @@ const GRANT_MS: u64 = 3_000;
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "facts about one change, independent of each other")]
 pub(super) struct Updating {
-    /// The voter that is restarted next, once nothing blocks that.
-    next: Option<MemberId>,
-    /// Nothing but time stands between the voters and their turns.
-    advances: bool,
     begun: bool,
     announced: bool,
     /// It has seen a downgrade enabled: the permission for that lasts until the change is over or rolled back.
@@ -113,9 +109,6 @@ impl Controller {
         self.inspect(due.then_some(version).or(asked.as_ref()));
         self.take_back(view, wish);
         self.announce(view, wish);
-        self.updating.next = None;
-        self.updating.advances =
-            matches!(next, Some(Ok(Move::Restart(_)) | Err(Reason { code: Code::Soaking, .. })));
         self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
         match next {
             Some(Ok(step)) => self.go_on(view, wish, step),
@@ -140,7 +133,7 @@ impl Controller {
             self.event("UpdateStarted", format!("to etcd {version}; {done} of {of} voters run it"));
         }
         let down = match step {
-            Move::Restart(member) => return self.updating.next = Some(member),
+            Move::Restart(_) => return,
             Move::EnableDowngrade => Some(upgrade::minor(version)),
             Move::CancelDowngrade => None,
         };
@@ -169,25 +162,6 @@ impl Controller {
             (Err(why), _) => ("DowngradeWaits", why),
         };
         self.event(kind, text);
-    }
-
-    /// The options for the restart of a local voter, if it is the next to change its version. Another minor goes alone,
-    /// so that a failure has one cause; a patch shares the restart with the options that are `due`.
-    pub(super) fn updated(&self, member: MemberId, own: &EtcdOptions, due: EtcdOptions) -> EtcdOptions {
-        let Some(EtcdOptions { version, .. }) = self.options().filter(|_| self.updating.next == Some(member))
-        else {
-            return due;
-        };
-        let others = if upgrade::minor(&version) == upgrade::minor(&own.version) { due } else { own.clone() };
-        EtcdOptions { version, ..others }
-    }
-
-    /// Whether a local voter is about to be restarted for a patch, so that other options need no restart of their own.
-    pub(super) fn awaits_patch(&self, member: MemberId, own: &EtcdOptions) -> bool {
-        let patch = |to: EtcdOptions| {
-            to.version != own.version && upgrade::minor(&to.version) == upgrade::minor(&own.version)
-        };
-        self.updating.advances && self.updating.next != Some(member) && self.options().is_some_and(patch)
     }
 
     /// The version that an operator has asked about, here or at another site. It becomes part of a path.
@@ -239,6 +213,9 @@ impl Controller {
         {
             return;
         }
+        if self.try_other_options(view, wish) {
+            return self.updating.grant_at = self.now + GRANT_MS / 3;
+        }
         let grant = |report: &MemberReport| {
             let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
             let settings = self.remedy(view, wish, report, life.member?)?;
@@ -262,7 +239,9 @@ impl Controller {
     ) -> Option<EtcdOptions> {
         let long = self.updating.troubled.is_some_and(|since| self.now.saturating_sub(since) >= EXITED_MS);
         let changing = self.updating.changing.as_deref().filter(|changing| changing.slot == report.slot);
-        let wanted = |changing: &&Changing| changing.to.version == wish.options.version;
+        // After a rejection it is on its way back.
+        let wanted =
+            |changing: &&Changing| changing.to.version == wish.options.version || self.rejected().is_some();
         let hindered = report.hindered.as_ref().filter(|_| self.facts.images).map(|reason| reason.code);
         if report.process != Process::Exited {
             // The supervisor itself does not start with the image of a version that is no longer wanted.
@@ -283,6 +262,6 @@ impl Controller {
         let version = voter.and_then(|m| upgrade::for_exited_member(view, wish, m, granted));
         // Without a better one, the image of the version that it has run comes back.
         let version = version.or_else(|| other_image.then(|| granted.clone()))?;
-        Some(EtcdOptions { version, ..wish.options.clone() })
+        Some(EtcdOptions { version, ..served::for_lone_member(self.record.served.as_deref(), &wish.options) })
     }
 }

@@ -35,7 +35,7 @@ impl Controller {
                 0 => "that named no member".to_owned(),
                 _ => format!("of member {member}, which is no longer listed"),
             };
-            self.event("AlarmDisarmed", format!("{kind:?} {whose}"));
+            self.event("AlarmDisarmed", format!("{} {whose}", kind.name()));
         }
     }
 

@@ -1,9 +1,9 @@
 //! The leader's recent commit indexes. A busy etcd commits a thousand entries between two polls, so the lag of a member
 //! is counted from the commit index that was read before the member was polled.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::federation::observed::LeaderClaim;
+use crate::federation::observed::{LeaderClaim, MemberList};
 use crate::federation::view::HEARD_MS;
 use crate::id::{Index, MemberId, Term};
 
@@ -39,6 +39,32 @@ impl Commits {
         let same = self.leader == Some((claim.member, claim.term));
         let before = self.seen.iter().rev().find(|(seen, _)| same && *seen <= at);
         before.map_or(claim.commit, |(_, commit)| *commit)
+    }
+}
+
+/// For each member that is behind: an index that the leader had committed, and since when the member has not applied it.
+/// With few writes a member whose disk stalls never has a large lag.
+#[derive(Debug, Default)]
+pub(super) struct Arrears(BTreeMap<MemberId, (Index, u64)>);
+
+impl Arrears {
+    /// Records a poll of a member at that time; `None` if it has not answered.
+    pub(super) fn note(&mut self, member: MemberId, applied: Option<Index>, commit: Index, at: u64) {
+        match applied {
+            Some(applied) if self.0.get(&member).is_some_and(|(awaited, _)| applied < *awaited) => {}
+            Some(applied) if applied < commit => drop(self.0.insert(member, (commit, at))),
+            Some(_) | None => drop(self.0.remove(&member)),
+        }
+    }
+
+    /// For how long a member has been behind at that time, ms.
+    pub(super) fn age_ms(&self, member: MemberId, at: u64) -> u64 {
+        self.0.get(&member).map_or(0, |(_, since)| at.saturating_sub(*since))
+    }
+
+    /// Forgets the members that are no longer listed.
+    pub(super) fn retain(&mut self, list: &MemberList) {
+        self.0.retain(|member, _| list.get(*member).is_some());
     }
 }
 

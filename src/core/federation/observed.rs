@@ -15,7 +15,7 @@ use crate::id::{
     Slot, Term, Uid,
 };
 use crate::intent::{HeldIntent, LastChange};
-use crate::reason::Reason;
+use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
 /// One entry of etcd's member list.
@@ -186,6 +186,16 @@ pub enum AlarmKind {
     NoSpace,
     /// Its data differ from those of most voters.
     Corrupt,
+}
+
+impl AlarmKind {
+    /// Its name in etcd.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::NoSpace => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
 }
 
 /// One poll of a running member, as its supervisor reports it.
@@ -484,6 +494,24 @@ pub struct SiteObservation {
     /// Its members are stopped on purpose, or are about to be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernation: Option<Hibernation>,
+    /// A local member has exited with the effective options, and has gone back to earlier ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<Box<Rejected>>,
+    /// Its agent signs and accepts sponsored peer certificates; see [`crate::trust`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sponsoring: bool,
+    /// The site that signs the peer certificates of its members for now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sponsor: Option<SiteName>,
+}
+
+/// The exit of a member with the options of a spec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejected {
+    /// The member.
+    pub member: MemberId,
+    /// What its etcd has logged as the cause.
+    pub line: SmolStr,
 }
 
 /// An executor's report that it has moved leadership on purpose, that no restart token is out, and that it grants none
@@ -534,11 +562,42 @@ pub struct MemberEndpoint {
 
 /// A problem of a site's host that blocks a member or the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PortableHindrance", into = "PortableHindrance")]
 pub struct Hindrance {
     /// The slot whose member cannot run; none if the agent itself is blocked.
     pub slot: Option<Slot>,
     /// What is wrong, and where.
     pub reason: Reason,
+}
+
+/// A hindrance as it is sent. An agent that does not know the code of a reason cannot read the observation at all, so the
+/// newer codes travel beside one that every agent knows.
+#[derive(Serialize, Deserialize)]
+struct PortableHindrance {
+    slot: Option<Slot>,
+    reason: Reason,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    code: Option<SmolStr>,
+}
+
+impl From<Hindrance> for PortableHindrance {
+    fn from(Hindrance { slot, reason }: Hindrance) -> Self {
+        match reason.code {
+            Code::NamespaceTerminating | Code::RestoreRunning | Code::BackupNewer | Code::EtcdExits => Self {
+                slot,
+                code: Some(reason.code.name().into()),
+                reason: Reason { code: Code::HostFault, ..reason },
+            },
+            _ => Self { slot, reason, code: None },
+        }
+    }
+}
+
+impl From<PortableHindrance> for Hindrance {
+    fn from(PortableHindrance { slot, reason, code }: PortableHindrance) -> Self {
+        let code = code.and_then(|name| Code::find(&name)).unwrap_or(reason.code);
+        Self { slot, reason: Reason { code, ..reason } }
+    }
 }
 
 impl SiteObservation {
@@ -572,6 +631,9 @@ impl SiteObservation {
             installed: None,
             reclaims: Vec::new(),
             hibernation: None,
+            rejected: None,
+            sponsoring: false,
+            sponsor: None,
         }
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::federation::commits::Commits;
+use crate::federation::commits::{Arrears, Commits};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{IncarnationState, Mark, Process};
 use crate::federation::observed::{
@@ -28,6 +28,9 @@ const EXPLAINED_MS: u64 = 10_000;
 
 /// How long a freed peer URL is remembered. Rule I6 needs 1.1 s, the rest is for operators who read the view.
 const FREED_MS: u64 = 10_000;
+
+/// A member that has not applied a committed index for so many election timeouts is not alive.
+const STALLED_ELECTIONS: u64 = 5;
 
 struct Told {
     observation: Arc<SiteObservation>,
@@ -79,6 +82,7 @@ pub struct Tracker {
     leader_down: bool,
     leader_changes: Vec<LeaderChange>,
     commits: Commits,
+    arrears: Arrears,
     /// Leadership transfers that executors announced, with the time of receipt.
     announced: Vec<(MemberId, Term, u64)>,
     /// The last leadership transfer by the local executor.
@@ -110,6 +114,11 @@ pub struct Frame<'a> {
     pub settle_ms: u64,
 }
 
+/// Whether a site reports that the etcd of its member keeps exiting.
+fn exits(site: &SiteObservation, member: &LocalMember) -> bool {
+    site.hindered.iter().any(|h| h.reason.code == Code::EtcdExits && h.slot.as_ref() == Some(&member.slot))
+}
+
 impl Tracker {
     /// An empty memory. A fresh agent assumes that a change happened just now, since it cannot know better.
     pub fn new(me: SiteName, federation: FederationKey, now: u64) -> Self {
@@ -124,6 +133,7 @@ impl Tracker {
             leader_down: false,
             leader_changes: Vec::new(),
             commits: Commits::default(),
+            arrears: Arrears::default(),
             announced: Vec::new(),
             moved: None,
             marks: BTreeMap::new(),
@@ -362,6 +372,9 @@ impl Tracker {
             None => (self.list.clone(), false),
         };
         self.note_list(claim.as_ref().map(|(_, c)| &c.list), now);
+        if let Some((_, claim)) = &claim {
+            self.note_arrears(claim);
+        }
         let members = list.as_ref().map(|list| self.members(list, claim.as_ref(), frame)).unwrap_or_default();
         self.note_learner(&members, now);
         self.freed.retain(|(_, at)| now.saturating_sub(*at) < FREED_MS);
@@ -412,6 +425,15 @@ impl Tracker {
         });
         let (told, claim) = claims.max_by_key(|(_, claim)| claim.term)?;
         Some((Arc::clone(&told.observation), claim.clone()))
+    }
+
+    fn note_arrears(&mut self, claim: &LeaderClaim) {
+        self.arrears.retain(&claim.list);
+        for listed in claim.list.iter() {
+            let Some((told, local)) = self.owner(listed.id, &listed.peer_url) else { continue };
+            let (applied, at) = (local.status.as_ref().map(|status| status.applied), told.true_at);
+            self.arrears.note(listed.id, applied, self.commits.by(claim, at), at);
+        }
     }
 
     fn note_list(&mut self, list: Option<&MemberList>, now: u64) {
@@ -476,13 +498,23 @@ impl Tracker {
             _ => None,
         };
         let linked_ms = Self::linked_ms(listed.id, local.map(|(told, _)| told), claim, frame.now);
+        let stall_ms =
+            STALLED_ELECTIONS * frame.wish.map_or(1_000, |wish| wish.options.election_ms.max(1_000).into());
+        let stalled = local.is_some_and(|(told, _)| self.arrears.age_ms(listed.id, told.true_at) > stall_ms);
+        let seen = match Self::seen_alive(fresh, claim, linked_ms, lag, frame.cluster) {
+            Ok(()) if stalled => Err(Code::MemberStalled),
+            Err(Code::Starting) if local.is_some_and(|(told, m)| exits(&told.observation, m)) => {
+                Err(Code::EtcdExits)
+            }
+            seen => seen,
+        };
         MemberView {
             id: listed.id,
             peer_url: listed.peer_url.clone(),
             slot: self.slot(listed, local.map(|(_, m)| m), frame.wish),
             learner: listed.learner,
             named: !listed.name.is_empty(),
-            life: Self::life(listed.id, local.map(|(_, m)| m), fresh, claim, linked_ms, lag, frame),
+            life: Self::life(listed.id, local.map(|(_, m)| m), seen, frame),
             lag,
             list: status.and_then(|s| s.list),
             says_learner: status.map(|s| s.learner),
@@ -535,20 +567,12 @@ impl Tracker {
         there.min(good(told.observation.link(claim.member)))
     }
 
-    fn life(
-        id: MemberId,
-        local: Option<&LocalMember>,
-        fresh: Option<&LocalMember>,
-        claim: Option<&(Arc<SiteObservation>, LeaderClaim)>,
-        linked_ms: u64,
-        lag: Option<u64>,
-        frame: Frame<'_>,
-    ) -> Life {
+    fn life(id: MemberId, local: Option<&LocalMember>, seen: Result<(), Code>, frame: Frame<'_>) -> Life {
         // An attestation is durable, so it holds however old it is. No agent can attest the loss of an external member.
         if local.is_some_and(|m| m.state == IncarnationState::Lost && !m.slot.is_external()) {
             return Life::DeadAttested;
         }
-        match Self::seen_alive(fresh, claim, linked_ms, lag, frame.cluster) {
+        match seen {
             Ok(()) => Life::Alive,
             // A declaration has no effect on a member that is seen alive: I3 (b) asks for both.
             Err(_) if frame.wish.is_some_and(|wish| wish.lost_members.contains(&id)) => Life::DeadDeclared,
@@ -565,10 +589,12 @@ impl Tracker {
         cluster: Option<ClusterId>,
     ) -> Result<(), Code> {
         let member = fresh.ok_or(Code::PeerUnreachable)?;
-        let status = member.status.as_ref().ok_or(Code::Starting)?;
+        let silent = matches!(member.process, Process::Running | Process::Unknown);
+        let status =
+            member.status.as_ref().ok_or(if silent { Code::MemberUnresponsive } else { Code::Starting })?;
         let (_, claim) = claim.ok_or(Code::QuorumLost)?;
         if !Self::follows(status, claim, cluster) || status.faulty {
-            return Err(Code::Starting);
+            return Err(if linked_ms == 0 && silent { Code::LearnerUnreachable } else { Code::Starting });
         }
         if linked_ms == 0 {
             return Err(Code::LearnerUnreachable);
@@ -617,7 +643,9 @@ impl Tracker {
             Some(track) if track.member == member.id => track,
             _ => fresh,
         };
-        if applied > track.best_applied || member.life.alive() {
+        // What only raft reaches is never promoted, however well it keeps up.
+        let linked = member.life != Life::Unknown(Code::LearnerUnreachable);
+        if (applied > track.best_applied && linked) || member.life.alive() {
             track.best_applied = applied.max(track.best_applied);
             track.progress_at = now;
         }

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 use crate::federation::distance;
 use crate::federation::member::{EtcdOptions, VolumeUse};
-use crate::federation::observed::{Alarm, DataCheck, MemberList, SiteObservation, Version};
+use crate::federation::observed::{Alarm, DataCheck, LocalMember, MemberList, SiteObservation, Version};
 use crate::federation::spec::{AdoptMode, Defragmentation, Override, Spec, UpdateSpec};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::HeldIntent;
@@ -348,6 +348,11 @@ impl View {
     /// Finds a member.
     pub fn member(&self, id: MemberId) -> Option<&MemberView> {
         self.members.iter().find(|member| member.id == id)
+    }
+
+    /// The members that the sites have reported last. Without quorum nothing else may be known of them.
+    pub fn reported(&self) -> impl Iterator<Item = &LocalMember> {
+        self.sites.iter().filter_map(|site| site.observation.as_deref()).flat_map(|told| &told.members)
     }
 
     /// Finds a site.

@@ -16,6 +16,7 @@ use crate::federation::spec::{Override, Spec};
 use crate::id::{Digest, Epoch, FederationKey, Generation, MemberId, OpId, Seq, SiteName, Uid};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, LastChange, Resolution};
 use crate::reason::{Code, Reason};
+use crate::served::Served;
 use crate::timing::Timing;
 
 /// No lost record was ever this far ahead of others. A higher report may be false, and numbers must not run out.
@@ -80,6 +81,12 @@ pub struct Record {
     /// The members are stopped for a hibernation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernated: Option<Box<Hibernated>>,
+    /// The options that last served, while they are not the effective ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served: Option<Box<Served>>,
+    /// The number of voters in the last member list, while a recovery could not tell it from the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters: Option<usize>,
 }
 
 /// What an agent considers besides its record when it answers a proposal.
@@ -115,6 +122,8 @@ impl Record {
             former: BTreeSet::new(),
             deleted: false,
             hibernated: None,
+            served: None,
+            voters: None,
         }
     }
 

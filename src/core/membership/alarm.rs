@@ -7,16 +7,28 @@ use crate::id::MemberId;
 use crate::intent::{Operation, OperationKind};
 use crate::membership::safety;
 use crate::membership::step::StepKind;
+use crate::reason::{Code, Reason};
 
 /// Whether a step may be taken while the alarm is active. With CORRUPT etcd refuses every write until the member with
-/// different data is removed; its removal is no risk for the others.
+/// different data is removed; its removal is no risk for the others. With NOSPACE a dead voter may be removed.
 pub fn permits(view: &View, alarm: Alarm, kind: &StepKind) -> bool {
     let wrong = |id: MemberId| match alarm.member {
         MemberId(0) => contradicted(view).is_some_and(|m| m.id == id),
         named => named == id,
     };
-    alarm.kind == AlarmKind::Corrupt
-        && matches!(kind, StepKind::Change(Remove { member, .. }) if wrong(*member))
+    let StepKind::Change(Remove { member, .. }) = kind else { return false };
+    match alarm.kind {
+        AlarmKind::Corrupt => wrong(*member),
+        AlarmKind::NoSpace => view.member(*member).is_some_and(|m| m.life.dead()),
+    }
+}
+
+/// The reason that names an alarm.
+pub fn reason(view: &View, alarm: Alarm) -> Reason {
+    Reason::new(Code::AlarmActive)
+        .member(alarm.member)
+        .maybe_site(view.site_of(alarm.member))
+        .place(alarm.kind.name())
 }
 
 /// The one voter whose data differ from those of most others, according to etcd.
@@ -169,6 +181,6 @@ mod tests {
         assert_eq!(done(&uncompared, alarm(0, AlarmKind::Corrupt)).1, None);
         let (said, _) =
             done("member 1 east leader\nmember 2 west\noffer north", alarm(9, AlarmKind::NoSpace));
-        assert!(said.starts_with("I13 AlarmActive: member 9"), "{said}");
+        assert!(said.starts_with("I13 AlarmActive: etcd refuses writes: member 9"), "{said}");
     }
 }

@@ -96,10 +96,13 @@ pub fn verify(
             facts.majority(|m| !m.learner || m.id == *member)
         }
         StepKind::Change(Remove { member, learner }) => {
-            facts.calm(kind, overridden)?;
             let target = claim.list.get(*member).filter(|m| m.learner == *learner);
             let target = target.ok_or(Violation::WrongTarget(*member))?;
-            if *learner { Ok(()) } else { facts.removal(target, overridden) }
+            if *learner {
+                return Ok(());
+            }
+            facts.calm(kind, overridden)?;
+            facts.removal(target, overridden)
         }
         StepKind::Change(UpdateUrl { member, .. }) => {
             facts.calm(kind, overridden)?;
@@ -210,13 +213,16 @@ impl Facts<'_> {
         let listed = |m: &&LocalMember| m.member.is_some_and(|id| self.claim.list.get(id).is_some());
         let mut heard =
             self.fresh().flat_map(|o| &o.members).filter(listed).filter_map(|m| m.status.as_ref());
-        // CORRUPT blocks all writes until the member that it names is removed.
+        // CORRUPT blocks all writes until the member that it names is removed; under NOSPACE a dead one may go.
         let ends = |alarm: &Alarm| {
             // etcd 3.5 names no member: then it is one whose data differ.
             let differs = |id| self.claim.checks.iter().any(|c| c.member == id && !c.equal);
             let named = |id| if alarm.member.0 == 0 { differs(id) } else { id == alarm.member };
-            alarm.kind == AlarmKind::Corrupt
-                && matches!(kind, StepKind::Change(Remove { member, .. }) if named(*member))
+            let StepKind::Change(Remove { member, .. }) = kind else { return false };
+            match alarm.kind {
+                AlarmKind::Corrupt => named(*member),
+                AlarmKind::NoSpace => self.claim.list.get(*member).is_some_and(|m| self.dead(m)),
+            }
         };
         if heard.any(|status| !status.alarms().all(|alarm| ends(&alarm))) {
             return Err(Violation::Alarm);
@@ -300,7 +306,7 @@ mod tests {
             ),
             (
                 "I13: an alarm",
-                format!("{three}member 3 north dead alarm\nmember 4 south alarm"),
+                format!("{three}member 3 north alarm\nmember 4 south alarm"),
                 remove(3),
                 Violation::Alarm,
             ),

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::federation::change::Change::{Remove, UpdateUrl};
 use crate::federation::member::{EtcdOptions, Process};
 use crate::federation::observed::{Handover, MemberList};
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{MemberView, View};
 use crate::id::{MemberId, SiteName, Term};
 use crate::membership::handover::Handovers;
 use crate::membership::quorum::arithmetic;
 use crate::membership::safety::{TRANSFEREE_LAG, i8_only_the_executor, i11_quorum_lost_hands_off, is_ready};
+use crate::membership::space;
 use crate::membership::step::{Decision, StepKind};
-use crate::membership::{space, window};
 use crate::reason::{Code, Reason};
 
 /// How long a token is valid.
@@ -206,6 +206,29 @@ impl Tokens {
         busy: bool,
         now: u64,
     ) -> Result<DrainGrant, Reason> {
+        self.grant_with(view, request, busy, 1, now)
+    }
+
+    /// The same for a restart that may pause writes; see [`crate::restart::may_pause_writes`].
+    pub fn grant_without_margin(
+        &mut self,
+        view: &View,
+        request: DrainRequest,
+        busy: bool,
+        now: u64,
+    ) -> Result<DrainGrant, Reason> {
+        self.grant_with(view, request, busy, 0, now)
+    }
+
+    /// `margin`: how many alive voters there have to be beyond the quorum.
+    fn grant_with(
+        &mut self,
+        view: &View,
+        request: DrainRequest,
+        busy: bool,
+        margin: usize,
+        now: u64,
+    ) -> Result<DrainGrant, Reason> {
         i11_quorum_lost_hands_off(view)?;
         i8_only_the_executor(view)?;
         // It has reported that it grants none in this term any more.
@@ -227,7 +250,7 @@ impl Tokens {
         nothing_in_flight(view, busy)?;
         // A restart interrupts no member that is down already; and with a single voter a pause is expected.
         if !is_down(view, m) && voters > 1 {
-            self.margin(view, m, now)?;
+            self.margin(view, m, margin, now)?;
         }
         self.out = Some(Token {
             member: m.id,
@@ -241,7 +264,7 @@ impl Tokens {
         Ok(DrainGrant { term: view.term, begin_ms: BEGIN_MS })
     }
 
-    fn margin(&self, view: &View, m: &MemberView, now: u64) -> Result<(), Reason> {
+    fn margin(&self, view: &View, m: &MemberView, margin: usize, now: u64) -> Result<(), Reason> {
         // The previous executor may have granted a token just before it lost leadership.
         if !self.knows_every_token(now) {
             return Err(Reason::new(Code::TokenUnsure).numbers(self.led_ms(now), TOKEN_MS));
@@ -257,7 +280,7 @@ impl Tokens {
             return Err(Reason::new(Code::TooSoon).numbers(rested, view.settle_ms));
         }
         let now = arithmetic(view);
-        if now.alive <= now.quorum {
+        if now.alive < now.quorum + margin {
             let missing = view.voters().find(|other| !other.life.alive()).map_or_else(
                 || "there are too few voters".to_owned(),
                 |other| {
@@ -267,7 +290,8 @@ impl Tokens {
             );
             return Err(about(Code::NoSlack).numbers(now.alive as u64, now.quorum as u64 + 1).place(missing));
         }
-        if view.leader_changes >= 2 {
+        // Each restart without a margin is followed by an election.
+        if view.leader_changes >= 2 && margin > 0 {
             return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));
         }
         if view.leader == Some(m.id) {
@@ -360,15 +384,6 @@ pub fn due(view: &View, effective: &EtcdOptions, member: MemberId) -> Option<Etc
     let own = view.member(member).filter(|m| !m.learner)?.options.as_ref()?;
     let next = options_for(view, member, own, &effective.beside(own));
     (next != *own).then_some(next)
-}
-
-/// Whether the leader is the only voter that is due for a restart: then it hands leadership over first. `named`: it is
-/// the next to change its version, or to be defragmented.
-pub fn leader_is_next(view: &View, wish: &Wish, named: bool) -> bool {
-    let Some(leader) = view.leader else { return false };
-    let (now, open) = (arithmetic(view), window::open(view, wish).is_ok());
-    let due = |m: &MemberView| m.restart || (open && due(view, &wish.options, m.id).is_some());
-    now.alive > now.quorum && view.voters().all(|m| if m.id == leader { named || due(m) } else { !due(m) })
 }
 
 /// Whether a member does not run with the effective options yet, even if its restart is blocked.
@@ -649,28 +664,5 @@ mod tests {
         assert_eq!(due(&view, &slow, MemberId(2)), Some(patient.clone()));
         (view.members[0].options, view.members[2].options) = (Some(patient.clone()), Some(patient));
         assert_eq!(due(&view, &slow, MemberId(2)), Some(slow), "all others are patient");
-    }
-
-    #[test]
-    fn the_leader_is_the_last() {
-        let mut view = Story::read(THREE).view();
-        let current = view.members[0].options.clone().unwrap();
-        let wished = EtcdOptions { quota_bytes: current.quota_bytes + 1, ..current.clone() };
-        let wish = |options: &EtcdOptions| Wish { options: options.clone(), ..Story::read(THREE).wish() };
-        assert!(!leader_is_next(&view, &wish(&current), false) && outdated(&view, &current).is_none());
-        assert!(!leader_is_next(&view, &wish(&wished), false));
-        assert_eq!(due(&view, &wished, MemberId(2)), Some(wished.clone()));
-        for i in [1, 2] {
-            assert!(!leader_is_next(&view, &wish(&wished), false));
-            view.members[i].options = Some(wished.clone());
-        }
-        assert!(leader_is_next(&view, &wish(&wished), false));
-        assert_eq!(outdated(&view, &wished).unwrap().id, MemberId(1));
-        let mut closed = wish(&wished);
-        closed.maintenance.opening =
-            Some(crate::federation::view::Opening { unix_s: 1, text: "soon".into() });
-        assert!(!leader_is_next(&view, &closed, false));
-        view.members[0].restart = true;
-        assert!(leader_is_next(&view, &closed, false), "a drain waits for no window");
     }
 }

@@ -14,10 +14,11 @@ use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
-use crate::membership::upgrade::{self, Move};
-use crate::membership::{alarm, disruption, hibernation, space};
-use crate::reason::{Code, Reason};
-use crate::recovery;
+use crate::membership::upgrade;
+use crate::membership::{alarm, hibernation, space};
+use crate::reason::{Code, Reason, Rule};
+use crate::restart::{self, Cause, Restart};
+use crate::{recovery, served, trust};
 
 /// A learner without progress for five minutes blocks all other joins and is removed.
 pub const STUCK_LEARNER_MS: u64 = 300_000;
@@ -73,16 +74,19 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
 /// The members are the desired ones: what is left are restarts. A defragmentation that has to wait is no concern.
 fn planned_work(view: &View, wish: &Wish) -> Decision {
     let waits = |code, id| Decision::Wait(Reason::new(code).member(id).maybe_site(view.site_of(id)));
-    if let Some(Ok(id)) = space::next(view, wish) {
-        return waits(Code::DefragmentationPending, id);
-    }
-    match upgrade::next(view, wish) {
-        None => {
-            space::quota(view, wish.options.quota_bytes).map_or_else(Decision::Refuse, |()| Decision::Done)
+    match (restart::next(view, wish), upgrade::next(view, wish)) {
+        (Some(Restart { member, cause: Cause::Defragmentation, .. }), _) => {
+            waits(Code::DefragmentationPending, member)
         }
-        Some(Err(reason)) => instead(view, wish, reason),
-        Some(Ok(Move::Restart(id))) => waits(Code::RestartPending, id),
-        Some(Ok(_)) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
+        (Some(Restart { member, .. }), Some(Ok(_))) => waits(Code::RestartPending, member),
+        (_, Some(Ok(_))) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
+        (_, Some(Err(reason))) => instead(view, wish, reason),
+        (next, None) => {
+            let full = space::alarms(view).next().filter(|_| next.is_none());
+            let refusal =
+                served::accepted(view).and_then(|()| space::quota(view, wish.options.quota_bytes)).err();
+            refusal.or_else(|| Some(alarm::reason(view, *full?))).map_or(Decision::Done, Decision::Refuse)
+        }
     }
 }
 
@@ -92,12 +96,14 @@ enum Goal {
     Reached,
 }
 
-fn missing(view: &View, m: &MemberView) -> Reason {
+/// Why a member is not alive.
+pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
     if let Some(hindrance) = m.slot.as_ref().and_then(|slot| view.hindrance(slot)) {
         return hindrance.clone().member(m.id);
     }
     let code = match m.life {
-        Life::Unknown(Code::Starting) => Code::Starting,
+        Life::Unknown(code @ (Code::Starting | Code::MemberUnresponsive | Code::MemberStalled)) => code,
+        Life::Unknown(Code::LearnerLagging) => Code::MemberStalled,
         Life::Unknown(_) => Code::LostMemberUnconfirmed,
         Life::Alive | Life::DeadAttested | Life::DeadDeclared => Code::SlotNotReady,
     };
@@ -129,6 +135,12 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
             Some(StepKind::MoveLeader { to: to.id })
         }
         Code::BackupTooOld => Some(StepKind::Snapshot),
+        // Its site may know why.
+        Code::LearnerNotAlive => {
+            let learner = reason.member.and_then(|id| view.member(id));
+            let cause = learner.and_then(|m| Some(view.hindrance(m.slot.as_ref()?)?.clone().member(m.id)));
+            return Decision::Wait(cause.unwrap_or(reason));
+        }
         // Restarts end these freezes: for another version, another quota, or a defragmentation.
         Code::MixedVersions | Code::AlarmActive => match hand_over_to_restart(view, wish) {
             Some(Goal::Step(kind, operation)) => return judge(view, wish, kind, operation),
@@ -306,13 +318,8 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
-    // Only one of the two names a member: otherwise each could send leadership to the member of the other.
-    let next = |id| match upgrade::next(view, wish) {
-        Some(Ok(Move::Restart(next))) => next == id,
-        Some(Err(reason)) if reason.code == Code::Soaking => false,
-        _ => space::next(view, wish) == Some(Ok(id)),
-    };
-    let due = disruption::leader_is_next(view, wish, view.leader.is_some_and(next));
+    let next = restart::next(view, wish).and_then(|next| view.member(next.member));
+    let due = next.is_some_and(|m| view.leader == Some(m.id) && restart::has_margin(view, wish, m));
     let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
     let operation = Operation { kind: OperationKind::Restart, source: view.leader, new: Some(to) };
     Some(Goal::Step(StepKind::MoveLeader { to }, operation))
@@ -387,8 +394,10 @@ fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
     let far = |site: &SiteName| safety::too_far(view, site).is_some();
     let better = |slot: &Slot| open_slot(view, slot) && !far(&slot.site) && offer(view, slot).is_some();
     let displaced = learner.site().is_some_and(far) && wish.slots.iter().any(better);
-    if !wanted(wish, learner) || duplicate || different || stuck || orphan || displaced || learner.life.dead()
-    {
+    // It could not be promoted, and the restarts that gain space wait for it.
+    let full = space::is_full(view) && wish.exception.as_ref().is_none_or(|e| e.rule != Rule::I13);
+    let useless = duplicate || different || stuck || orphan || displaced || full;
+    if !wanted(wish, learner) || useless || learner.life.dead() {
         let (kind, operation) = remove(learner, OperationKind::DropLearner);
         return Goal::Step(kind, operation);
     }
@@ -444,10 +453,10 @@ fn offer<'a>(view: &'a View, slot: &Slot) -> Option<&'a SlotOffer> {
     view.heard(&slot.site)?.offers.iter().find(|offer| offer.slot == *slot)
 }
 
-/// A voter that was started before it could know the peer CA roots of a site.
-pub(crate) fn stranger<'a>(view: &'a View, site: &SiteName) -> Option<&'a MemberView> {
-    let distrusts = |m: &&MemberView| m.options.as_ref().is_some_and(|options| options.distrusts(site));
-    view.voters().filter(|m| !m.life.dead()).find(distrusts)
+/// The voter that has to be restarted before a site gets a member. Where that would pause writes, a sponsor replaces it.
+fn unread_roots<'a>(view: &'a View, wish: &Wish, site: &SiteName) -> Option<&'a MemberView> {
+    let sponsored = arithmetic(view).margin() <= 0 && trust::sponsors(view, wish, site).next().is_some();
+    trust::distrusting(view, site).filter(|_| !sponsored)
 }
 
 /// Adds a learner for an open slot; at the site of the voter that will be removed, if there is one.
@@ -458,7 +467,7 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
     let best = open.min_by_key(|slot| {
         let ready = offer(view, slot).is_some() && resting(slot).is_none();
         let far = safety::too_far(view, &slot.site).is_some();
-        let strange = stranger(view, &slot.site).is_some();
+        let strange = unread_roots(view, wish, &slot.site).is_some();
         (!ready, far, strange, !near(slot), view.voters_at(&slot.site), (*slot).clone())
     });
     let Some(slot) = best else { return Goal::Reached };
@@ -467,13 +476,21 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
         let held_up = || view.heard(&slot.site).and_then(|o| o.held_up.clone());
         return Goal::Wait(view.hindrance(slot).cloned().or_else(held_up).unwrap_or_else(not_ready));
     };
-    if let Some((_, ms)) = resting(slot) {
-        return Goal::Wait(Reason::new(Code::TooSoon).site(&slot.site).numbers(0, *ms));
+    if resting(slot).is_some() {
+        let pause = || Reason::new(Code::JoinBackoff).site(&slot.site);
+        return Goal::Wait(view.hindrance(slot).cloned().unwrap_or_else(pause));
     }
     // Peer ports would refuse its learner, which would be removed after five minutes.
-    if let Some(m) = stranger(view, &slot.site) {
-        let waits = || Goal::Wait(Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()));
-        return hand_over_to_restart(view, wish).unwrap_or_else(waits);
+    if let Some(m) = unread_roots(view, wish, &slot.site) {
+        let next = restart::next(view, wish).and_then(|next| view.member(next.member));
+        let reason = match next.filter(|next| n > 1 && !restart::has_margin(view, wish, next)) {
+            Some(next) => {
+                let pause = Reason::new(Code::RestartPausesWrites).member(next.id).maybe_site(next.site());
+                pause.numbers(pause_s(wish), 0).place(slot.site.as_str())
+            }
+            None => Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()),
+        };
+        return hand_over_to_restart(view, wish).unwrap_or(Goal::Wait(reason));
     }
     // Unless q(n + 1) voters are connected etcd refuses every add (docs/design/etcd.md): trying would use up numbers.
     if n > 1 && arithmetic(view).alive < quorum(n + 1) {
@@ -490,6 +507,11 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
     };
     let (peer_url, incarnation) = (offer.peer_url.clone(), offer.incarnation);
     Goal::Step(StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation }), operation)
+}
+
+/// How long writes pause when one of two voters is restarted, s: its start, and an election.
+fn pause_s(wish: &Wish) -> u64 {
+    5 + 2 * u64::from(wish.options.election_ms).div_ceil(1_000)
 }
 
 /// The verdict of the rules on a step that was not planned just now: a pending intent that is to be repeated.

@@ -280,7 +280,7 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     match l.life {
         Life::Alive => {}
         Life::Unknown(Code::LearnerUnreachable) => return Err(about(Code::LearnerUnreachable, l)),
-        Life::Unknown(Code::LearnerLagging) => {
+        Life::Unknown(Code::LearnerLagging | Code::MemberStalled) => {
             return Err(
                 about(Code::LearnerLagging, l).numbers(l.lag.unwrap_or(0), crate::federation::view::MAX_LAG)
             );
@@ -432,7 +432,9 @@ pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
     if view.leader.is_some() && now.margin() >= 0 {
         return Ok(());
     }
-    let missing = view.voters().find(|m| !m.life.alive());
+    // Without a leader no voter counts as alive, not even one that runs.
+    let missing =
+        view.voters().filter(|m| !m.life.alive()).min_by_key(|m| m.life == Life::Unknown(Code::QuorumLost));
     let reason = Reason::new(Code::QuorumLost).numbers(now.alive as u64, now.quorum as u64);
     Err(match missing {
         Some(member) => reason.member(member.id).maybe_site(member.site()),
@@ -493,9 +495,12 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
 /// I13: membership changes only on a stable cluster.
 pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     let Proposed { view, wish, .. } = p;
+    // The removal of a learner changes no quorum, and restarts wait for it.
+    if matches!(p.kind, StepKind::Change(Remove { learner: true, .. })) {
+        return rested(view);
+    }
     if let Some(raised) = view.alarms.iter().find(|raised| !alarm::permits(view, **raised, p.kind)) {
-        let site = view.site_of(raised.member);
-        return Err(Reason::new(Code::AlarmActive).member(raised.member).maybe_site(site));
+        return Err(alarm::reason(view, *raised));
     }
     if view.leader_changes >= 2 {
         return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));
@@ -507,11 +512,16 @@ pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     }
     i13_spec_drift(view, wish)?;
     fresh_matrix(view)?;
+    rested(view)?;
+    // Last, so that an exception for this alone hides no other condition.
+    mixed_versions(view).map_or(Ok(()), |m| Err(about(Code::MixedVersions, m)))
+}
+
+fn rested(view: &View) -> Verdict {
     if view.since_change_ms < view.settle_ms {
         return Err(Reason::new(Code::TooSoon).numbers(view.since_change_ms, view.settle_ms));
     }
-    // Last, so that an exception for this alone hides no other condition.
-    mixed_versions(view).map_or(Ok(()), |m| Err(about(Code::MixedVersions, m)))
+    Ok(())
 }
 
 /// An alive member that runs another minor than the others, or on which a downgrade is enabled.

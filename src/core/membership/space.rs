@@ -3,9 +3,10 @@
 
 use crate::federation::observed::{Alarm, AlarmKind};
 use crate::federation::view::{MemberView, View, Wish};
-use crate::id::MemberId;
-use crate::membership::{disruption, window};
+
+use crate::membership::{alarm, disruption, window};
 use crate::reason::{Code, Reason};
+use crate::restart;
 
 /// A smaller database is not worth a restart while the quota is far.
 const WORTH: u64 = 100_000_000;
@@ -20,6 +21,11 @@ const LOG: u64 = 134_217_728;
 /// The NOSPACE alarms.
 pub fn alarms(view: &View) -> impl Iterator<Item = &Alarm> {
     view.alarms.iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace)
+}
+
+/// Whether etcd refuses writes because a database has reached its quota.
+pub fn is_full(view: &View) -> bool {
+    alarms(view).next().is_some()
 }
 
 fn about(code: Code, m: &MemberView) -> Reason {
@@ -67,30 +73,23 @@ pub fn due<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
         m.space.volume.is_some()
             && (requested(view, m) || automatic && fragmented(wish, m, m.space.in_use) && !early(m))
     };
-    let mut all: Vec<_> = view.voters().filter(due).collect();
-    all.sort_by_key(|m| view.leader == Some(m.id));
-    all
+    restart::leader_last(view, view.voters().filter(due))
 }
 
-/// The voter that is defragmented next, or what blocks that; none if nothing is due.
-pub fn next(view: &View, wish: &Wish) -> Option<Result<MemberId, Reason>> {
-    let due = due(view, wish);
-    // One without room does not hold up the others.
-    let m = due.iter().find(|m| room(m).is_ok()).or_else(|| due.first())?;
-    Some(gate(view, wish, m).map(|()| m.id))
-}
-
-fn gate(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
+/// What blocks the defragmentation of a voter. While etcd refuses writes, a requested one does not wait for missing voters.
+pub(crate) fn gate(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
     room(m)?;
     if !requested(view, m) {
         window::open(view, wish)?;
     }
     if let Some(raised) = view.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
-        return Err(Reason::new(Code::AlarmActive)
-            .member(raised.member)
-            .maybe_site(view.site_of(raised.member)));
+        return Err(alarm::reason(view, *raised));
     }
-    disruption::calm(view)?;
+    if is_full(view) && requested(view, m) {
+        view.voters().filter(|m| m.life.alive()).try_for_each(|m| disruption::sound(view, m))?;
+    } else {
+        disruption::calm(view)?;
+    }
     disruption::nothing_in_flight(view, false)
 }
 
@@ -117,9 +116,9 @@ pub fn quota(view: &View, wanted: u64) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Whether a NOSPACE alarm would stay off: every database has a tenth of its quota left.
+/// Whether a NOSPACE alarm would stay off: every alive voter has a tenth of its quota left.
 pub fn relieved(view: &View) -> Result<(), Reason> {
-    view.voters().try_for_each(|m| {
+    view.voters().filter(|m| m.life.alive()).try_for_each(|m| {
         let quota = m.options.as_ref().map_or(0, |options| options.quota_bytes);
         let full = at_least(m.space.size, 90, quota);
         if full { Err(about(Code::DatabaseFull, m).numbers(m.space.size, quota)) } else { Ok(()) }

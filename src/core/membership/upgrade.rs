@@ -7,8 +7,9 @@ use crate::backup;
 use crate::federation::observed::Version;
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::MemberId;
-use crate::membership::{disruption, safety, window};
+use crate::membership::{alarm, disruption, safety, window};
 use crate::reason::{Code, Reason};
+use crate::{restart, served};
 
 /// Before this patch, 3.7 panics at its start on a log that still has entries of 3.5, and nothing shows whether one has.
 const FIRST_TARGET_3_7: Version = Version { major: 3, minor: 7, patch: 4 };
@@ -40,6 +41,7 @@ pub const fn lasts(code: Code) -> bool {
             | Code::EtcdMissing
             | Code::EtcdOtherVersion
             | Code::EtcdTooOld
+            | Code::OptionsRejected
     )
 }
 
@@ -69,9 +71,12 @@ fn about(code: Code, m: &MemberView) -> Reason {
 /// The voters that are known to run another version than the spec names, in the order of their restarts.
 pub fn behind<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
     let other = |m: &&MemberView| runs(m).is_some_and(|version| *version != wish.options.version);
-    let mut behind: Vec<_> = view.voters().filter(other).collect();
-    behind.sort_by_key(|m| view.leader == Some(m.id));
-    behind
+    restart::leader_last(view, view.voters().filter(other))
+}
+
+/// Whether the spec names the minor that a member runs.
+pub fn is_patch(m: &MemberView, wish: &Wish) -> bool {
+    program(m) == Some(minor(&wish.options.version))
 }
 
 /// How many voters are alive with the version of the spec.
@@ -102,7 +107,8 @@ pub fn next(view: &View, wish: &Wish) -> Option<Result<Move, Reason>> {
     // No member can join while a downgrade is enabled. It is enabled again when that one is there.
     let gap = view.voters().any(|m| m.life.dead()) || view.voters().count() < wish.slots.len();
     let in_the_way = |m: &MemberView| m.downgrading && gap;
-    if update.allow_downgrade && view.voters().any(|m| unwanted(m) || in_the_way(m)) {
+    // That of an external etcd is left to its owner.
+    if !view.voters().any(MemberView::external) && view.voters().any(|m| unwanted(m) || in_the_way(m)) {
         return Some(agreed(view, wish).map(|()| Move::CancelDowngrade));
     }
     if let Some(first) = behind(view, wish).first() {
@@ -116,6 +122,7 @@ pub fn next(view: &View, wish: &Wish) -> Option<Result<Move, Reason>> {
 /// Refusals that need the operator come before waits, and the pause after both: a paused change shows them all.
 fn gate(view: &View, wish: &Wish, first: &MemberView) -> Result<Move, Reason> {
     way(view, wish)?;
+    served::accepted(view)?;
     agreed(view, wish)?;
     view.voters().try_for_each(|m| installed(view, wish, m))?;
     let step = direction(view, wish)?.unwrap_or(Move::Restart(first.id));
@@ -155,8 +162,10 @@ fn way(view: &View, wish: &Wish) -> Result<(), Reason> {
         }
         let Some(own) = runs(m) else { continue };
         match minor(own).abs_diff(minor(version)) {
-            // If the new program does not start, no quorum is left that could agree on a rollback.
-            1 if view.voters().count() == 1 => return Err(about(Code::UpgradeOfSingleVoter, m)),
+            // Its data may be converted before it fails, and no other member has them.
+            1 if view.voters().count() == 1 && wish.max_backup_age_s.is_none() => {
+                return Err(about(Code::UpgradeOfSingleVoter, m));
+            }
             0 | 1 => {}
             _ => return Err(about(Code::UpgradeSkipsMinor, m).place(format!("{own} to {version}"))),
         }
@@ -215,9 +224,7 @@ fn direction(view: &View, wish: &Wish) -> Result<Option<Move>, Reason> {
 /// Whether every voter is healthy, and nothing else is under way.
 fn calm(view: &View, wish: &Wish) -> Result<(), Reason> {
     if let Some(raised) = view.alarms.first() {
-        return Err(Reason::new(Code::AlarmActive)
-            .member(raised.member)
-            .maybe_site(view.site_of(raised.member)));
+        return Err(alarm::reason(view, *raised));
     }
     disruption::calm(view)?;
     membership_rests(view, wish)
@@ -234,7 +241,9 @@ fn membership_rests(view: &View, wish: &Wish) -> Result<(), Reason> {
 pub fn for_new_member(view: &View, wish: &Wish, m: &MemberView) -> SmolStr {
     let wanted = &wish.options.version;
     let oldest = view.voters().filter(|m| m.life.alive()).filter_map(runs).min_by_key(|own| minor(own));
-    let waits = wish.update.pause || installed(view, wish, m).is_err_and(|reason| lasts(reason.code));
+    let waits = wish.update.pause
+        || served::accepted(view).is_err()
+        || installed(view, wish, m).is_err_and(|reason| lasts(reason.code));
     oldest.filter(|own| minor(own) != minor(wanted) || waits).unwrap_or(wanted).clone()
 }
 
@@ -258,7 +267,8 @@ pub fn for_exited_member(view: &View, wish: &Wish, m: &MemberView, granted: &str
         }
         _ => false,
     };
-    (checked && granted != wanted && !wish.update.pause).then(|| wanted.clone())
+    (checked && granted != wanted && !wish.update.pause && served::accepted(view).is_ok())
+        .then(|| wanted.clone())
 }
 
 #[cfg(test)]

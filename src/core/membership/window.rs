@@ -25,7 +25,7 @@ pub fn open(view: &View, wish: &Wish) -> Result<(), Reason> {
         return Err(Reason::new(Code::Hibernating).site(&view.me));
     }
     match &wish.maintenance.opening {
-        Some(opening) if wish.maintenance.unix_s < opening.unix_s && space::alarms(view).next().is_none() => {
+        Some(opening) if wish.maintenance.unix_s < opening.unix_s && !space::is_full(view) => {
             Err(Reason::new(Code::OutsideWindow).site(&view.me).place(opening.text.clone()))
         }
         _ => Ok(()),

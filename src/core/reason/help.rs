@@ -285,6 +285,24 @@ impl Code {
             Self::Starting => {
                 "it waits until etcd answers and follows the leader; a process that exits is restarted"
             }
+            Self::RestoreOutdated => {
+                "no member is started; the data of the earlier members stay in their archives"
+            }
+            Self::RestartPausesWrites => "the voters keep running, and the new site gets no member",
+            Self::RootsDiffer | Self::SiteUntrusted => {
+                "that agent is refused, and its members count as unknown"
+            }
+            Self::EtcdExits => {
+                "it starts etcd again every ten seconds, after a change also with the options that last served"
+            }
+            Self::OptionsRejected => {
+                "the member runs with the options that last served, and no other one gets those of the spec"
+            }
+            Self::MemberUnresponsive | Self::MemberStalled => {
+                "the member stays listed, and does not count as alive until it works again"
+            }
+            Self::MemberLost => "it removes the member once a new one can take its place",
+            Self::JoinBackoff => "it fills other slots first",
             Self::PlanRejected => "the step is not taken; a metric counts it, and the step is planned again",
         }
     }
@@ -309,6 +327,7 @@ impl Code {
             | Self::RestoreOther
             | Self::RestoreRunning
             | Self::BackupNewer
+            | Self::RestoreOutdated
             | Self::RestoreUnfinished => Some("quorum-lost"),
             Self::QuorumAtRisk | Self::VotersOnOneNode => Some("no-margin"),
             Self::DivergentData | Self::LearnerDataUnproven => Some("divergent-data"),
@@ -320,6 +339,11 @@ impl Code {
     const fn topic(self) -> Topic {
         match self {
             Self::DataLost
+            | Self::EtcdExits
+            | Self::OptionsRejected
+            | Self::MemberUnresponsive
+            | Self::MemberStalled
+            | Self::MemberLost
             | Self::HighWaterMissing
             | Self::AwaitingGrant
             | Self::IdRemoved
@@ -397,7 +421,9 @@ impl Code {
             | Self::TooFar
             | Self::AdoptCertificateMissing
             | Self::AdoptPeerUnreachable
-            | Self::SlowFailover => Topic::Mesh,
+            | Self::SlowFailover
+            | Self::RootsDiffer
+            | Self::SiteUntrusted => Topic::Mesh,
             Self::SpecMismatch
             | Self::SpecDrift
             | Self::SpecAbsent
@@ -446,6 +472,8 @@ impl Code {
             | Self::EvenStateUnprepared
             | Self::SingleVoterNotAllowed
             | Self::AsWished
+            | Self::JoinBackoff
+            | Self::RestartPausesWrites
             | Self::PlanRejected => Topic::Plan,
             Self::NewQuorumNotAlive
             | Self::RemovalWhileDegraded
@@ -461,6 +489,7 @@ impl Code {
             | Self::RestoreOther
             | Self::RestoreRunning
             | Self::BackupNewer
+            | Self::RestoreOutdated
             | Self::RestoreUnfinished
             | Self::QuorumAtRisk
             | Self::VotersOnOneNode => Topic::Quorum,

@@ -295,7 +295,10 @@ fn of_what_members_have_left_the_log_that_goes_furthest_counts() {
     assert_eq!(ballot.seed, slots[2]);
     assert!(w.vote(2, &Arc::new(ballot)).is_ok());
 
-    let elsewhere = Slot { ordinal: 1, ..slots[2].clone() };
+    let renumbered = Slot { ordinal: 1, ..slots[2].clone() };
+    w.observations[2].left = Some(vec![left(&renumbered, 1, 6, 1)]);
+    assert_eq!(w.at(0, survivor).unwrap().0, renumbered);
+    let elsewhere = Slot { zone: crate::id::ZoneName::new("other").unwrap(), ..slots[2].clone() };
     w.observations[2].left = Some(vec![left(&elsewhere, 1, 6, 1)]);
     assert_eq!(w.refused(0), Code::SurvivorLeftOut);
 }

@@ -34,17 +34,21 @@ pub(super) fn play(w: &mut World) {
     if w.has_stragglers() {
         return;
     }
-    let played = w.saved().and_then(|()| match rng.below(5) {
+    let played = w.saved().and_then(|()| match rng.below(7) {
         0 => w.second_life(&mut rng),
         kind @ (1 | 2) => {
             w.late_disks(&mut rng, kind == 1);
             Ok(())
         }
         3 => w.put_back(&mut rng),
+        5 | 6 => w.disaster(&mut rng),
         _ => w.reinstall(),
     });
     if let (Err(what), true) = (played.and_then(|()| w.saved()), w.violations.is_empty()) {
-        w.violate("not converged", format!("{what}: {}", unsettled(w).unwrap_or_default()));
+        w.violate(
+            "the operator is stuck",
+            format!("{what}: {}; {}", unsettled(w).unwrap_or_default(), w.reasons()),
+        );
     }
 }
 
@@ -65,7 +69,7 @@ impl World {
         agents.any(|agent| !agent.controller.snapshot(Events::default(), &[]).gone)
     }
 
-    fn until(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) -> Played {
+    pub(super) fn until(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) -> Played {
         let end = self.now + PATIENCE_MS;
         while !holds(self) {
             if self.now >= end || !self.violations.is_empty() {
@@ -76,7 +80,7 @@ impl World {
         Ok(())
     }
 
-    fn announce(&mut self, epilogue: &'static str) {
+    pub(super) fn announce(&mut self, epilogue: &'static str) {
         *self.truth.operations.entry(epilogue).or_default() += 1;
         self.note(|| format!("EPILOGUE {epilogue}"), None);
     }
@@ -92,19 +96,25 @@ impl World {
         self.until("--now", |w| w.agent(s).is_none_or(|agent| agent.asked.is_none()))
     }
 
-    fn restart_agent(&mut self, s: usize, after_ms: u64) {
+    pub(super) fn restart_agent(&mut self, s: usize, after_ms: u64) {
         self.sites[s].agents.clear();
         self.schedule(after_ms, Event::StartAgent(s));
     }
 
     /// Takes the volumes of a site away, and with `record` its record and marks too.
-    fn unmount(&mut self, s: usize, record: bool) -> (Vec<Volume>, Option<Store>) {
+    pub(super) fn unmount(&mut self, s: usize, record: bool) -> (Vec<Volume>, Option<Store>) {
         let site = &mut self.sites[s];
         let before = site.volumes.clone();
         for volume in &mut site.volumes {
             let empty = Volume::new(volume.slot.clone(), url(&self.key, &volume.slot));
             let (url, listed) = (volume.url.clone(), volume.listed.clone());
-            *volume = Volume { outside: volume.outside.take().filter(|_| !record), url, listed, ..empty };
+            *volume = Volume {
+                issuer: volume.issuer,
+                outside: volume.outside.take().filter(|_| !record),
+                url,
+                listed,
+                ..empty
+            };
         }
         let empty = Store { version: site.store.version + 1, ..Store::default() };
         (before, record.then(|| std::mem::replace(&mut site.store, empty)))
@@ -118,7 +128,7 @@ impl World {
     }
 
     /// For the invariants the next etcd is the first one.
-    fn forget_etcd(&mut self) {
+    pub(super) fn forget_etcd(&mut self) {
         let before = std::mem::replace(&mut self.truth, Truth::new(self.sites.len()));
         (self.truth.steps, self.truth.operations, self.truth.files) =
             (before.steps, before.operations, before.files);

@@ -1,6 +1,7 @@
 //! The faults. They are drawn from the seed before the history starts, so that the list can be shrunk.
 
 use super::agent::Agent;
+use super::lasting::Lasting;
 use super::rng::Rng;
 use super::world::World;
 
@@ -116,6 +117,8 @@ pub enum Fault {
     Forge(usize, u64),
     /// The site publishes a false record for so long; the draw decides which.
     Lie(usize, u64, u64),
+    /// One that only the operator ends.
+    Lasting(Lasting),
 }
 
 /// A fault and its time.
@@ -172,6 +175,24 @@ pub fn upkeep(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
     let hibernation = Timed { at: rng.range(from, to), fault: Fault::Hibernate(rng.range(5_000, 100_000)) };
     let rotation = Timed { at: rng.range(from, to), fault: Fault::Rotate(rng.chance(50)) };
     [Timed { at, fault }, hibernation, rotation].into_iter().filter(|_| rng.chance(5)).collect()
+}
+
+/// A fault that lasts, for some histories. In half of them a disk is lost as well.
+pub fn lasting(rng: &mut Rng, sites: usize, from: u64, to: u64) -> Vec<Timed> {
+    let pick = |rng: &mut Rng| usize::try_from(rng.below(sites as u64)).unwrap_or(0);
+    let (s, at) = (pick(rng), rng.range(from, to));
+    let fault = match rng.below(100) {
+        0..=3 => Lasting::Rebuild(s),
+        4..=5 => Lasting::BadFlag(rng.chance(50).then_some(s)),
+        6 => Lasting::BadVersion(s, usize::try_from(rng.range(1, 4)).unwrap_or(1)),
+        7..=8 => Lasting::SmallQuota,
+        9..=10 => Lasting::Full,
+        11 => Lasting::Stall(s),
+        12 => Lasting::Damage(s),
+        _ => return Vec::new(),
+    };
+    let wipe = rng.chance(50).then(|| Timed { at: rng.range(at, to + 1), fault: Fault::Wipe(pick(rng)) });
+    [Timed { at, fault: Fault::Lasting(fault) }].into_iter().chain(wipe).collect()
 }
 
 /// Faults of backup files, requests for a backup, and late volumes.

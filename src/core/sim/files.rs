@@ -111,7 +111,10 @@ impl Folder {
             }
             state
         };
+        // In the model a restored etcd counts its revisions anew.
         let fulls = self.files.iter().filter(|stored| stored.from.is_none() && counts(stored));
+        let epoch = fulls.clone().map(|stored| stored.listed.epoch).max();
+        let fulls = fulls.filter(|stored| Some(stored.listed.epoch) == epoch);
         fulls.map(from).max_by_key(|state| (state.revision, state.users))
     }
 

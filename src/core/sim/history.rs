@@ -8,6 +8,7 @@ use super::rng::Rng;
 use super::scenario::{BEGIN_MS, Scenario};
 use super::world::{Event, Options, Violation, World};
 use crate::federation::view::{View, Wish};
+use crate::reason::Rule;
 
 /// Percentage of histories in which one site lies.
 const LIARS: u64 = 10;
@@ -15,8 +16,6 @@ const LIARS: u64 = 10;
 const FAULTS_MS: u64 = 22_000;
 /// Everything that can be repaired is repaired at this time.
 const HEAL_MS: u64 = 28_000;
-/// So long after the repair the operator checks whether something needs a decision.
-pub(super) const PERSON_MS: u64 = 120_000;
 /// After the repair the world must reach the desired state within this time: unstable leaders block changes for five
 /// minutes, and the operator may be needed before and after.
 const PATIENCE_MS: u64 = 900_000;
@@ -43,7 +42,7 @@ pub struct Report {
     /// Broken invariants.
     pub violations: Vec<Violation>,
     /// Refusals by rule.
-    pub refusals: [u64; 20],
+    pub refusals: [u64; Rule::ALL.len()],
     /// The readable log.
     pub trace: Vec<String>,
     /// Acknowledged writes.
@@ -72,6 +71,7 @@ pub(super) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
     faults.extend(faults::operations(&mut Rng::new(seed, 9), sites, from, to));
     faults.extend(faults::updates(&mut Rng::new(seed, 10), from, to));
     faults.extend(faults::upkeep(&mut Rng::new(seed, 11), sites, from, to));
+    faults.extend(faults::lasting(&mut Rng::new(seed, 14), sites, from, to));
     if has_backups(seed) {
         faults.extend(faults::backups(&mut Rng::new(seed, 12), sites, from, to));
     }
@@ -102,6 +102,7 @@ pub fn play_with(
     let Some(scenario) = scenario else { return nothing(seed) };
     let name = scenario.name;
     let mut world = World::begin(seed, scenario, options, trace);
+    world.vary(&mut Rng::new(seed, 15));
     for timed in faults {
         world.schedule(timed.at.saturating_sub(world.now), Event::Strike(timed.fault));
     }
@@ -113,7 +114,7 @@ pub fn play_with(
         why = if world.events.is_multiple_of(8) { unsettled(&world) } else { why };
     }
     if let (Some(why), true) = (&why, world.violations.is_empty()) {
-        world.violate("not converged", why.clone());
+        world.violate("the operator is stuck", format!("{why}; {}", world.reasons()));
     }
     if world.violations.is_empty() {
         super::epilogue::play(&mut world);
@@ -150,14 +151,15 @@ const fn nothing(seed: u64) -> Report {
         converged: false,
         completed: false,
         violations: Vec::new(),
-        refusals: [0; 20],
+        refusals: [0; Rule::ALL.len()],
         trace: Vec::new(),
         writes: 0,
         views: Vec::new(),
     }
 }
 
-/// Repairs everything that can be repaired from outside: links, machines, agents, specs. Lost data stay lost.
+/// Ends the faults that pass: links, machines and agents are back, and all sites have the same spec. Lost data stay lost,
+/// and the rest is left to the operator.
 fn heal(world: &mut World) {
     world.note(|| "everything is repaired".to_owned(), None);
     world.healed = true;
@@ -184,5 +186,5 @@ fn heal(world: &mut World) {
         }
     }
     world.schedule(10, Event::Space);
-    world.schedule(PERSON_MS, Event::Person);
+    world.schedule(super::operator::LOOK_MS, Event::Operator);
 }

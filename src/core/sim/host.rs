@@ -1,5 +1,7 @@
 //! The runtime of a site: its facts, addresses and supervisors, and the host that evicts members.
 
+use std::sync::Arc;
+
 use super::agent::Agent;
 use super::backups::Vault;
 use super::faults::{Io, When};
@@ -69,7 +71,7 @@ impl Env for Host<'_> {
             let volume = site.volumes.iter().find(|volume| volume.slot == *slot && volume.placed)?;
             Some(Address {
                 slot: slot.clone(),
-                serving: volume.serving(&site.setup.trusts),
+                serving: volume.serving(&site.trust),
                 strays: listed.as_ref().is_some_and(|listed| volume.strays(listed)),
                 certificates_good: !site.certificates_end,
             })
@@ -86,6 +88,8 @@ impl Env for Host<'_> {
             unix_s: (world.now / 1_000).saturating_add_signed(site.setup.ahead_s),
             reports: followed.map(report).collect(),
             stale: site.setup.stale.clone(),
+            roots: if site.setup.old_agent { Arc::default() } else { Arc::clone(&site.trust.roots) },
+            untrusted: world.untrusted(s),
             autoscaled: site.setup.autoscaled,
             images: world.setup.images,
             record_gone: site.setup.record_gone.is_some(),
@@ -98,7 +102,9 @@ impl Env for Host<'_> {
                 .collect(),
             maintenance: site.maintenance,
             mesh: others
-                .map(|(other, name)| (name.clone(), (!world.sites[other].gone).then_some(near)))
+                .map(|(other, name)| {
+                    (name.clone(), (!world.sites[other].gone && world.connected(s, other)).then_some(near))
+                })
                 .collect(),
             backups: self.backups(),
             backup_age_s: self.vault.local.age_s(self.now),
@@ -173,7 +179,11 @@ impl World {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {
                     world.note(|| format!("archives a directory: {why}"), Some(s));
+                    let left = world.left(s, v).filter(|_| why == "removed");
                     world.archive(s, v);
+                    if left.is_some() {
+                        world.sites[s].volumes[v].left = left;
+                    }
                 }
             }
             Action::Stop(slot, _) => world.stop_for_hibernation(s, &slot, false),

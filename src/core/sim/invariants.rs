@@ -90,7 +90,12 @@ fn i18_numbers_never_fall(w: &World) -> Option<String> {
 }
 
 fn no_acknowledged_write_is_lost(w: &World) -> Option<String> {
-    w.clusters.iter().flat_map(super::etcd::Cluster::losses).next().map(|loss| format!("{loss:?}"))
+    // With a majority of the disks some writes may be gone.
+    w.clusters
+        .iter()
+        .flat_map(super::etcd::Cluster::losses)
+        .find(|_| !w.truth.disaster)
+        .map(|loss| format!("{loss:?}"))
 }
 
 fn i4_domain_bound(w: &World, before: &Conf, after: &Conf) -> Option<String> {
@@ -180,6 +185,9 @@ pub fn unsettled(w: &World) -> Option<String> {
     let cr = w.scenario.current.as_ref()?;
     let cluster = w.clusters.last()?;
     let Some(leader) = cluster.true_leader() else { return Some("no leader".to_owned()) };
+    if cluster.no_space {
+        return Some("NOSPACE".to_owned());
+    }
     let conf = cluster.nodes[leader].conf();
     if let Some((at, _)) = conf.members.iter().find(|(_, learner)| *learner) {
         return Some(format!("learner {} is listed", cluster.nodes[*at].id));
@@ -187,14 +195,25 @@ pub fn unsettled(w: &World) -> Option<String> {
     let mut slots: Vec<Slot> = Vec::new();
     for at in conf.voters() {
         let node = &cluster.nodes[at];
-        if !node.running || w.truth.lost(node) || !(at == leader || cluster.reaches(leader, at)) {
+        if !node.running
+            || node.stalled
+            || w.truth.lost(node)
+            || !(at == leader || cluster.reaches(leader, at))
+        {
             return Some(format!("voter {} is not alive", node.id));
         }
         let volume = w.sites.iter().flat_map(|s| &s.volumes).find(|v| v.node.is_some_and(|(_, n)| n == at));
         let Some(volume) = volume else { return Some(format!("external voter {} is listed", node.id)) };
-        let timers = cr.spec.etcd.as_ref().and_then(|etcd| etcd.election_ms).unwrap_or(1_000);
-        let runs =
-            volume.running.as_ref().is_some_and(|o| o.election_ms == timers && o.peer_ports.is_empty());
+        let record = w.sites[node.site].store.record.as_ref();
+        let wanted = crate::node::options(&cr.spec, record.and_then(|record| record.timing()));
+        let runs = volume.running.as_ref().is_some_and(|o| *o == wanted.beside(o) && o.peer_ports.is_empty());
+        let own = &w.sites[node.site].trust;
+        let mut hosts = w.sites.iter().filter(|site| cr.spec.has_site(&site.name));
+        if node.root != own.own && node.root != 0
+            || (conf.voter_count() > 1 && hosts.any(|site| node.trusts & site.trust.own == 0))
+        {
+            return Some(format!("voter {} has sponsored certificates, or lacks roots", node.id));
+        }
         let version = cr.spec.version.as_deref().unwrap_or(crate::federation::spec::DEFAULT_VERSION);
         let updated = volume.running.as_ref().is_some_and(|o| o.version == version);
         let fragmented = volume.fragmented && cr.layout.voters() > 1;

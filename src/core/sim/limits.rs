@@ -51,6 +51,7 @@ impl World {
             site.backups.values().flat_map(|folder| &folder.files).filter_map(|file| file.listed.served);
         !node.started
             || node.slow_disk
+            || node.stalled
             || served.any(|(id, mark)| id == node.id && mark.index.0 > node.durable() as u64)
             || self.truth.lost(node)
             || self.attested_lost(node.id)

@@ -14,6 +14,9 @@ use crate::reason::Code;
 
 /// A supervisor restarts an etcd that has ended after this time.
 const RESTART_MS: u64 = 1_000;
+/// After so many exits in a row a supervisor checks the database.
+const SUSPECT_EXITS: u8 = 2;
+
 /// How long a supervisor waits for its agent's word on a directory (rule I5).
 const VOUCH_MS: u64 = 2_000;
 
@@ -29,6 +32,11 @@ impl World {
         let Some((cluster, at)) = self.sites[s].volumes[v].node else { return DirFacts::Empty };
         let cluster = &self.clusters[cluster];
         let node = &cluster.nodes[at];
+        match &self.sites[s].volumes[v].damaged {
+            Some((log, exits)) if *exits < SUSPECT_EXITS => return log.clone(),
+            Some(_) => return DirFacts::Unreadable("the database is damaged".to_owned()),
+            None => {}
+        }
         if !node.disk {
             return DirFacts::Empty;
         }
@@ -99,7 +107,6 @@ impl World {
         match volume.asks {
             None if unanswered => {
                 volume.asks = Some(self.now + VOUCH_MS);
-                volume.starts += 1;
                 self.schedule(VOUCH_MS, Event::Supervise(s, v));
                 None
             }
@@ -128,6 +135,7 @@ impl World {
 
     fn start_seed(&mut self, s: usize, v: usize) {
         let Some(grant) = self.sites[s].volumes[v].grant.clone() else { return };
+        self.replace_cluster(&grant);
         let rng = Rng::new(self.seed, 1_000 + self.clusters.len() as u64);
         let mut cluster =
             Cluster::seed(&grant.token(), grant.peer_url.clone(), grant.name.clone(), s, self.now, rng);
@@ -183,18 +191,20 @@ impl World {
             .map_or_else(|| DEFAULT_VERSION.into(), |grant| grant.settings.version.clone());
         // With a downgrade enabled, etcd's check of a joiner's version fails whichever program that runs.
         let barred = self.clusters[cluster].downgrading && !self.clusters[cluster].nodes[at].started;
+        let options =
+            self.sites[s].volumes[v].grant.as_ref().map(|grant| grant.settings.clone()).unwrap_or_default();
+        let unfit = barred || !self.clusters[cluster].suits(&version);
+        let fatal = self.fatal_line(s, &options).or_else(|| unfit.then_some("incompatible version"));
         let volume = &mut self.sites[s].volumes[v];
         volume.hindered =
             volume.image.as_ref().filter(|image| **image != version).map(|_| Code::EtcdOtherVersion);
-        if barred
-            || volume.hindered.is_some()
-            || !self.clusters[cluster].suits(&version)
-            || self.sites[s].setup.broken_etcd == Some(&version)
-        {
-            let volume = &mut self.sites[s].volumes[v];
-            (volume.process, volume.running) = (Process::Exited, None);
+        let damaged = volume.damaged.as_mut().map(|(_, exits)| *exits += 1).map(|()| "invalid database");
+        if let Some(line) = fatal.or(damaged).or_else(|| volume.hindered.map(Code::name)) {
+            volume.starts += u64::from(volume.hindered.is_none());
+            (volume.process, volume.running, volume.last_words) = (Process::Exited, None, Some(line));
             return self.etcd_ended(s, v);
         }
+        self.judge_options(s, &options);
         self.note(|| format!("etcd of volume {v} starts"), Some(s));
         // There is nothing with which the data of a seed could be compared.
         let fresh = at > 0 && self.fresh_storage_fault(s);
@@ -202,12 +212,15 @@ impl World {
         cluster.advance(self.now);
         let node = &mut cluster.nodes[at];
         (node.site, node.version) = (s, program(&version));
+        let site = &self.sites[s];
+        (node.root, node.trusts) =
+            (site.volumes[v].issuer.unwrap_or(site.trust.own), site.trust.files(self.now));
         if fresh && !node.started {
             node.corrupt = true;
         }
         cluster.start(at);
         let volume = &mut self.sites[s].volumes[v];
-        (volume.process, volume.interrupted) = (Process::Running, false);
+        (volume.process, volume.interrupted, volume.last_words) = (Process::Running, false, None);
         volume.running = volume.grant.as_ref().map(|grant| grant.settings.clone());
         volume.starts += 1;
     }
@@ -242,7 +255,7 @@ impl World {
         volume.incarnation = None;
         (volume.grant, volume.running, volume.image, volume.hindered) = (None, None, None, None);
         (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
-        (volume.archived, volume.fragmented) = (volume.archived + 1, false);
+        (volume.archived, volume.fragmented, volume.damaged) = (volume.archived + 1, false, None);
         volume.process = Process::AwaitingGrant;
     }
 

@@ -97,7 +97,11 @@ impl World {
     /// Sends a message, which may be lost, duplicated or late.
     pub fn send(&mut self, from: usize, to: usize, message: Message) {
         let alone = self.sites[from].setup.agent_cut || self.sites[to].setup.agent_cut;
-        if alone || self.links.is_cut(from, to) || self.links.rng.chance(self.links.loss) {
+        if alone
+            || !self.connected(from, to)
+            || self.links.is_cut(from, to)
+            || self.links.rng.chance(self.links.loss)
+        {
             return;
         }
         if self.links.rng.chance(self.links.double) {

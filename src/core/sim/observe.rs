@@ -53,7 +53,7 @@ impl World {
         let cluster = self.clusters.iter().find(|cluster| cluster.id == target.cluster)?;
         let node = &cluster.nodes[cluster.find(target.member)?];
         let open = self.links.both(s, node.site) && !self.setup.unreachable.contains(&target.peer_url);
-        (node.running && open).then_some(node)
+        (node.running && open && self.accepts_probe(s, node, target)).then_some(node)
     }
 
     pub(super) fn probe(&self, s: usize, target: &Target) -> Option<u32> {

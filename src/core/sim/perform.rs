@@ -41,6 +41,7 @@ impl World {
             }
             // The model has no history, and only a scripted alarm of a listed member ends.
             Command::Compact(_, revision) => Input::Compacted(revision, false),
+            Command::Disarm(_, alarm) if self.setup.full => Input::Disarmed(alarm, self.disarm()),
             Command::Disarm(_, alarm) => {
                 let listed =
                     self.truth.conf.as_ref().is_some_and(|conf| conf.list.get(alarm.member).is_some());
@@ -85,7 +86,11 @@ impl World {
                 let reached = self.site(&signer).is_some_and(|to| self.links.both(s, to));
                 Input::Certified(Ok((usize::from(!reached), None)))
             }
-            Command::Sign(id, site, ..) => Input::Signed { id, site, chain: Ok(None) },
+            Command::ReadRoots(slot) => Input::RootsRead(slot.clone(), self.held(s, &slot)),
+            Command::Sponsorship(change) => Input::SponsorshipChanged(self.sponsor(s, &change)),
+            Command::Sign(id, site, ..) | Command::Sponsor(id, site, ..) => {
+                Input::Signed { id, site, chain: Ok(None) }
+            }
             Command::Ask { round, site, question, .. } => {
                 return self.request(s, agent, &site, round, question);
             }

@@ -11,19 +11,18 @@ use super::rng::Rng;
 use super::setup::SiteSetup;
 use super::site::{Cr, Site, Store};
 use super::world::{Event, Options, World};
-use crate::federation::change::Change::Remove;
+
 use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };
 use crate::federation::observed::Seeded;
-use crate::federation::spec::{AdoptSpec, BackupSpec, ClusterSpec, Override, Spec};
+use crate::federation::spec::{AdoptSpec, BackupSpec, ClusterSpec, Spec};
 use crate::id::{
     Epoch, FederationKey, Generation, IncarnationId, Index, MemberId, ObjectName, PeerUrl, SiteName, Slot,
     Term, Uid, ZoneName,
 };
 use crate::intent::record::{Activated, Record};
 use crate::node::etcd_name;
-use crate::reason::Rule;
 
 /// Worlds start a little after the bootstrap of their etcd.
 pub const BEGIN_MS: u64 = 10_000;
@@ -198,9 +197,11 @@ impl World {
                 setup: SiteSetup::default(),
                 polls: 0,
                 trusts_external: false,
+                trust: super::roots::Trust::default(),
                 rng: Rng::new(seed, 100 + s as u64),
             });
         }
+        world.introduce_all();
         if !world.scenario.unborn {
             world.born();
         }
@@ -224,6 +225,16 @@ impl World {
             world.schedule(WISH_MS, Event::Strike(fault));
         }
         world
+    }
+
+    /// In some histories the sites are far apart, or those without a member were set up after the etcds had started.
+    pub(super) fn vary(&mut self, rng: &mut Rng) {
+        if rng.chance(3) {
+            self.setup.rtt_us = u32::try_from(rng.range(20_000, 150_000)).unwrap_or(0);
+        }
+        if rng.chance(20) && !self.scenario.unborn {
+            self.set_up_late();
+        }
     }
 
     /// Creates an external etcd at the first site, and the spec that adopts it.
@@ -328,6 +339,8 @@ impl World {
             archived: false,
         };
         let grant = self.old_grant(slot, id, uid, seeded, member);
+        let (trust, node) = (&self.sites[s].trust, &mut self.clusters[0].nodes[at]);
+        (node.root, node.trusts) = (trust.own, trust.trusted);
         let v = self.volume(s, slot);
         let volume = &mut self.sites[s].volumes[v];
         volume.placed = true;
@@ -401,42 +414,6 @@ impl World {
         self.scenario.wanted = None;
         self.apply_spec(cr);
         true
-    }
-
-    /// A pending removal of a voter; also one that a Void could not close.
-    fn open_removal(&self) -> Option<Arc<crate::intent::Intent>> {
-        use crate::intent::IntentKind;
-        let held = self.sites.iter().filter_map(|site| site.store.record.as_ref()?.intent.as_ref());
-        let open = held.filter(|held| held.open());
-        let mut steps = open.flat_map(|held| held.intent.closed.iter().chain([&held.intent]));
-        steps.find(|step| matches!(step.kind, IntentKind::Change(Remove { learner: false, .. }))).cloned()
-    }
-
-    /// If another voter has failed since, only the operator can decide about a pending removal of a healthy voter
-    /// (docs/design/agreement.md): here the operator overrides I3 for this operation.
-    /// An agent is restarted if another replica has written the record since it was read.
-    pub(super) fn person(&mut self) {
-        for s in 0..self.sites.len() {
-            if self.agent(s).is_some_and(|agent| agent.version != self.sites[s].store.version) {
-                self.apply_fault(super::faults::Fault::CrashAgent(s));
-            }
-        }
-        if self.setup.version.is_some() {
-            self.schedule(super::history::PERSON_MS, Event::Person);
-        }
-        let removal = self.open_removal().map(|stuck| Override {
-            rule: Rule::I3,
-            operation: stuck.operation.to_string(),
-            by: "a person".to_owned(),
-        });
-        let Some((exception, cr)) = self.lost_between_minors().or(removal).zip(self.scenario.current.clone())
-        else {
-            return;
-        };
-        self.note(|| format!("the user overrides {} for {}", exception.rule, exception.operation), None);
-        if let Some(cr) = Cr::new(Spec { exception: Some(exception), ..Spec::clone(&cr.spec) }, &self.key) {
-            self.apply_spec(cr);
-        }
     }
 
     /// The operator removes a lost site from the spec, adds the spare one, and lists the lost ids.

@@ -9,6 +9,7 @@ use super::world::World;
 use crate::backup::FileState;
 use crate::executor::Call;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
+use crate::federation::observed::AlarmKind;
 use crate::intent::{Intent, IntentKind, OperationKind};
 use crate::membership::quorum::quorum;
 
@@ -116,13 +117,21 @@ impl World {
         let mut volumes = self.sites.iter().flat_map(|site| &site.volumes);
         if volumes.any(|other| other.interrupted && other.node.is_some_and(|(_, at)| conf.is_voter(at))) {
             self.violate("interruption", format!("site {} stops a second voter", self.names[s]));
-        } else if alive < voters && alive <= voters / 2 + 1 {
+        } else if alive < voters && alive <= voters / 2 + 1 && !self.may_pause_writes() {
             self.violate(
                 "interruption",
                 format!("site {} stops a voter that the quorum needs", self.names[s]),
             );
         }
         self.sites[s].volumes[v].interrupted = true;
+    }
+
+    /// Whether etcd refuses writes anyway, or the operator has overridden a restart.
+    fn may_pause_writes(&self) -> bool {
+        let exceptions = self.sites.iter().filter_map(|site| site.cr.as_ref()?.spec.exception.as_ref());
+        let scripted = self.setup.alarm.is_some_and(|alarm| alarm.kind == AlarmKind::NoSpace);
+        let full = scripted || self.clusters.iter().any(|cluster| cluster.no_space);
+        full || exceptions.into_iter().any(|exception| exception.operation.starts_with("Restart/"))
     }
 
     /// Checks the end of a supervisor: a listed voter is stopped only if the user has deleted the resource everywhere.
@@ -211,7 +220,14 @@ fn i13_the_cluster_was_calm(w: &World, sent: &Sent<'_>) -> Option<String> {
     if since < SETTLE_MS {
         return Some(format!("the last change is {since} ms old"));
     }
-    let alarm = sent.cluster.no_space && w.truth.alarm_since + GRACE_MS < w.now;
+    // A learner may always be removed, and under NOSPACE a dead voter, which rule I3 checks.
+    let dead = |at: At| {
+        !w.truth.alive(at, w.now)
+            || w.truth.lost(&sent.cluster.nodes[at])
+            || w.believed_lost(sent.cluster.nodes[at].id)
+    };
+    let permitted = matches!(sent.call, Call::Remove(_)) && sent.removes_voter().is_none_or(dead);
+    let alarm = sent.cluster.no_space && w.truth.alarm_since + GRACE_MS < w.now && !permitted;
     alarm.then(|| "an alarm is active".to_owned())
 }
 

@@ -1,8 +1,8 @@
-//! What a scripted test can change about the world. Seeded histories leave all of it at its default.
+//! What a scripted test can change about the world. Seeded histories change some of it.
 
 use crate::controller::Failure;
 use crate::federation::observed::Alarm;
-use crate::id::{PeerUrl, SiteName};
+use crate::id::PeerUrl;
 
 /// Of the whole world.
 #[derive(Debug)]
@@ -30,6 +30,8 @@ pub struct Setup {
     pub unsaved: bool,
     /// The bytes that each database holds.
     pub data: u64,
+    /// The NOSPACE alarm stays until it is disarmed; histories set this too.
+    pub full: bool,
 }
 
 impl Setup {
@@ -53,6 +55,7 @@ impl Default for Setup {
             hibernate: None,
             unsaved: false,
             data: 1 << 20,
+            full: false,
         }
     }
 }
@@ -74,8 +77,11 @@ pub struct SiteSetup {
     /// Its record was deleted under the running agent: whether another replica may have written a newer one, or why it
     /// cannot be written again.
     pub record_gone: Option<Result<bool, Failure>>,
-    /// The sites whose peer roots it has.
-    pub trusts: Vec<SiteName>,
+    /// Its agent knows nothing of sponsors, like one of an earlier version.
+    pub old_agent: bool,
+    /// A file that a flag of etcd names is missing here.
+    pub lacks_key_file: bool,
+
     /// The starts of its etcds that a rotation of CA roots has found outdated.
     pub stale: Vec<crate::controller::Stale>,
     /// Its host only starts an eviction that is permitted already.

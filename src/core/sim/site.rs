@@ -9,11 +9,12 @@ use super::etcd::At;
 use super::faults::Armed;
 use super::files::Folders;
 use super::rng::Rng;
+use super::roots::{RootSet, Trust};
 use super::setup::SiteSetup;
 use crate::controller::{Failure, Loaded, Serving};
 use crate::federation::layout::Layout;
 use crate::federation::member::{
-    DirFacts, EtcdOptions, Grant, Incarnation, Mark, MemberReport, OutsideMark, Process, VolumeUse,
+    DirFacts, EtcdOptions, Grant, Incarnation, Left, Mark, MemberReport, OutsideMark, Process, VolumeUse,
 };
 use crate::federation::spec::Spec;
 use crate::id::{Digest, FederationKey, PeerUrl, SiteName, Slot};
@@ -104,6 +105,14 @@ pub struct Volume {
     pub held_until: u64,
     /// The agent gets this older report until this time.
     pub stale: Option<(u64, Box<MemberReport>)>,
+    /// The root of the sponsor that has signed its peer certificates.
+    pub issuer: Option<RootSet>,
+    /// What its etcd has logged when it exited last.
+    pub last_words: Option<&'static str>,
+    /// Its database is damaged: what its log shows, and how often etcd has exited on it.
+    pub damaged: Option<(DirFacts, u8)>,
+    /// The data of a fenced member in its archive.
+    pub left: Option<Left>,
 }
 
 impl Volume {
@@ -134,18 +143,22 @@ impl Volume {
             hindered: None,
             held_until: 0,
             stale: None,
+            issuer: None,
+            last_words: None,
+            damaged: None,
+            left: None,
         }
     }
 
     /// Where its member is served.
-    pub fn serving(&self, trusts: &[SiteName]) -> Serving {
+    pub fn serving(&self, trust: &Trust) -> Serving {
         let both = self.also.iter().flat_map(|also| [&self.listed, also]);
         Serving {
             peer_url: self.listed.clone(),
             also: self.also.iter().cloned().collect(),
             moves_to: self.also.clone(),
             ports: both.filter_map(PeerUrl::port).collect(),
-            trusts: trusts.to_vec(),
+            trusts: trust.roots.peers.iter().map(|(site, _)| site.clone()).collect(),
         }
     }
 
@@ -171,12 +184,12 @@ impl Volume {
             process: self.process.clone(),
             pid: None,
             starts: self.starts,
-            options: self.running.clone(),
+            options: self.running.clone().filter(|_| self.process != Process::Exited),
             granted: self.grant.as_ref().map(|grant| grant.settings.version.clone()),
             volume: Some(VolumeUse { size: 64 << 30, free: 32 << 30, defragmented_s: self.defragmented_s }),
-            last_words: None,
+            last_words: self.last_words.map(str::to_owned),
             archived: Vec::new(),
-            left: None,
+            left: self.left.clone(),
             hindered: self.hindered.map(Into::into),
             asks: self.asks.is_some(),
         }
@@ -225,6 +238,8 @@ pub struct Site {
     pub polls: u64,
     /// Its members trust the peer CA of an external etcd.
     pub trusts_external: bool,
+    /// Its CA roots, and those that it trusts.
+    pub trust: Trust,
     /// Draws of this site's agents.
     pub rng: Rng,
 }
@@ -252,7 +267,7 @@ impl Site {
 
     /// A number that changes with what the supervisors and the host report.
     pub fn news(&self) -> u64 {
-        self.volumes.iter().fold(0, |news: u64, volume| {
+        self.volumes.iter().fold(self.trust.trusted, |news: u64, volume| {
             let flags = [
                 volume.process == Process::Running,
                 volume.asks.is_some(),

@@ -29,6 +29,16 @@ impl World {
         !self.clusters.is_empty()
     }
 
+    /// Disarms NOSPACE. A running member whose database has not shrunk raises it again at once.
+    pub(super) fn disarm(&mut self) -> bool {
+        let full = |s: usize| {
+            self.sites[s].volumes.iter().any(|v| v.fragmented && self.running(s, &v.slot).is_some())
+        };
+        self.setup.full = (0..self.sites.len()).any(full);
+        self.clusters.iter_mut().for_each(|cluster| cluster.no_space = self.setup.full);
+        true
+    }
+
     pub(super) fn defragment(&mut self, s: usize, slot: &Slot) {
         let (v, unix_s) = (self.volume(s, slot), self.now / 1_000);
         if self.sites[s].volumes[v].process != Process::Running {

@@ -119,7 +119,9 @@ impl World {
             Fault::SaveNow(s) => self.save_now(s),
             Fault::LateVolume(s, ms) => self.mount_late(s, ms),
             Fault::NoSpace(ms) => {
-                self.truth.alarm_since = self.now;
+                if !self.setup.full {
+                    self.truth.alarm_since = self.now;
+                }
                 self.clusters.iter_mut().for_each(|cluster| cluster.no_space = true);
                 self.schedule(ms, Event::Space);
                 !self.clusters.is_empty()
@@ -179,6 +181,7 @@ impl World {
             }
             Fault::Forge(s, draw) => self.forge(s, draw),
             Fault::Gone(s) => self.lose_site(s),
+            Fault::Lasting(fault) => self.strike_lasting(fault),
             Fault::Readdress(s) => {
                 let Some(volume) = self.sites[s].volumes.iter_mut().find(|v| v.node.is_some()) else {
                     return false;
@@ -243,7 +246,7 @@ impl World {
     pub(super) fn lose_volume(&mut self, s: usize, v: usize) {
         let volume = &mut self.sites[s].volumes[v];
         (volume.incarnation, volume.grant, volume.process) = (None, None, Process::AwaitingGrant);
-        (volume.image, volume.hindered) = (None, None);
+        (volume.image, volume.hindered, volume.damaged, volume.left) = (None, None, None, None);
         if let Some((c, at)) = volume.node.take() {
             self.clusters[c].wipe(at);
         }

@@ -35,6 +35,8 @@ pub struct Truth {
     pub files: u64,
     /// When the alarm began.
     pub alarm_since: u64,
+    /// A majority of the voters has lost its data.
+    pub disaster: bool,
     pub(super) ops: Vec<Op>,
     pub(super) seeds: Vec<(Uid, Epoch, usize)>,
     pub(super) forgiven: u32,
@@ -58,6 +60,7 @@ impl Truth {
             operations: BTreeMap::new(),
             files: 0,
             alarm_since: 0,
+            disaster: false,
             ops: Vec::new(),
             seeds: Vec::new(),
             forgiven: 0,

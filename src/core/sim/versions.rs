@@ -7,11 +7,11 @@ use super::site::Cr;
 use super::world::World;
 use crate::federation::member::{Grant, GrantKind, Process};
 use crate::federation::observed::Version;
-use crate::federation::spec::{Override, Spec, UpdateSpec};
+use crate::federation::spec::{Spec, UpdateSpec};
 use crate::id::Slot;
-use crate::intent::{Operation, OperationKind};
+
 use crate::membership::upgrade::minor;
-use crate::reason::{Code, Reason, Rule};
+use crate::reason::{Code, Reason};
 
 /// The versions between which the user of a history changes.
 pub(super) const WANTED: [&str; 4] = ["3.6", "3.6.17", "3.7", "3.5"];
@@ -109,14 +109,5 @@ impl World {
         let update = Some(UpdateSpec { pause: None, soak_seconds: Some(0), allow_downgrade: Some(true) });
         Cr::new(Spec { version: Some(version.to_owned()), update, ..Spec::clone(&cr.spec) }, &self.key)
             .unwrap_or(cr)
-    }
-
-    /// The exception with which the operator has a voter replaced that was lost between two minors.
-    pub(super) fn lost_between_minors(&self) -> Option<Override> {
-        let controller = &self.agent(self.leading_site()?)?.controller;
-        controller.decision().reason().filter(|reason| reason.code == Code::MixedVersions)?;
-        let source = Some(controller.view()?.voters().find(|m| m.life.dead())?.id);
-        let operation = Operation { kind: OperationKind::ReplaceDead, source, new: None }.to_string();
-        Some(Override { rule: Rule::I13, operation, by: "a person".to_owned() })
     }
 }

@@ -72,8 +72,8 @@ pub enum Event {
     Ease(usize),
     /// The power of a member's machine fails.
     KillNow(usize, usize),
-    /// The operator checks whether something needs a decision.
-    Person,
+    /// The operator reads the statuses.
+    Operator,
     /// The operator declares the members of a site lost.
     DeclareLost(usize),
 }
@@ -154,7 +154,7 @@ pub struct World {
     /// Broken invariants.
     pub violations: Vec<Violation>,
     /// How often each rule refused.
-    pub refusals: [u64; 20],
+    pub refusals: [u64; Rule::ALL.len()],
     /// Faults that struck.
     pub faults: u64,
     /// Events so far.
@@ -166,6 +166,7 @@ pub struct World {
     /// Views for the benchmark.
     pub views: Vec<(View, Wish)>,
     pub(super) healed: bool,
+    pub(super) notes: super::operator::Notes,
     pub(super) clients: Rng,
     queue: BinaryHeap<Reverse<Due>>,
     order: u64,
@@ -188,13 +189,14 @@ impl World {
             options,
             setup: Setup::default(),
             violations: Vec::new(),
-            refusals: [0; 20],
+            refusals: [0; Rule::ALL.len()],
             faults: 0,
             events: 0,
             boots: 0,
             trace: trace.then(Vec::new),
             views: Vec::new(),
             healed: false,
+            notes: Vec::new(),
             clients: Rng::new(seed, 4),
             queue: BinaryHeap::with_capacity(64),
             order: 0,
@@ -303,10 +305,10 @@ impl World {
             Event::Hibernate(wanted) => drop(self.want_hibernation(wanted)),
             Event::Wipe(s) => drop(self.apply_fault(Fault::Wipe(s))),
             Event::Mount(s, v, disk, node) => self.mount(s, v, *disk, *node),
-            Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = false),
+            Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = self.setup.full),
             Event::Ease(s) => self.ease(s),
             Event::KillNow(s, v) => self.kill_now(s, v),
-            Event::Person => self.person(),
+            Event::Operator => self.operate(),
             Event::DeclareLost(s) => self.declare_lost(s),
         }
     }

@@ -125,6 +125,7 @@ impl ForeignPeers {
         let next = next_key(pair);
         let key = load_key(&Pair { cert: pair.cert.clone(), key: next.clone() })?;
         fits(leaf, (&pair.cert, chain.as_bytes()), &key, &self.roots()?, Clock::wall())?;
+        let _alone = super::REPLACING.write();
         write_file(&pair.key, key.serialize_pem().as_bytes(), PRIVATE)?;
         write_file(&pair.cert, chain.as_bytes(), PUBLIC)?;
         // If it stayed, another certificate would be requested for it.
@@ -140,14 +141,8 @@ impl ForeignPeers {
     /// public key from the request.
     pub fn certify(&self, ca: &Pair, site: &str, leaf: &Leaf, request: &str) -> Result<String, Error> {
         let now = Clock::wall();
-        let make = |source| Error::Make { path: ca.cert.clone(), source };
         let authority = Authority::load(ca)?;
-        let request = CertificateSigningRequestParams::from_pem(request).map_err(make)?;
-        let theirs = self.pki.of_site(site);
-        let mut params = leaf::params(leaf, &theirs, now)?;
-        params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(&request.public_key, &authority.issuer).map_err(make)?;
-        let mut chain = certificate.pem();
+        let mut chain = signed(&authority, &self.pki.of_site(site), leaf, request, &ca.cert)?;
         let own = identity::parse(&authority.certificate)?;
         if own.subject() != own.issuer() {
             // An intermediate CA: a peer that has only its root needs the chain.
@@ -157,6 +152,21 @@ impl ForeignPeers {
         vouched(leaf, &ca.cert, &der, &self.roots()?, now)?;
         Ok(chain)
     }
+}
+
+/// The certificate for a request. `theirs` gives the names of the site that asks, `ca` is for errors.
+pub(super) fn signed(
+    authority: &Authority,
+    theirs: &SitePki,
+    leaf: &Leaf,
+    request: &str,
+    ca: &Path,
+) -> Result<String, Error> {
+    let make = |source| Error::Make { path: ca.to_owned(), source };
+    let request = CertificateSigningRequestParams::from_pem(request).map_err(make)?;
+    let mut params = leaf::params(leaf, theirs, Clock::wall())?;
+    params.use_authority_key_identifier_extension = true;
+    Ok(params.signed_by(&request.public_key, &authority.issuer).map_err(make)?.pem())
 }
 
 fn next_key(pair: &Pair) -> PathBuf {
@@ -210,7 +220,9 @@ fn vouched(
 ) -> Result<(), Error> {
     let unfit = |error: &dyn std::fmt::Display| Error::Unfit {
         path: path.to_owned(),
-        why: format!("it is not valid with the roots in spec.adopt.peerCA ({error})"),
+        why: format!(
+            "it is not valid with the roots of the CA that was asked, in an adoption spec.adopt.peerCA ({error})"
+        ),
     };
     let (first, rest) = chain.split_first().ok_or(identity::Error::Certificate)?;
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(clock::seconds(now)));

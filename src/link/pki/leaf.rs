@@ -204,6 +204,22 @@ pub(super) fn is_current(
     read().unwrap_or(false)
 }
 
+/// Whether the pair on disk is valid, and signed by one of these roots.
+pub(super) fn is_signed_by(pair: &Pair, roots: &str, now: SystemTime) -> bool {
+    let read = || -> Result<bool, Error> {
+        let chain = pem::certificates(&pair.cert, &pem::read(&pair.cert)?)?;
+        let der = chain.first().ok_or(identity::Error::Certificate)?;
+        let (found, validity) = (identity::parse(der)?, Validity::of(der)?);
+        let roots = pem::certificates(&pair.cert, roots.as_bytes())?;
+        let mut roots = roots.iter().filter_map(|root| identity::parse(root).ok());
+        Ok(roots.any(|root| {
+            root.subject() == found.issuer() && found.verify_signature(Some(root.public_key())).is_ok()
+        }) && found.public_key().raw == load_key(pair)?.subject_public_key_info()
+            && (validity.not_before..validity.not_after).contains(&now))
+    };
+    read().unwrap_or(false)
+}
+
 fn same_content(found: &X509Certificate<'_>, wanted: &Content) -> bool {
     let common_name = found.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let mut names: Vec<String> = match found.subject_alternative_name() {

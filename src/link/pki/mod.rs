@@ -24,6 +24,9 @@ use crate::clock::Clock;
 use crate::identity::{self, Validity};
 use crate::{durable, tls::pem};
 
+/// Held while the key and the certificate of a pair are replaced by those of another issuer, and do not match.
+static REPLACING: parking_lot::RwLock<()> = parking_lot::RwLock::new(());
+
 /// Why certificates could not be created or read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -76,7 +79,7 @@ pub enum Error {
     },
     /// Another root is trusted for that site already.
     #[error(
-        "site {site} is already trusted with another {which} root; if the site was reinstalled, remove {} first",
+        "site {site} is already trusted with another {which} root in {}; if the site was installed again, add --replace {site}",
         path.display()
     )]
     OtherRoot {
@@ -271,18 +274,41 @@ impl SitePki {
         Ok(format!("{}\n{}", String::from_utf8_lossy(&own).trim_end(), self.trust().client_bundle(&others)?))
     }
 
-    /// Issues the leaf again if it is missing, damaged, due (two thirds of its validity are over), or a different one.
+    /// Issues the leaf again if it is missing, damaged, due (two thirds of its validity are over), or a different one. A
+    /// valid one of a sponsor stays.
     pub fn ensure(&self, leaf: &Leaf, pair: &Pair) -> Result<bool, Error> {
         // Several tasks renew these two, and would mix their keys and certificates.
         static SHARED: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _alone = matches!(leaf, Leaf::Agent | Leaf::AgentEtcdClient).then(|| SHARED.lock());
         let now = Clock::wall();
         let authority = self.authority(leaf.root(), Some(leaf))?;
-        if leaf::is_current(leaf, pair, &authority, self, now) {
+        let member = matches!(leaf, Leaf::PeerServer { .. } | Leaf::PeerClient { .. });
+        let _whole = member.then(|| REPLACING.read());
+        if leaf::is_current(leaf, pair, &authority, self, now) || (member && self.is_sponsored(pair)?) {
             return Ok(false);
         }
         leaf::issue(leaf, pair, &authority, self, now)?;
         Ok(true)
+    }
+
+    /// Whether another site of the mesh has signed a peer certificate.
+    fn is_sponsored(&self, pair: &Pair) -> Result<bool, Error> {
+        let (trust, now) = (self.trust(), Clock::wall());
+        let signed =
+            |site: &str| trust.peer_bundle(&[site]).is_ok_and(|roots| leaf::is_signed_by(pair, &roots, now));
+        Ok(pair.cert.exists() && !signed(&self.site) && trust.sites()?.iter().any(|site| signed(site)))
+    }
+
+    /// Signs a peer certificate for another site. The names come from the leaf, only the public key from the request.
+    pub fn sponsor(&self, site: &str, leaf: &Leaf, request: &str) -> Result<String, Error> {
+        let authority = self.authority(Root::Peer, Some(leaf))?;
+        foreign::signed(&authority, &self.of_site(site), leaf, request, &self.root_path(Root::Peer))
+    }
+
+    /// Replaces the certificate of a sponsor by one of this site.
+    pub fn end_sponsorship(&self, leaf: &Leaf, pair: &Pair) -> Result<(), Error> {
+        let _alone = REPLACING.write();
+        if self.is_sponsored(pair)? { self.issue_at(leaf, pair, Clock::wall()) } else { Ok(()) }
     }
 
     /// Issues the leaf as if it were `now`.

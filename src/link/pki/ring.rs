@@ -55,10 +55,25 @@ impl Ring {
 
     /// Begins a rotation.
     pub fn begin(&mut self, site: &str, compromised: bool) -> Result<(), Error> {
+        if self.spare_has_aged() {
+            self.rotation.discard_spare();
+        }
         let mut fresh = || self.add(|root| authority::fresh(root, site, Clock::wall()));
         let fresh = [fresh()?, fresh()?];
         self.rotation.begin(compromised, fresh);
         Ok(())
+    }
+
+    /// Whether a third of the life of the roots that were made in advance is over. New ones cost a restart of each member.
+    fn spare_has_aged(&self) -> bool {
+        let validity = || {
+            let (text, _) = self.pair(self.rotation.sets.get(1).copied(), Root::Agent).ok()?;
+            identity::Validity::of(pem::certificates(Path::new(RING), text.as_bytes()).ok()?.first()?).ok()
+        };
+        validity().is_some_and(|valid| {
+            let life = valid.not_after.duration_since(valid.not_before).unwrap_or_default();
+            valid.not_before + life / 3 <= Clock::wall()
+        })
     }
 
     /// Ends the phase. A rotation that has to follow begins in the same step.

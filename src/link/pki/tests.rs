@@ -266,3 +266,53 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
     assert!(west.ensure(&server, &pair).unwrap());
     assert!(describe(&pair.cert).contains("issuer CN=quorate peer root of west"));
 }
+
+/// Two sites that trust each other.
+fn pair_of_sites(folder: &Path) -> [SitePki; 2] {
+    let [east, north] =
+        ["east", "north"].map(|site| SitePki::init(&folder.join(site), site, "quorate.test").unwrap());
+    east.trust().add("north", &north.roots().unwrap()).unwrap();
+    north.trust().add("east", &east.roots().unwrap()).unwrap();
+    [east, north]
+}
+
+#[test]
+fn a_site_that_is_installed_again_replaces_all_its_roots_only_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let [east, north] = pair_of_sites(folder.path());
+    let new = SitePki::init(&folder.path().join("again"), "north", "quorate.test").unwrap().roots().unwrap();
+    let refused = east.trust().add("north", &new).unwrap_err().to_string();
+    assert!(refused.ends_with("add --replace north"), "{refused}");
+    assert_eq!(east.trust().read("north").unwrap(), Some(north.roots().unwrap()));
+
+    let before = east.trust().digests();
+    assert!(east.trust().replace("north", &new).unwrap());
+    assert!(!east.trust().replace("north", &new).unwrap());
+    assert_eq!(east.trust().read("north").unwrap(), Some(new));
+    let kept = east.trust().digests().all.iter().filter(|root| before.all.contains(root)).count();
+    assert_eq!(kept, before.all.len() - 3);
+
+    assert!(east.trust().forget("north").unwrap());
+    assert!(!east.trust().forget("north").unwrap());
+    assert!(!east.trust().sites().unwrap().contains(&"north".to_owned()));
+}
+
+#[test]
+fn the_certificate_of_a_sponsor_stays_until_the_sponsorship_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let [east, north] = pair_of_sites(folder.path());
+    let (leaf, pair) =
+        (Leaf::PeerClient { uid: UID.into(), slot: "main-north-0".into() }, Pair::at(folder.path(), "peer"));
+    east.ensure(&leaf, &pair).unwrap();
+    assert!(!north.ensure(&leaf, &pair).unwrap());
+    assert!(describe(&pair.cert).split(" | ").nth(1).unwrap().contains("east"));
+    north.end_sponsorship(&leaf, &pair).unwrap();
+    assert!(describe(&pair.cert).split(" | ").nth(1).unwrap().contains("north"));
+
+    east.ensure(&leaf, &Pair::at(folder.path(), "other")).unwrap();
+    north.trust().forget("east").unwrap();
+    assert!(
+        north.ensure(&leaf, &Pair::at(folder.path(), "other")).unwrap(),
+        "its signer is no longer trusted"
+    );
+}

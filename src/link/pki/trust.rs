@@ -3,8 +3,10 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use quorate_core::id::Digest;
+use quorate_core::id::{Digest, SiteName};
+use quorate_core::trust::Roots;
 
 use super::{Error, digests};
 use crate::durable::{self, PUBLIC, write_file};
@@ -28,6 +30,12 @@ impl SiteRoots {
     /// Whether both can belong to one site: every root that both contain is equal.
     pub fn agrees(&self, other: &Self) -> bool {
         self.difference(other).is_none()
+    }
+
+    /// When the first agent root became valid: of two installations of a site, the later one has the later root.
+    pub fn created(&self) -> Option<SystemTime> {
+        let chain = pem::certificates(Path::new(""), self.agent.as_bytes()).ok()?;
+        Some(identity::Validity::of(chain.first()?).ok()?.not_before)
     }
 
     /// The first root that both contain and that differs.
@@ -154,6 +162,55 @@ impl TrustFolder {
         self.write(site, roots)
     }
 
+    /// Trusts a site that was installed again, and none of its earlier roots.
+    pub fn replace(&self, site: &str, roots: &SiteRoots) -> Result<bool, Error> {
+        self.check_roots(site, roots)?;
+        let changed = self.write(site, roots)?;
+        let stale = [roots.client.is_none().then(|| self.client_path(site)), Some(self.announced_path(site))];
+        for path in stale.into_iter().flatten().filter(|path| changed && path.exists()) {
+            fs::remove_file(&path).map_err(|source| Error::Read(pem::Error::Io { path, source }))?;
+        }
+        Ok(changed)
+    }
+
+    /// Ends the trust in a site; false if there was none.
+    pub fn forget(&self, site: &str) -> Result<bool, Error> {
+        identity::check_site(site)?;
+        let (path, hidden) = (self.folder.join(site), self.folder.join(format!(".{site}")));
+        if !path.exists() {
+            return Ok(false);
+        }
+        // In one step, so that no reader finds a part of its roots.
+        let earlier = if hidden.exists() { fs::remove_dir_all(&hidden) } else { Ok(()) };
+        let removed =
+            earlier.and_then(|()| fs::rename(&path, &hidden)).and_then(|()| fs::remove_dir_all(&hidden));
+        removed.map_err(|source| Error::Read(pem::Error::Io { path, source }))?;
+        durable::sync_folder(&self.folder)?;
+        Ok(true)
+    }
+
+    /// The names of all roots. A site whose files cannot be read is left out.
+    pub fn digests(&self) -> Roots {
+        let mut found = Roots::default();
+        for site in self.sites().unwrap_or_default() {
+            let Some((name, SiteRoots { agent, peer, client })) =
+                SiteName::new(&site).ok().zip(self.read(&site).ok().flatten())
+            else {
+                continue;
+            };
+            found.peers.extend(digests(&peer).first().map(|root| (name, *root)));
+            found.all.extend([agent, peer].iter().chain(&client).flat_map(|text| digests(text)));
+        }
+        found
+    }
+
+    /// The peer root with which a site signs, PEM.
+    pub fn signing_peer_root(&self, site: &str) -> Result<String, Error> {
+        const END: &str = "-----END CERTIFICATE-----";
+        let all = self.peer_bundle(&[site])?;
+        Ok(format!("{}{END}\n", all.split(END).next().unwrap_or_default()))
+    }
+
     fn announced_path(&self, site: &str) -> PathBuf {
         self.folder.join(site).join("announced.json")
     }
@@ -192,13 +249,19 @@ impl TrustFolder {
         Ok(news)
     }
 
-    /// Whether `add` would succeed.
-    pub(super) fn check_new(&self, site: &str, roots: &SiteRoots) -> Result<(), Error> {
+    /// Whether `replace` would succeed.
+    pub(super) fn check_roots(&self, site: &str, roots: &SiteRoots) -> Result<(), Error> {
         pem::roots(&self.agent_path(site), roots.agent.as_bytes())?;
         pem::roots(&self.peer_path(site), roots.peer.as_bytes())?;
         if let Some(client) = &roots.client {
             pem::roots(&self.client_path(site), client.as_bytes())?;
         }
+        Ok(())
+    }
+
+    /// Whether `add` would succeed.
+    pub(super) fn check_new(&self, site: &str, roots: &SiteRoots) -> Result<(), Error> {
+        self.check_roots(site, roots)?;
         match self.read(site)?.and_then(|old| old.difference(roots)) {
             None => Ok(()),
             Some(which) => {

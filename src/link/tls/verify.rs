@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use quorate_core::reason::Code;
+
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::server::ParsedCertificate;
@@ -29,7 +31,7 @@ pub enum Refusal {
     /// Not signed by the site's root, expired, or invalid for another reason.
     #[error(
         "the certificate of the {found} is not valid with the root that is trusted here for site {site}: {why}; if the \
-         site was reinstalled, accept its new roots (`quorate mesh accept`)"
+         site was reinstalled, accept its new roots (`quorate mesh accept --replace {site}`)"
     )]
     NotGood {
         /// The identity in the certificate.
@@ -38,6 +40,8 @@ pub enum Refusal {
         site: String,
         /// The TLS error.
         why: String,
+        /// Another root has signed it.
+        other_root: bool,
     },
     /// Another identity was expected.
     #[error("expected the {expected}, found the {found}")]
@@ -59,7 +63,18 @@ pub enum Refusal {
 
 impl Refusal {
     fn not_good(found: &Identity, error: &rustls::Error) -> Self {
-        Self::NotGood { found: found.to_string(), site: found.site().to_owned(), why: error.to_string() }
+        let other_root = matches!(
+            error,
+            rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature
+            )
+        );
+        Self::NotGood {
+            found: found.to_string(),
+            site: found.site().to_owned(),
+            why: error.to_string(),
+            other_root,
+        }
     }
 }
 
@@ -77,6 +92,20 @@ pub(crate) fn reason(error: &std::io::Error) -> String {
         }
         Some(error) => error.to_string(),
         None => error.to_string(),
+    }
+}
+
+/// The reason for a TLS error that only other trusted roots can end.
+pub(crate) fn distrust(error: &std::io::Error) -> Option<Code> {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(refusal))) =
+        error.get_ref()?.downcast_ref()?
+    else {
+        return None;
+    };
+    match refusal.downcast_ref()? {
+        Refusal::UnknownSite(_) => Some(Code::SiteUntrusted),
+        Refusal::NotGood { other_root: true, .. } => Some(Code::RootsDiffer),
+        _ => None,
     }
 }
 

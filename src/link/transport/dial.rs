@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::uri::Authority;
+use quorate_core::reason::Code;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -16,7 +17,7 @@ use tokio_util::either::Either;
 use super::Channel;
 use crate::identity::Identity;
 use crate::tls::TlsStore;
-use crate::tls::verify::reason;
+use crate::tls::verify::{distrust, reason};
 
 /// How long TCP and TLS may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,6 +47,8 @@ pub enum DialError {
         address: String,
         /// The TLS error.
         reason: String,
+        /// Set if the server has CA roots that are not trusted here.
+        distrust: Option<Code>,
     },
     /// It took too long.
     #[error("{address} did not finish a connection within {CONNECT_TIMEOUT:?}")]
@@ -62,6 +65,27 @@ pub enum DialError {
         #[source]
         source: crate::tls::store::Error,
     },
+}
+
+fn causes(status: &tonic::Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(std::error::Error::source(status), |cause| cause.source())
+}
+
+/// Why a call has failed, in one line for users.
+pub fn failure(status: &tonic::Status) -> String {
+    match causes(status).find_map(|cause| cause.downcast_ref::<DialError>()) {
+        Some(error) => crate::causes::chain(error),
+        None if status.message().is_empty() => status.code().description().to_lowercase(),
+        None => status.message().to_owned(),
+    }
+}
+
+/// The reason for a call that has failed because the server has CA roots that are not trusted here.
+pub fn untrusted(status: &tonic::Status) -> Option<Code> {
+    causes(status).find_map(|cause| match cause.downcast_ref()? {
+        DialError::Tls { distrust, .. } => *distrust,
+        _ => None,
+    })
 }
 
 /// A channel to `address` (host:port) that trusts only `expected`. It connects at the first call and again after a
@@ -119,10 +143,11 @@ pub(crate) async fn dial(
     config: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, DialError> {
     let attempt = async {
-        TlsConnector::from(config)
-            .connect(name, tcp(address).await?)
-            .await
-            .map_err(|error| DialError::Tls { address: address.to_owned(), reason: reason(&error) })
+        TlsConnector::from(config).connect(name, tcp(address).await?).await.map_err(|error| DialError::Tls {
+            address: address.to_owned(),
+            reason: reason(&error),
+            distrust: distrust(&error),
+        })
     };
     tokio::time::timeout(CONNECT_TIMEOUT, attempt)
         .await

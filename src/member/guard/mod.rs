@@ -3,6 +3,8 @@
 //! This module decides nothing itself. A file that cannot be read for lack of permissions, file handles or memory is no
 //! evidence: the start is retried later.
 
+mod database;
+
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -192,7 +194,25 @@ pub enum Verdict {
 
 /// Runs the guard. A refusal is persisted as `Lost`.
 pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Verdict), Error> {
+    judge(volume, Findings::gather(volume, vouched)?)
+}
+
+/// The same after etcd has exited repeatedly with this cause: the database is checked too.
+pub fn check_after_exits(
+    volume: &Volume,
+    vouched: Option<Vouched>,
+    cause: &str,
+) -> Result<(Findings, Verdict), Error> {
     let mut findings = Findings::gather(volume, vouched)?;
+    if matches!(findings.dir, DirFacts::Present { .. })
+        && let Some(damage) = database::damage(volume, cause)
+    {
+        findings.dir = DirFacts::Unreadable(damage);
+    }
+    judge(volume, findings)
+}
+
+fn judge(volume: &Volume, mut findings: Findings) -> Result<(Findings, Verdict), Error> {
     let start = findings.decide();
     let how = match start {
         Start::Await(reason) => return Ok((findings, Verdict::Await(reason))),

@@ -35,6 +35,15 @@ pub enum Stuck {
     Wait(#[from] io::Error),
 }
 
+/// Whether etcd gets a variable of the supervisor. It would read `ETCD_*` as flags, and reach its peers through a proxy that
+/// is meant for the backup store.
+fn inherited(name: &str) -> bool {
+    let proxy = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"]
+        .iter()
+        .any(|proxy| name.eq_ignore_ascii_case(proxy));
+    !proxy && !name.starts_with("ETCD_")
+}
+
 /// An etcd process. It is killed when this value is dropped.
 #[derive(Debug)]
 pub struct Child {
@@ -51,9 +60,8 @@ impl Child {
             .args([SUBCOMMAND, "--", &std::process::id().to_string()])
             .arg(etcd)
             .args(args)
-            // etcd would read variables ETCD_* as flags.
             .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("ETCD_")))
+            .envs(std::env::vars_os().filter(|(name, _)| inherited(&name.to_string_lossy())))
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

@@ -126,8 +126,7 @@ fn database(volume: &Volume) -> Option<u64> {
 /// A random loopback URL for a seed that is not recorded yet (docs/design/agreement.md): a higher ballot could discard
 /// the seed, and with it everything that clients had written.
 fn private_client_url() -> Result<String, Error> {
-    let address = std::net::TcpListener::bind(("127.0.0.1", 0)).and_then(|free| free.local_addr());
-    Ok(format!("https://{}", address.map_err(Error::PrivatePort)?))
+    Ok(format!("https://{}", crate::rescue::free().map_err(Error::PrivatePort)?))
 }
 
 /// etcd's health and metrics port.

@@ -104,11 +104,6 @@ impl Logs {
     pub fn of_this_process(&self) -> Vec<String> {
         self.last(self.fresh)
     }
-
-    /// The last line.
-    pub fn last_words(&self) -> Option<String> {
-        self.lines.back().cloned()
-    }
 }
 
 #[cfg(test)]
@@ -133,7 +128,7 @@ mod tests {
         file.write_all(b"\n").unwrap();
         logs.poll();
         assert_eq!(logs.last(2)[0], "half");
-        assert_eq!(logs.last_words().unwrap().len(), LINE);
+        assert_eq!(logs.last(1)[0].len(), LINE);
         for number in 0..2000 {
             writeln!(file, "{number}").unwrap();
         }
@@ -142,7 +137,7 @@ mod tests {
         // The volume is wiped: the lines in memory remain.
         fs::remove_file(&path).unwrap();
         logs.poll();
-        assert_eq!(logs.last_words().unwrap(), "1999");
+        assert_eq!(logs.last(1)[0], "1999");
     }
 
     #[test]
@@ -156,7 +151,7 @@ mod tests {
         file.write_all(b"\nafter\n").unwrap();
         logs.poll();
         assert!(fs::metadata(&path).unwrap().len() < 100);
-        assert_eq!(logs.last_words().unwrap(), "after");
+        assert_eq!(logs.last(1)[0], "after");
         file.set_len(FILE + 1).unwrap();
         drop(logs);
         let mut logs = Logs::new(path.clone());

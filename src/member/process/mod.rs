@@ -4,6 +4,7 @@
 
 pub mod child;
 pub mod command;
+pub(crate) mod fatal;
 pub mod helper;
 pub mod logs;
 pub mod probe;

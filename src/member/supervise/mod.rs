@@ -41,8 +41,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::guard::{self, How, Verdict};
 use crate::process::child::Child;
-use crate::process::command;
 use crate::process::logs::Logs;
+use crate::process::{command, fatal};
 use crate::volume::Volume;
 use crate::{api, http, remote, restore};
 
@@ -66,6 +66,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// A process that ran for this long counts as a successful start.
 const GOOD_MS: u64 = 30_000;
+/// After so many exits in a row the database is checked.
+const SUSPECT_EXITS: u32 = 2;
+
 /// Capacity of the queues of requests and observations.
 const QUEUE: usize = 64;
 
@@ -225,6 +228,8 @@ struct Supervisor {
     /// The most recent data in the archive.
     left: Option<Left>,
     starts: u64,
+    /// How often in a row etcd has exited soon after its start.
+    exits: u32,
     /// The version of the last start, or of the last attempt.
     granted: Option<SmolStr>,
     room: room::Room,
@@ -268,6 +273,7 @@ impl Supervisor {
             incarnation: None,
             dir: None,
             starts: 0,
+            exits: 0,
             granted: None,
             room: room::Room::default(),
             last_words: None,
@@ -366,8 +372,13 @@ impl Supervisor {
         // Read before the guard runs: if the directory is replaced afterwards, the next tick detects it.
         let looked_at = log_folder(&self.volume);
         self.arrivals.checking(&self.volume);
+        let cause = self.suspects_database();
         // The guard reads the whole log, which would block the thread that answers the agent.
-        let checked = tokio::task::spawn_blocking(move || guard::check(&volume, vouched)).await;
+        let check = move || match cause {
+            Some(cause) => guard::check_after_exits(&volume, vouched, &cause),
+            None => guard::check(&volume, vouched),
+        };
+        let checked = tokio::task::spawn_blocking(check).await;
         let (findings, verdict) = match checked {
             Ok(Ok(checked)) => checked,
             Ok(Err(error)) => return self.retry(trouble(&error)),
@@ -414,6 +425,14 @@ impl Supervisor {
             }
             Err(trouble) => self.retry(trouble),
         }
+    }
+
+    /// The cause of the last exit, if the database is to be checked: after some exits in a row, and ever more rarely, since
+    /// that reads all of it. A refused one is checked whenever the guard runs again.
+    fn suspects_database(&self) -> Option<String> {
+        let due =
+            self.exits >= SUSPECT_EXITS && (self.exits.is_power_of_two() || self.process != Process::Exited);
+        self.last_words.clone().filter(|_| due)
     }
 
     /// Creates the initial data of a seed.
@@ -523,10 +542,13 @@ impl Supervisor {
             return;
         };
         let now_ms = self.clock.now_ms();
-        let wait = pause_ms(&mut self.backoff, now_ms.saturating_sub(running.since_ms));
+        let lived_ms = now_ms.saturating_sub(running.since_ms);
+        let wait = pause_ms(&mut self.backoff, lived_ms);
+        self.exits = if lived_ms >= GOOD_MS { 1 } else { self.exits.saturating_add(1) };
         self.logs.poll();
-        self.last_words = self.logs.last_words();
-        let told = self.logs.of_this_process().join("\n");
+        let lines = self.logs.of_this_process();
+        self.last_words = Some(fatal::cause(&lines, status));
+        let told = lines.join("\n");
         let place = self.options.volume.display().to_string();
         // On a full disk the log may not contain the cause.
         let trouble = host::full(&self.options.volume).or_else(|| host::last_words(&told, &place));
@@ -562,6 +584,9 @@ impl Supervisor {
                 let lived_ms = self.clock.now_ms().saturating_sub(running.since_ms);
                 if running.answers && lived_ms >= WELL_MS {
                     self.hindered = None;
+                }
+                if running.answers && lived_ms >= GOOD_MS {
+                    self.exits = 0;
                 }
                 let log = log_folder(&self.volume);
                 match (running.log, log) {

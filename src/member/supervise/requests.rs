@@ -249,7 +249,7 @@ impl Supervisor {
         }
         let name = archive::archive(&self.volume, reason, member, id)?;
         tracing::info!(incarnation = %id, name, "data directory archived");
-        self.left = self.volume.left();
+        (self.left, self.exits) = (self.volume.left(), 0);
         self.process = Process::AwaitingGrant;
         self.dir = Some(DirFacts::Empty);
         Ok(())

@@ -78,7 +78,7 @@ fn all_of(what: &'static str, good: impl Into<String>, found: Vec<String>, remed
 pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key: bool) -> Vec<Check> {
     let remedy = "check the URL, --cacert, --cert and --key";
     let silent = facts.silent.iter().map(|(url, error)| format!("{url}: {error}")).collect();
-    let mut all = all_of("endpoints", "all answer", silent, remedy);
+    let mut all = all_of("endpoints", "all that --endpoints names answer", silent, remedy);
     let Some(seen) = &facts.seen else { return all };
     all.extend(cluster(seen, key, site));
     all.extend(health(seen));
@@ -154,7 +154,9 @@ fn health(seen: &Seen) -> Vec<Check> {
     let leader = statuses().map(|(_, s)| (s.leader, s.header.raft_term)).max_by_key(|(_, term)| *term);
     let commit = statuses().map(|(_, s)| s.raft_index).max().unwrap_or_default();
     for (id, status) in statuses() {
-        if Some((status.leader, status.header.raft_term)) != leader || status.leader == 0 {
+        if status.leader == 0 {
+            found.push(format!("member {id:x} has no leader"));
+        } else if Some((status.leader, status.header.raft_term)) != leader {
             found.push(format!("member {id:x} follows another leader"));
         }
         if commit.saturating_sub(status.applied_index) > MAX_LAG {
@@ -166,8 +168,14 @@ fn health(seen: &Seen) -> Vec<Check> {
             found.push(format!("member {id:x} is in a downgrade"));
         }
     }
-    let mut all = all_of("health", "one leader, all members up to date", found, "repair the etcd first");
-    let alarms = seen.alarms.iter().map(|alarm| format!("{:?} of member {}", alarm.kind, alarm.member));
+    let whole = seen.members.iter().all(|m| m.status.is_some());
+    let good = if whole {
+        "one leader, all members up to date"
+    } else {
+        "one leader, and the members that answer are up to date"
+    };
+    let mut all = all_of("health", good, found, "repair the etcd first");
+    let alarms = seen.alarms.iter().map(|alarm| format!("{} of member {}", alarm.kind.name(), alarm.member));
     all.extend(all_of("alarms", "none", alarms.collect(), "see docs/runbooks/alarm"));
     all
 }
@@ -211,10 +219,14 @@ fn data(seen: &Seen) -> Vec<Check> {
         found.push("HashKV differs between members at one revision".to_owned());
     }
     let remedy = "see docs/runbooks/divergent-data";
-    let mut all = all_of("data", "equal on all members", found, remedy);
-    if hashes.len() < voters.len()
-        || hashes.iter().any(|(_, compacted)| Some(*compacted) != hashes.first().map(|h| h.1))
-    {
+    let whole = hashes.len() == voters.len()
+        && hashes.iter().all(|(_, compacted)| Some(*compacted) == hashes.first().map(|h| h.1));
+    let mut all = if whole || !found.is_empty() {
+        all_of("data", "equal on all members", found, remedy)
+    } else {
+        Vec::new()
+    };
+    if !whole {
         let found = "not all members could be compared at one revision";
         all.push(warn("data", found, "try again; each agent compares before each step anyway"));
     }
@@ -260,16 +272,24 @@ fn kept(seen: &Seen) -> Vec<Check> {
 fn peers(facts: &Facts, ca_key: bool) -> Vec<Check> {
     let closed = |(url, answer): (&String, &PeerAnswer)| match answer {
         PeerAnswer::Closed(why) => Some(format!("{url}: {why}")),
-        PeerAnswer::Open | PeerAnswer::Vouched => None,
+        PeerAnswer::Open | PeerAnswer::Vouched | PeerAnswer::Silent(_) => None,
     };
     let good = if ca_key { "accept certificates of --peer-ca" } else { "have certificates of --peer-ca" };
-    let found = facts.peer_ports.iter().filter_map(closed).collect();
-    all_of(
-        "peer ports",
-        good,
-        found,
-        "--peer-ca must be the CA of their certificates and of their --peer-trusted-ca-file",
-    )
+    let found: Vec<String> = facts.peer_ports.iter().filter_map(closed).collect();
+    let silent = |(url, answer): (&String, &PeerAnswer)| match answer {
+        PeerAnswer::Silent(why) => Some(missing(
+            "peer ports",
+            format!("{url}: {why}"),
+            "start that member, or open its peer port for this site",
+        )),
+        PeerAnswer::Open | PeerAnswer::Vouched | PeerAnswer::Closed(_) => None,
+    };
+    let mut all: Vec<Check> = facts.peer_ports.iter().filter_map(silent).collect();
+    if all.is_empty() || !found.is_empty() {
+        let remedy = "--peer-ca must be the CA of their certificates and of their --peer-trusted-ca-file";
+        all.extend(all_of("peer ports", good, found, remedy));
+    }
+    all
 }
 
 fn reach(facts: &Facts) -> Vec<Check> {

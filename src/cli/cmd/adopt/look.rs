@@ -7,10 +7,12 @@ use std::time::Duration;
 use quorate_api::config::SiteConfig;
 use quorate_core::comparison;
 use quorate_core::federation::observed::Alarm;
+use quorate_link::causes::chain;
 use quorate_link::etcd::client::{self, EtcdClient};
 use quorate_link::etcd::peer_port::{self, PeerPort};
 use quorate_link::pki::{ETCD_ROOT, ForeignPeers, Leaf, Pair, SitePki};
 use quorate_link::tls::{EtcdTls, Foreign};
+use quorate_link::transport::DialError;
 
 use super::Args;
 use crate::client::Client;
@@ -78,8 +80,10 @@ pub(super) enum PeerAnswer {
     Open,
     /// Its certificate is trusted. Whether it accepts ours cannot be tested without the CA's key.
     Vouched,
-    /// It rejects certificates of this CA, its own certificate is not from --peer-ca, or it does not respond.
+    /// It rejects certificates of this CA, or its own certificate is not from --peer-ca.
     Closed(String),
+    /// It does not respond.
+    Silent(String),
 }
 
 pub(super) async fn look(args: &Args, site: &SiteConfig, agent: &Client) -> Result<Facts, Failure> {
@@ -232,8 +236,11 @@ async fn look_at_peers(
                 Ok(Ok(found)) if found.cluster_id == seen.cluster => PeerAnswer::Open,
                 Ok(Ok(_)) => PeerAnswer::Closed("another etcd cluster responds there".to_owned()),
                 Ok(Err(peer_port::Error::Connection(_))) if args.peer_ca_key.is_none() => PeerAnswer::Vouched,
+                Ok(Err(peer_port::Error::Dial(
+                    error @ (DialError::Tcp { .. } | DialError::Timeout { .. }),
+                ))) => PeerAnswer::Silent(chain(&error)),
                 Ok(Err(error)) => PeerAnswer::Closed(error.to_string()),
-                Err(_) => PeerAnswer::Closed(format!("no answer within {PATIENCE:?}")),
+                Err(_) => PeerAnswer::Silent(format!("no answer within {PATIENCE:?}")),
             },
             Err(error) => PeerAnswer::Closed(error.to_string()),
         };

@@ -119,7 +119,10 @@ pub(super) async fn run(args: Args) -> Outcome {
         None => None,
     };
     let plan = match (&facts.seen, &parsed) {
-        (Some(seen), Some(wanted)) => model::plan(seen, wanted, &site.site),
+        // The plan presumes that every member is alive.
+        (Some(seen), Some(wanted)) if seen.members.iter().all(|m| m.status.is_some()) => {
+            model::plan(seen, wanted, &site.site)
+        }
         _ => Vec::new(),
     };
     if let Some(wanted) = &parsed {

@@ -92,6 +92,11 @@ pub(super) fn name(release: &str, site: &str) -> String {
 
 /// Whether the agents of a cluster are configured to use that Service.
 pub(super) fn is_wanted(config: &ConfigMap, release: &str, site: &str) -> bool {
+    endpoint(config, site).is_some_and(|endpoint| endpoint.starts_with(&format!("{}.", name(release, site))))
+}
+
+/// The endpoint of a site in the configuration of a cluster's agents; none if it is no peer.
+pub(super) fn endpoint(config: &ConfigMap, site: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Known {
         #[serde(default)]
@@ -104,10 +109,7 @@ pub(super) fn is_wanted(config: &ConfigMap, release: &str, site: &str) -> bool {
     }
     let text = config.data.iter().flatten().find(|(file, _)| *file == "quorate.yaml").map(|(_, text)| text);
     let known = text.and_then(|text| serde_saphyr::from_str::<Known>(text).ok());
-    let service = format!("{}.", name(release, site));
-    known.is_some_and(|known| {
-        known.peers.iter().any(|peer| peer.site == site && peer.endpoint.starts_with(&service))
-    })
+    known?.peers.into_iter().find(|peer| peer.site == site).map(|peer| peer.endpoint)
 }
 
 /// Clients for the Services and EndpointSlices of a cluster.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use quorate_link::pki::SiteRoots;
@@ -19,7 +19,7 @@ use crate::output::{Plain, json as output, print};
 /// Establish trust between Kubernetes clusters: copy the root certificates of each one to all others
 ///
 /// It copies root certificates only: no key and no kubeconfig leaves a cluster. A cluster that already trusts other
-/// roots for a site is not changed, but reported.
+/// roots for a site is not changed, but reported, unless that site is named with --replace.
 ///
 /// If the chart values of a cluster contain no endpoint for another one, its agents use the load balancer of that
 /// cluster's Service. Run this command again when the load balancer gets another address.
@@ -27,7 +27,8 @@ use crate::output::{Plain, json as output, print};
 #[command(after_help = "\
 Examples:
   $ quorate mesh connect --context east --context west --context north
-  $ quorate mesh connect --context east --context west -n quorate-system --dry-run")]
+  $ quorate mesh connect --context east --context west -n quorate-system --dry-run
+  $ quorate mesh connect --context east --context west --context north --replace north")]
 pub(super) struct Args {
     /// Contexts of the Kubernetes clusters, at least two
     #[arg(long = "context", value_name = "CONTEXT", required = true)]
@@ -41,6 +42,9 @@ pub(super) struct Args {
     /// Name of the agents' Service, which is the name of the Helm release
     #[arg(long, value_name = "NAME", default_value = "quorate")]
     service: String,
+    /// A site that was lost: accept the roots of its new installation, or drop its roots if it has none among the contexts
+    #[arg(long, value_name = "SITE")]
+    replace: Vec<String>,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
@@ -88,6 +92,10 @@ enum State {
     New,
     /// It trusts other roots for that site: the operator has to decide.
     Other,
+    /// They take the place of those of an earlier installation.
+    Replaced,
+    /// The site is lost, and its roots are removed.
+    Dropped,
 }
 
 /// Compares the roots that each cluster trusts with those of all other sites. Pure.
@@ -109,7 +117,7 @@ fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { contexts, kubeconfig, namespace, service, dry_run, output } = args;
+    let Args { contexts, kubeconfig, namespace, service, replace, dry_run, output } = args;
     if contexts.len() < 2 {
         return Err(Failure::message(Exit::Usage, "this command needs at least two contexts"));
     }
@@ -134,12 +142,18 @@ pub(super) async fn run(args: Args) -> Outcome {
     let view: Vec<_> =
         clusters.iter().map(|c| (c.context.clone(), c.site.clone(), c.roots.clone(), current(c))).collect();
     let mut lessons = lessons(&view);
+    let dropped = dropped(&clusters, &replace)?;
+    for lesson in
+        lessons.iter_mut().filter(|lesson| lesson.state == State::Other && replace.contains(&lesson.site))
+    {
+        lesson.state = State::Replaced;
+    }
     let mut nowhere = None;
     for lesson in &mut lessons {
         let pupil = clusters.iter().find(|cluster| cluster.context == lesson.context);
         let teacher = clusters.iter().find(|cluster| cluster.site == lesson.site);
         let (Some(pupil), Some(teacher)) = (pupil, teacher) else { continue };
-        if lesson.state == State::New && !dry_run {
+        if matches!(lesson.state, State::New | State::Replaced) && !dry_run {
             teach(pupil, teacher, &service).await?;
         }
         if !address::is_wanted(&pupil.config, &service, &teacher.site) {
@@ -155,23 +169,56 @@ pub(super) async fn run(args: Args) -> Outcome {
             led.map_err(|error| unreachable(&pupil.context, error))?;
         }
     }
+    for (cluster, site) in dropped {
+        if !dry_run {
+            let deleted = cluster.maps.delete(&bundle_of(&service, site), &DeleteParams::default()).await;
+            deleted.map_err(|error| unreachable(&cluster.context, error))?;
+        }
+        lessons.push(Lesson {
+            context: cluster.context.clone(),
+            site: site.clone(),
+            state: State::Dropped,
+            address: None,
+        });
+    }
     report(&lessons, dry_run, output)?;
     if let Some(failure) = nowhere {
         return Err(failure);
     }
     match lessons.iter().find(|lesson| lesson.state == State::Other) {
         None => Ok(ExitCode::SUCCESS),
-        Some(Lesson { context, site, .. }) => {
-            let map = bundle_of(&service, site);
-            Err(Failure::message(
-                Exit::Unsafe,
-                format!("{context} already trusts other roots for site {site}"),
-            )
-            .hint(format!(
-                "if {site} was reinstalled, delete ConfigMap {namespace}/{map} there and run this again"
-            )))
-        }
+        Some(Lesson { context, site, .. }) => Err(Failure::message(
+            Exit::Unsafe,
+            format!("{context} already trusts other roots for site {site}"),
+        )
+        .hint(format!("if {site} was installed again, run this again with --replace {site}"))),
     }
+}
+
+/// The lost sites that have no new installation, each with a cluster that still has its roots.
+fn dropped<'a>(
+    clusters: &'a [Cluster],
+    lost: &'a [String],
+) -> Result<Vec<(&'a Cluster, &'a String)>, Failure> {
+    let mut found = Vec::new();
+    for site in lost.iter().filter(|site| clusters.iter().all(|cluster| cluster.site != **site)) {
+        if let Some(cluster) =
+            clusters.iter().find(|cluster| address::endpoint(&cluster.config, site).is_some())
+        {
+            let message = format!(
+                "--replace: none of the contexts is site {site}, and {} still has it as a peer",
+                cluster.context
+            );
+            let hint = format!(
+                "add the context of its new installation; or, if it is given up, first remove {site} from mesh.peers of the chart values"
+            );
+            return Err(Failure::message(Exit::Unsafe, message).hint(hint));
+        }
+        found.extend(
+            clusters.iter().filter(|cluster| cluster.given.contains_key(site)).map(|cluster| (cluster, site)),
+        );
+    }
+    Ok(found)
 }
 
 fn no_address(pupil: &Cluster, teacher: &Cluster, namespace: &str, service: &str) -> Failure {
@@ -196,6 +243,10 @@ fn report(lessons: &[Lesson], dry_run: bool, form: Plain) -> Result<(), Failure>
                     (State::New, false) => "trusts now",
                     (State::New, true) => "would trust",
                     (State::Other, _) => "trusts other roots for",
+                    (State::Replaced, false) => "trusts only the new roots of",
+                    (State::Replaced, true) => "would trust only the new roots of",
+                    (State::Dropped, false) => "no longer trusts",
+                    (State::Dropped, true) => "would no longer trust",
                 };
                 let place = lesson.address.as_ref().map(|at| format!(", at {at}")).unwrap_or_default();
                 format!("{} {word} {}{place}\n", lesson.context, lesson.site)

@@ -6,11 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
+use quorate_core::federation::view::HEARD_MS;
+use quorate_core::id::SiteName;
 use quorate_link::pki::SitePki;
 use quorate_link::pki::invite::{self, Error, Invitation, LocalSite, MAX_LIFE, SiteCard, Token};
 use serde_json::json;
 use tokio::net::TcpListener;
 
+use crate::client::Client;
 use crate::cmd::Outcome;
 use crate::cmd::target::load;
 use crate::failure::{Exit, Failure};
@@ -25,7 +28,8 @@ use crate::output::progress::Spinner;
 #[command(after_help = "\
 Examples:
   $ quorate mesh invite --config quorate.yaml
-  $ quorate mesh invite --config quorate.yaml --listen 0.0.0.0:8445 --advertise east.example.com:8445")]
+  $ quorate mesh invite --config quorate.yaml --listen 0.0.0.0:8445 --advertise east.example.com:8445
+  $ quorate mesh invite --config quorate.yaml --replace north    # north was lost, and is set up again")]
 pub(super) struct Invite {
     /// Configuration file of this site
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
@@ -39,6 +43,9 @@ pub(super) struct Invite {
     /// Address at which the other site reaches this site's agent [default: the agent port on the address of this site]
     #[arg(long, value_name = "HOST:PORT")]
     agent_endpoint: Option<String>,
+    /// The other site takes the place of this lost one, under the same name or another: stop trusting its old roots
+    #[arg(long, value_name = "SITE")]
+    replace: Option<SiteName>,
     /// Minutes until the token expires, at most 15
     #[arg(long, value_name = "MINUTES", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
     minutes: u64,
@@ -60,6 +67,9 @@ pub(super) struct Accept {
     /// Address at which the other site reaches this site's agent [default: the agent port on the address of this site]
     #[arg(long, value_name = "HOST:PORT")]
     agent_endpoint: Option<String>,
+    /// The other site takes the place of this lost one, under the same name or another: stop trusting its old roots
+    #[arg(long, value_name = "SITE")]
+    replace: Option<SiteName>,
     /// The token, or - to read it from stdin
     token: String,
     /// Output format; json prints one line when both sites trust each other
@@ -81,8 +91,9 @@ enum Lines {
 const PORT: u16 = 8445;
 
 pub(super) async fn invite(args: Invite) -> Outcome {
-    let Invite { config, listen, advertise, agent_endpoint, minutes, output } = args;
+    let Invite { config, listen, advertise, agent_endpoint, replace, minutes, output } = args;
     let site = load(&config, &[])?;
+    let here = local(&site, agent_endpoint, replace).await?;
     let listen = listen.unwrap_or_else(|| std::net::SocketAddr::new(site.address, PORT).to_string());
     let listener = TcpListener::bind(&listen).await.map_err(|error| {
         let error = anyhow::Error::new(error).context(format!("cannot listen on {listen}"));
@@ -94,8 +105,7 @@ pub(super) async fn invite(args: Invite) -> Outcome {
         None => listener.local_addr()?.to_string(),
     };
     let life = Duration::from_secs(minutes * 60).min(MAX_LIFE);
-    let invitation = Invitation::new(local(&site, agent_endpoint)?, &endpoint, life)
-        .map_err(|error| failure(error, &config))?;
+    let invitation = Invitation::new(here, &endpoint, life).map_err(|error| failure(error, &config))?;
     eprintln!("At the other site, within {minutes} minutes: quorate mesh accept --config FILE <token>");
     let token = invitation.token().to_string();
     print(&match output {
@@ -110,7 +120,7 @@ pub(super) async fn invite(args: Invite) -> Outcome {
 }
 
 pub(super) async fn accept(args: Accept) -> Outcome {
-    let Accept { config, agent_endpoint, token, output } = args;
+    let Accept { config, agent_endpoint, replace, token, output } = args;
     let site = load(&config, &[])?;
     let token = match token.as_str() {
         "-" => {
@@ -121,7 +131,7 @@ pub(super) async fn accept(args: Accept) -> Outcome {
         _ => token,
     };
     let token: Token = token.parse().map_err(|error| failure(error, &config))?;
-    let here = local(&site, agent_endpoint)?;
+    let here = local(&site, agent_endpoint, replace).await?;
     let spinner = Spinner::start("connecting to the other site");
     let card = invite::accept(&token, &here).await;
     drop(spinner);
@@ -130,12 +140,48 @@ pub(super) async fn accept(args: Accept) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn local(site: &SiteConfig, agent_endpoint: Option<String>) -> Result<LocalSite, Failure> {
+async fn local(
+    site: &SiteConfig,
+    agent_endpoint: Option<String>,
+    replace: Option<SiteName>,
+) -> Result<LocalSite, Failure> {
     let pki = SitePki::open(&site.state_dir, site.site.as_str(), &site.trust_domain).map_err(|error| {
         Failure::new(Exit::Usage, error).hint("`quorate mesh init` creates the roots of this site")
     })?;
+    if let Some(lost) = &replace {
+        is_lost(site, &pki, lost).await?;
+    }
+    let replaces = replace.map(|lost| lost.to_string());
     let own = || std::net::SocketAddr::new(site.address, site.ports.agent).to_string();
-    Ok(LocalSite { pki, mesh: site.mesh.clone(), agent_endpoint: agent_endpoint.unwrap_or_else(own) })
+    Ok(LocalSite {
+        pki,
+        mesh: site.mesh.clone(),
+        agent_endpoint: agent_endpoint.unwrap_or_else(own),
+        replaces,
+    })
+}
+
+/// Refuses to drop the roots of this site, of an unknown one, and of one whose agent still answers with them.
+async fn is_lost(site: &SiteConfig, pki: &SitePki, lost: &SiteName) -> Result<(), Failure> {
+    let mut others = pki.trust().sites().map_err(|error| Failure::new(Exit::Usage, error))?;
+    others.retain(|other| other != site.site.as_str());
+    if others.iter().all(|other| other != lost.as_str()) {
+        let known = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
+        return Err(Failure::message(
+            Exit::Usage,
+            format!("--replace: {lost} is not among the other sites that {} trusts: {known}", site.site),
+        )
+        .hint("give --replace at the sites that stay, with the name of the lost site"));
+    }
+    let peers = Client::new(site.socket()).site().await.map(|report| report.peers).unwrap_or_default();
+    if peers.iter().any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < HEARD_MS)) {
+        return Err(Failure::message(
+            Exit::Unsafe,
+            format!("--replace: the agent of {lost} still answers with the roots that are trusted here"),
+        )
+        .hint("nothing was changed; only a site that is lost is replaced"));
+    }
+    Ok(())
 }
 
 fn joined(site: &SiteConfig, card: &SiteCard, output: Lines) {

@@ -61,6 +61,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         "hashKV": hash.hash,
         "rows": rows,
         "leases": leases,
+        "authentication": facts.authentication,
         "clusterVersion": facts.cluster_version,
         "storageVersion": facts.storage_version,
         "members": members,
@@ -83,6 +84,11 @@ fn describe(facts: &Facts) -> String {
     };
     let _ = writeln!(text, "revision {}, {compacted}; HashKV {}", facts.revision, hash.hash);
     let number = |n: u64, word: &str| count(usize::try_from(n).unwrap_or(usize::MAX), word);
+    if facts.authentication {
+        text.push_str(
+            "authentication is on: a restored etcd asks for the users and passwords of this backup\n",
+        );
+    }
     let cluster = facts.cluster_version.as_deref().unwrap_or("before 3.5");
     let _ =
         writeln!(text, "{}, {}; etcd {cluster}\n", number(facts.rows, "row"), number(facts.leases, "lease"));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::next;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
+use crate::federation::member::EtcdOptions;
 use crate::federation::observed::{DataCheck, Link, ListedMember, MemberList, SiteObservation, SlotOffer};
 use crate::federation::view::{LearnerTrack, Life, MemberView, SiteView, Space, Update, View, Wish};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
@@ -79,11 +80,18 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
     let mut waits: Vec<Reason> = next(view, &wish).reason().cloned().into_iter().collect();
     // Any site may ask what will happen, not only the executor.
     model.own_leads = model.leader.is_some();
-    // The restarts for another version and for defragmentations have their own lines (`crate::progress`).
-    model.members.iter_mut().for_each(|m| m.space.volume = None);
+    // Restarts have their own lines (`crate::progress`).
+    for m in &mut model.members {
+        (m.space.volume, m.restart) = (None, false);
+    }
     wish.update = Update::default();
     for options in model.members.iter_mut().filter_map(|m| m.options.as_mut()) {
-        options.version.clone_from(&wish.options.version);
+        // A refused quota stays the end of the plan.
+        *options = EtcdOptions {
+            version: wish.options.version.clone(),
+            quota_bytes: options.quota_bytes,
+            ..wish.options.beside(options)
+        };
     }
     loop {
         settle(&mut model, &mut wish);
@@ -149,11 +157,10 @@ fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
             }
             moved
         }
-        Code::PeerRootsUnread => {
+        Code::PeerRootsUnread | Code::RestartPausesWrites => {
             let Some(m) = model.members.iter_mut().find(|m| Some(m.id) == reason.member) else {
                 return false;
             };
-            m.restart = false;
             m.options.take().is_some()
         }
         _ => false,

@@ -175,7 +175,7 @@ fn nobody_joins_where_it_is_not_trusted_or_was_just_dropped() {
     };
     assert_eq!(first(two, strange), "PeerRootsUnread");
     let north = Slot { site: SiteName::new("north").unwrap(), ..Story::read(two).wish().slots.remove(0) };
-    assert_eq!(first(two, |view| view.backing_off = vec![(north, 500)]), "TooSoon");
+    assert_eq!(first(two, |view| view.backing_off = vec![(north, 500)]), "JoinBackoff");
     // The plan foresees that this is resolved, and names what it waits for.
     let story = Story::read(two);
     let (mut view, wish) = (story.view(), story.wish());

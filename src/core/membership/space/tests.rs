@@ -3,6 +3,7 @@ use std::sync::Arc;
 use super::*;
 use crate::federation::member::VolumeUse;
 use crate::federation::view::{Opening, Space};
+use crate::id::MemberId;
 use crate::membership::plan;
 use crate::membership::scenario::Story;
 use crate::membership::step::Decision;
@@ -50,8 +51,11 @@ impl Case {
     }
 
     fn next(&self) -> String {
-        next(&self.view, &self.wish)
-            .map_or_else(String::new, |next| next.map_or_else(|r| words(&r), |id| id.to_string()))
+        let queue = crate::restart::queue(&self.view, &self.wish);
+        let next = queue.iter().find(|restart| restart.cause == crate::restart::Cause::Defragmentation);
+        next.map_or_else(String::new, |next| {
+            next.blocked_by.as_ref().map_or_else(|| next.member.to_string(), words)
+        })
     }
 
     fn plan(&self) -> String {

@@ -90,7 +90,7 @@ fn each_check_alone_holds_up_the_first_restart() {
     assert_eq!(said(|c| c.wish.slots.push(c.wish.slots[0].clone())), "StepsFirst 0");
     assert_eq!(said(|c| c.wish.pending = Story::read("pending east").wish().pending), "StepsFirst 0");
     assert_eq!(said(|c| c.format(5, false)), "StorageVersionPending 1");
-    assert_eq!(said(|c| c.view.members[1].downgrading = true), "MixedVersions 2");
+    assert_eq!(said(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
     assert_eq!(said(|c| c.wish.update.pause = true), "UpdatePaused 2");
     assert_eq!(said(|c| c.wish.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
     assert_eq!(said(|c| c.wish.update.calm_ms = c.view.settle_ms), "Restart(2)");
@@ -150,7 +150,7 @@ fn a_change_is_over_when_every_voter_is_back_with_the_new_format() {
 fn a_downgrade_needs_the_permission_and_lowered_data() {
     let allowed = |runs, wanted| case(runs, wanted).with(|c| c.wish.update.allow_downgrade = true);
     assert_eq!(case(OLD, "3.5").next(), "DowngradeNotAllowed 1");
-    assert_eq!(case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.format(6, true)).next(), "MixedVersions 1");
+    assert_eq!(case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.format(6, true)).next(), "CancelDowngrade");
     assert_eq!(allowed(["3.6.1"; 3], "3.5").next(), "EnableDowngrade");
     assert_eq!(allowed(["3.7.2", "3.7.1", "3.7.2"], "3.6").next(), "VersionUnsafe 2");
     assert_eq!(allowed(["3.7.2"; 3], "3.6").next(), "EnableDowngrade");
@@ -159,7 +159,7 @@ fn a_downgrade_needs_the_permission_and_lowered_data() {
         |wanted, change: fn(&mut Case)| allowed(OLD, wanted).with(|c| c.format(5, true)).with(change).next();
     assert_eq!(lowered("3.5", |_| {}), "Restart(2)");
     assert_eq!(lowered("3.6", |_| {}), "CancelDowngrade");
-    assert_eq!(lowered("3.6", |c| c.wish.update.allow_downgrade = false), "nothing");
+    assert_eq!(lowered("3.6", |c| c.wish.update.allow_downgrade = false), "CancelDowngrade");
     assert_eq!(lowered("3.5", |c| c.stop(2, Life::DeadAttested)), "CancelDowngrade");
     assert_eq!(lowered("3.5", |c| drop(c.view.members.pop())), "CancelDowngrade");
     assert_eq!(allowed(OLD, "3.5").with(|c| c.stop(2, Life::DeadAttested)).next(), "HealthUnproven 3");

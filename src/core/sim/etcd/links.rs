@@ -15,6 +15,12 @@ impl Cluster {
         self.refresh_links();
     }
 
+    /// A member gets peer certificates of another root. Unlike real connections, those of the model do not outlive that.
+    pub fn set_root(&mut self, at: At, root: u64) {
+        self.nodes[at].root = root;
+        self.refresh_links();
+    }
+
     /// Whether messages of member a arrive at member b.
     pub fn reaches(&self, a: At, b: At) -> bool {
         let (Some(from), Some(to)) = (self.nodes.get(a), self.nodes.get(b)) else {
@@ -24,6 +30,8 @@ impl Cluster {
             && to.running
             && (from.site == to.site || self.cut.get(from.site).is_none_or(|bits| bits & (1 << to.site) == 0))
             && !to.conf.gone.contains(&from.id)
+            && to.trusts & from.root == from.root
+            && from.trusts & to.root == to.root
     }
 
     pub(super) fn both_ways(&self, a: At, b: At) -> bool {

@@ -1,6 +1,6 @@
 //! A model of one etcd cluster on virtual time: logs, votes, membership and refusals (docs/design/etcd.md).
 //!
-//! It has no log compaction and no snapshots (a log is never cut), leases, authentication or TLS. The contract test in
+//! It has no log compaction and no snapshots (a log is never cut), leases or authentication; of TLS it has the roots. The contract test in
 //! `e2e` compares it with real etcd processes.
 
 mod apply;
@@ -149,6 +149,12 @@ pub struct Node {
     pub intake: usize,
     /// It does not fsync at the moment.
     pub slow_disk: bool,
+    /// Its disk stalls: it answers, and accepts no entries.
+    pub stalled: bool,
+    /// The root that has signed its peer certificates, as a bit; 0 = every member trusts it.
+    pub root: u64,
+    /// The roots that it has read at its start.
+    pub trusts: u64,
     log: Vec<u32>,
     durable: usize,
     commit: usize,
@@ -348,6 +354,9 @@ impl Cluster {
             version: super::versions::program(crate::federation::spec::DEFAULT_VERSION),
             intake: usize::MAX,
             slow_disk: false,
+            stalled: false,
+            root: 0,
+            trusts: u64::MAX,
             log: Vec::new(),
             durable: 0,
             commit: 0,

@@ -283,7 +283,8 @@ impl Cluster {
         if rewritten {
             follower.forget_from(common);
         }
-        let end = from.log.len().min(common.saturating_add(follower.intake));
+        let end =
+            from.log.len().min(common.saturating_add(if follower.stalled { 0 } else { follower.intake }));
         if follower.slow_disk && end > common {
             follower.durable = common;
         }

@@ -57,10 +57,21 @@ fn the_alarm_stays_while_the_data_fill_the_quota() {
 }
 
 #[test]
-fn a_request_is_refused_while_a_voter_is_down() {
+fn a_request_under_nospace_goes_on_with_the_voters_that_live() {
     let mut play = full(1 << 20);
     play.end("north", Process::Exited);
     play.wait(10);
+    play.tell("west", Input::Reclaim);
+    play.until(180, |p| !p.log(None, "SpaceReclaimed").is_empty());
+    assert_eq!((defragmented(&play).len(), play.0.setup.alarm), (2, None));
+}
+
+#[test]
+fn a_request_without_the_alarm_is_refused_while_a_voter_is_down() {
+    let mut play = full(1 << 20);
+    play.0.setup.alarm = None;
+    play.end("north", Process::Exited);
+    play.wait(20);
     play.tell("west", Input::Reclaim);
     play.until(15, |p| !p.log(None, "SpaceNotReclaimed: HealthUnproven").is_empty());
     assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);

@@ -11,6 +11,7 @@ mod peers;
 mod records;
 mod restarts;
 mod upgrades;
+mod ways_out;
 
 use std::sync::Arc;
 
@@ -123,6 +124,14 @@ impl Play {
         for name in at {
             (self.set(name).cr, self.set(name).deleted) = (Some(Arc::clone(&cr)), false);
             self.tell(name, Input::Tick);
+        }
+    }
+
+    /// The agents of some sites trust the roots of these, and of no others.
+    fn introduce(&mut self, at: &[&str], whom: &[&str]) {
+        let roots = whom.iter().fold(0, |all, name| all | self.at(name).trust.own);
+        for name in at {
+            self.0.set_trusted(self.number(name), roots);
         }
     }
 

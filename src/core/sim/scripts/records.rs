@@ -112,6 +112,7 @@ fn a_single_site_restores_its_record_without_anybody_to_ask() {
     let mut play = Play::of(&["east"]);
     play.apply(&["east"], &single());
     play.settle(1, 30);
+    play.until(5, |p| !p.log(None, "MemberVotes").is_empty());
     let before = play.record("east").cloned();
     delete_record(&mut play, "east", Ok(false));
     play.tell("east", Input::Reconcile);
@@ -166,7 +167,10 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     // An agent of another version must be able to read the observation.
     play.until(5, |p| {
         let west = p.snapshot("east").view.unwrap().site(&site("west")).unwrap().observation.clone().unwrap();
-        west.hindered.iter().map(|hindrance| hindrance.reason.code).eq([Code::HostFault])
+        west.hindered
+            .iter()
+            .map(|hindrance| json!(hindrance)["reason"]["code"].clone())
+            .eq([json!("HostFault")])
     });
 
     // Deleted at every site, it ends here without a record, and the FederatedEtcd can be removed.

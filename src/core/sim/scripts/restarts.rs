@@ -139,22 +139,16 @@ fn nobody_is_restarted_while_a_voter_is_missed() {
 /// does the new site get its learner.
 #[test]
 fn a_site_that_was_introduced_later_waits_for_a_restart_of_the_others() {
-    let trust = |play: &mut Play, of: &[&str], whom: &[&str]| {
-        for name in of {
-            play.set(name).setup.trusts = whom.iter().map(|name| site(name)).collect();
-        }
-    };
     let trusted = |p: &Play| p.condition("east", ConditionType::TrustReady).status == ConditionStatus::True;
     let mut play = Play::of(&FOUR);
-    trust(&mut play, &THREE, &THREE);
-    trust(&mut play, &["south"], &FOUR);
+    play.introduce(&THREE, &THREE);
     play.apply(&THREE, &over(&THREE));
     play.settle(3, 60);
     play.apply(&FOUR, &over(&SWAPPED));
-    play.until(60, |p| p.status("east").decision.contains("PeerRootsUnread"));
+    play.until(60, |p| p.reason("east") == Some(Code::SiteUntrusted));
     play.keeps(120, |p| p.calls().len() == 4 && p.restarts().is_empty() && !trusted(p));
 
-    trust(&mut play, &THREE, &FOUR);
+    play.introduce(&THREE, &FOUR);
     play.until(300, |p| p.settled(3) && p.running("south") == 1);
     assert!(trusted(&play) && play.calls().contains(&"MoveLeader"));
     assert_eq!(play.restarts(), ["100 1000 []"; 3], "once each, and nobody as leader");

@@ -91,10 +91,9 @@ where
 
     send(&mut stream, Message::Ok(local.card()?)).await?;
     let card: SiteCard = receive(&mut stream).await?;
-    let added = check(&card, token, local)
-        .and_then(|()| local.trust().add(&card.site, &card.roots).map_err(Error::from));
+    let added = check(&card, token, local).and_then(|()| local.introduce(&card));
     match added {
-        Ok(_) => send(&mut stream, Message::Ok(())).await?,
+        Ok(()) => send(&mut stream, Message::Ok(())).await?,
         Err(error) => {
             send(&mut stream, Message::<()>::Refused(error.to_string())).await?;
             return Err(error);

@@ -138,6 +138,8 @@ pub struct LocalSite {
     pub mesh: String,
     /// Where its agent listens (host:port), for the configuration of the other side.
     pub agent_endpoint: String,
+    /// The lost site whose place the other side takes, under the same name or another one.
+    pub replaces: Option<String>,
 }
 
 impl LocalSite {
@@ -170,7 +172,21 @@ impl LocalSite {
                 found: card.trust_domain.clone(),
             });
         }
+        if self.replaces.as_ref() == Some(&card.site) {
+            return Ok(self.trust().check_roots(&card.site, &card.roots)?);
+        }
         Ok(self.trust().check_new(&card.site, &card.roots)?)
+    }
+
+    /// Trusts the other side, and no longer the site that it replaces.
+    fn introduce(&self, card: &SiteCard) -> Result<(), Error> {
+        let trust = self.trust();
+        match &self.replaces {
+            Some(lost) if *lost == card.site => trust.replace(lost, &card.roots)?,
+            Some(lost) => trust.add(&card.site, &card.roots).and_then(|_| trust.forget(lost))?,
+            None => trust.add(&card.site, &card.roots)?,
+        };
+        Ok(())
     }
 }
 

@@ -129,7 +129,7 @@ impl Host {
         send(&mut stream, Message::Ok(local.card()?)).await?;
         // The joiner now trusts this site, or has reported why not.
         let () = receive(&mut stream).await?;
-        local.trust().add(&card.site, &card.roots)?;
+        local.introduce(&card)?;
         send(&mut stream, Message::Ok(())).await?;
         Ok(card)
     }

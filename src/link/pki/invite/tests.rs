@@ -20,7 +20,12 @@ struct Site {
 fn site(name: &str) -> Site {
     let state = tempfile::tempdir().unwrap();
     let pki = SitePki::init(state.path(), name, "quorate.test").unwrap();
-    let local = LocalSite { pki, mesh: MESH.into(), agent_endpoint: format!("{name}.quorate.test:8443") };
+    let local = LocalSite {
+        pki,
+        replaces: None,
+        mesh: MESH.into(),
+        agent_endpoint: format!("{name}.quorate.test:8443"),
+    };
     Site { _state: state, local }
 }
 

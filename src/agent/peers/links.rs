@@ -1,0 +1,93 @@
+//! The outgoing connections to the configured peers, which follow the configuration while the agent runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::id::SiteName;
+use quorate_link::drain::Drain;
+use quorate_link::identity::Identity;
+use quorate_link::tls::TlsStore;
+use quorate_link::transport::{Channel, DialError, dial};
+use tokio::sync::Notify;
+
+use super::{Mesh, client};
+
+/// The connection to one peer.
+pub(super) struct Link {
+    endpoint: String,
+    channel: Channel,
+    /// Notified when the peer connects: it is reachable again, so the delay before the next connection to it can end.
+    called: Arc<Notify>,
+    /// Ends its stream.
+    stream: Option<Drain>,
+}
+
+/// Links that do not connect yet.
+pub(super) fn of(
+    peers: Vec<(SiteName, String)>,
+    tls: &TlsStore,
+) -> Result<BTreeMap<SiteName, Link>, DialError> {
+    let link = |(site, endpoint): (SiteName, String)| {
+        let channel = dial::connect(&endpoint, tls, Identity::agent(site.to_string()))?;
+        Ok((site, Link { endpoint, channel, called: Arc::default(), stream: None }))
+    };
+    peers.into_iter().map(link).collect()
+}
+
+impl Mesh {
+    /// Keeps a stream to each peer until `drain` is signalled.
+    pub fn start(self: &Arc<Self>, drain: &Drain) {
+        for (peer, link) in self.links.lock().iter_mut().filter(|(_, link)| link.stream.is_none()) {
+            let speak =
+                client::speak(Arc::clone(self), peer.clone(), link.channel.clone(), Arc::clone(&link.called));
+            link.stream.insert(drain.child()).spawn_until(speak);
+        }
+    }
+
+    /// Changes the peers. The streams to those that keep their endpoint are not interrupted.
+    pub fn set_peers(
+        self: &Arc<Self>,
+        peers: Vec<(SiteName, String)>,
+        tls: &TlsStore,
+        drain: &Drain,
+    ) -> Result<(), DialError> {
+        let mut next = of(peers, tls)?;
+        let mut links = self.links.lock();
+        for (site, old) in std::mem::take(&mut *links) {
+            match next.get_mut(&site).filter(|new| new.endpoint == old.endpoint) {
+                Some(new) => *new = old,
+                None => old.stream.iter().for_each(Drain::start),
+            }
+        }
+        *links = next;
+        drop(links);
+        self.start(drain);
+        Ok(())
+    }
+
+    /// The names of all peers.
+    pub fn peers(&self) -> Vec<SiteName> {
+        self.links.lock().keys().cloned().collect()
+    }
+
+    /// The endpoint of a peer.
+    pub(super) fn endpoint(&self, peer: &SiteName) -> Option<String> {
+        self.links.lock().get(peer).map(|link| link.endpoint.clone())
+    }
+
+    pub(super) fn channel(&self, peer: &SiteName) -> Option<Channel> {
+        self.links.lock().get(peer).map(|link| link.channel.clone())
+    }
+
+    pub(super) fn channels(&self) -> Vec<(SiteName, Channel)> {
+        self.links.lock().iter().map(|(site, link)| (site.clone(), link.channel.clone())).collect()
+    }
+
+    /// A peer has connected to this agent.
+    pub(super) fn called_by(&self, peer: &SiteName) {
+        if let Some(link) = self.links.lock().get(peer) {
+            // `notify_waiters` stores nothing: a call during a running stream must not shorten the delay after its end.
+            link.called.notify_waiters();
+        }
+    }
+}
