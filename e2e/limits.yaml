@@ -19,6 +19,8 @@
   limits:
     - {figure: leader_removal_gap_ms, at_most: 999, what: "longest time without a write while the leader is removed, which is less than an election takes"}
     - {figure: agents_killed_gap_ms, at_most: 999, what: longest time without a write while all agents are killed and started again}
+    - {figure: lost_site_s, at_most: 90, what: from the first command for a machine that replaces a lost one to three voters}
+    - {figure: lost_site_gap_ms, at_most: 500, what: "longest time without a write meanwhile, and during the restarts that follow"}
     - {figure: flood_growth_kib, at_most: 65535, what: "growth of an agent that receives 20,000 messages about 5,000 unknown federations"}
     - {figure: snapshot_memory_mib, at_most: 64, what: "memory of `quorate snapshot` for a database of 4 GiB"}
 

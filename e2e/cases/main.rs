@@ -7,6 +7,7 @@ mod compat;
 mod faults;
 mod maintenance;
 mod membership;
+mod remedies;
 mod security;
 mod snapshot;
 mod support;
@@ -25,6 +26,7 @@ fn all() -> impl Iterator<Item = &'static Cases> {
         faults::CASES,
         maintenance::CASES,
         membership::CASES,
+        remedies::CASES,
         security::CASES,
         snapshot::CASES,
         tools::CASES,

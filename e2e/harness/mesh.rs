@@ -321,7 +321,13 @@ impl Mesh {
 
     /// Starts the agent of a site as a separate process.
     pub fn start(&self, site: &Site) -> Result<()> {
+        self.start_with(site, |_| {})
+    }
+
+    /// The same with a changed command, such as one with more variables.
+    pub fn start_with(&self, site: &Site, change: impl FnOnce(&mut Command)) -> Result<()> {
         let mut command = self.agent(site);
+        change(&mut command);
         let log = log_file(&site.log())?;
         command.stdout(log.try_clone()?).stderr(log);
         command.spawn().with_context(|| format!("cannot start the agent of {}", site.name))?;

@@ -18,7 +18,9 @@ pub enum Runner {
     PlainEtcd,
     /// `e2e/cases/snapshot/several_hosts.rs`.
     ThreeHosts,
-    /// `e2e/kubernetes/cases/how_to.rs`.
+    /// `e2e/cases/remedies/lost_site.rs`.
+    LostMachine,
+    /// `e2e/kubernetes/cases/how_to.rs` and `lost_site.rs`.
     Kubernetes,
 }
 
@@ -60,6 +62,8 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
             | "rotate-certificates.md",
             _,
         ) => Runner::Planned,
+        ("replace-a-lost-site.md", "On Kubernetes") => Runner::Kubernetes,
+        ("replace-a-lost-site.md", "On machines") => Runner::LostMachine,
         ("adopt.md", _) => Runner::Adoption,
         ("back-up.md", "Three hosts at once") => Runner::ThreeHosts,
         (
@@ -99,7 +103,7 @@ fn parse(text: &str) -> Result<Vec<Line>> {
                 found.push(Line {
                     place: place.trim().to_owned(),
                     refused: line.starts_with(&format!("{place}! ")),
-                    command: command.to_owned(),
+                    command: command.trim_start().to_owned(),
                     section: section.to_owned(),
                 });
             }

@@ -9,6 +9,7 @@ use quorate_link::clock::Clock;
 struct Log {
     /// When write i was acknowledged.
     acknowledged: Vec<Duration>,
+    failed: usize,
     last_error: Option<String>,
 }
 
@@ -42,7 +43,13 @@ impl Progress {
 
     /// Records a failed attempt.
     pub fn failed(&self, error: String) {
-        self.log().last_error = Some(error);
+        let mut log = self.log();
+        (log.failed, log.last_error) = (log.failed + 1, Some(error));
+    }
+
+    /// Number of failed attempts.
+    pub fn failures(&self) -> usize {
+        self.log().failed
     }
 
     /// Number of acknowledged writes.

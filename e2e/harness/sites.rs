@@ -210,7 +210,16 @@ impl Sites {
 
     /// Starts the agent of a site and waits until it is up.
     pub async fn start(&self, site: &str) -> Result<()> {
-        self.mesh.start(self.site(site)?)?;
+        self.start_with(site, |_| {}).await
+    }
+
+    /// The same with a changed command, such as one with more variables.
+    pub async fn start_with(
+        &self,
+        site: &str,
+        change: impl FnOnce(&mut std::process::Command),
+    ) -> Result<()> {
+        self.mesh.start_with(self.site(site)?, change)?;
         self.mesh.up(self.site(site)?, UP).await
     }
 

@@ -56,7 +56,7 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
 }
 
 /// Installs the charts in one cluster, and waits for its agents.
-async fn install(cluster: &Cluster, values: &Value) -> Result<()> {
+pub(crate) async fn install(cluster: &Cluster, values: &Value) -> Result<()> {
     cluster
         .helm(&[
             "upgrade",

@@ -182,6 +182,11 @@ impl Writes {
         Ok(())
     }
 
+    /// How many attempts of the running writers have failed.
+    pub(crate) fn failed(&self) -> usize {
+        self.writers.iter().map(|writer| writer.progress.failures()).sum()
+    }
+
     /// The fewest voters that answered at one time, and knew a leader.
     pub(crate) fn fewest(&self) -> usize {
         self.fewest.load(Ordering::Relaxed)

@@ -75,6 +75,5 @@ rm -f "$report"
 code=0
 QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} cargo nextest run "${whole[@]}" "${programs[@]}" "${selection[@]}" \
   --profile "$profile" --test-threads "${QUORATE_JOBS:-$jobs}" "$@" >&2 || code=1
-"$target/debug/quorate-verdict" tests "$suite" "$report" --skipped "$skipped" \
-  --pending "$(grep -c . e2e/cases/pending.txt)" ${1:+--partial} || code=1
+"$target/debug/quorate-verdict" tests "$suite" "$report" --skipped "$skipped" ${1:+--partial} || code=1
 exit "$code"

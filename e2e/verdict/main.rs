@@ -21,9 +21,6 @@ enum Verdict {
         /// How many tests are marked as ignored
         #[arg(long, default_value_t = 0)]
         skipped: usize,
-        /// How many scenarios have no case yet
-        #[arg(long, default_value_t = 0)]
-        pending: usize,
         /// Only a part of the suite has run, so that figures may be missing
         #[arg(long)]
         partial: bool,
@@ -37,9 +34,9 @@ enum Verdict {
 
 fn main() -> Result<ExitCode> {
     let misses = match Verdict::parse() {
-        Verdict::Tests { suite, report, skipped, pending, partial } => {
+        Verdict::Tests { suite, report, skipped, partial } => {
             let xml = std::fs::read_to_string(&report).with_context(|| format!("no {}", report.display()))?;
-            let line = summary::of(&suite, &report::parse(&xml)?, skipped, pending);
+            let line = summary::of(&suite, &report::parse(&xml)?, skipped);
             let sections = limits::table()?
                 .into_iter()
                 .filter(|s| s.name == "tests" || *s.suite.as_ref().unwrap_or(&s.name) == suite);

@@ -27,8 +27,8 @@ fn merge(name: &str, all: &mut Value, one: &Value) {
     }
 }
 
-/// The summary of a suite. `skipped` tests are marked as ignored; `pending` scenarios have no case yet.
-pub fn of(suite: &str, report: &Report, skipped: usize, pending: usize) -> Value {
+/// The summary of a suite. `skipped` tests are marked as ignored.
+pub fn of(suite: &str, report: &Report, skipped: usize) -> Value {
     let tests = &report.tests;
     let passed = tests.iter().filter(|test| test.passed).count();
     let failed = tests.len() - passed;
@@ -50,7 +50,7 @@ pub fn of(suite: &str, report: &Report, skipped: usize, pending: usize) -> Value
     let own = match suite {
         "operations" => json!({"operations": cases.len(), "longest_planned_gap_ms": line["planned_gap_ms"]}),
         "scenarios" => json!({
-            "rows": cases.len() + pending, "pending": pending, "passed": good, "failed": cases.len() - good,
+            "rows": cases.len(), "pending": 0, "passed": good, "failed": cases.len() - good,
             "tests_passed": passed, "tests_failed": failed,
         }),
         "day2" => json!({"longest_gap_ms": gaps_by_work(tests)}),
@@ -92,10 +92,10 @@ fn the_worst_figure_counts_and_losses_add_up() {
         test("m::nospace::c", "3.6", true, json!({"planned_gap_ms": null, "by_site": {"east": 4}})),
     ];
     let report = Report { seconds: 1.0, tests };
-    let line = of("day2", &report, 0, 0);
+    let line = of("day2", &report, 0);
     assert_eq!((&line["passed"], &line["failed"], &line["lost"]), (&json!(3), &json!(1), &json!(3)));
     assert_eq!((&line["longest_gap_ms"], &line["smallest_margin"]), (&json!({"patch": 90}), &json!(0)));
     assert_eq!(line["by_site"], json!({"east": 4}));
-    let line = of("scenarios", &report, 0, 2);
-    assert_eq!((&line["rows"], &line["passed"], &line["failed"]), (&json!(5), &json!(2), &json!(1)));
+    let line = of("scenarios", &report, 0);
+    assert_eq!((&line["rows"], &line["passed"], &line["failed"]), (&json!(3), &json!(2), &json!(1)));
 }

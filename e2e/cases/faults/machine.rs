@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::{ELECTION, TestFederation};
-use quorate_harness::process::log_file;
-use quorate_harness::sites::{FOUR, PATIENCE, THREE, UP, on_sites};
+
+use quorate_harness::sites::{FOUR, PATIENCE, THREE, on_sites};
 use quorate_harness::skew::Skew;
 use quorate_link::clock::Clock;
 use rustix::process::Signal;
@@ -42,7 +42,7 @@ fn s44(minor: Minor) -> Result<Outcome> {
         let desired = [second.as_str(), third.as_str(), "south"];
         federation.apply_voters(&desired)?;
         // Its agent is reachable and its etcd does not answer: it is not lost, and the change waits for it.
-        federation.reported(&[&format!("Starting: member {id} at site {leader}")]).await?;
+        federation.reported(&[&format!("MemberUnresponsive: member {id} at site {leader}")]).await?;
         federation.writes().await?;
         federation.observer.untouched_since(&before).await?;
         ensure!(federation.etcds_at(&leader).iter().any(|e| e.pid == etcd.pid), "the stalled etcd was ended");
@@ -148,15 +148,8 @@ fn s52(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, |sites| async move {
         let clocks = Skew::new(sites.folder().to_owned(), &sites.names)?;
         sites.apply(&sites.one_voter_each(&THREE))?;
-        for site in &sites.mesh.sites {
-            let mut agent = sites.mesh.command(site);
-            agent.args(["agent", "--config"]).arg(site.config());
-            clocks.rule(&site.name, &mut agent);
-            let log = log_file(&site.log())?;
-            drop(agent.stdout(log.try_clone()?).stderr(log).spawn()?);
-        }
-        for site in &sites.mesh.sites {
-            sites.mesh.up(site, UP).await?;
+        for site in FOUR {
+            sites.start_with(site, |agent| clocks.rule(site, agent)).await?;
         }
         sites.settled(&THREE).await?;
         let writer = sites.start_writer().await?;

@@ -1,6 +1,7 @@
 //! Planned work on a running etcd: restarts, upgrades, defragmentation, rotations, hibernation.
 
 mod hibernate;
+mod overlaps;
 mod rolling_restart;
 mod rotation;
 mod settings;
@@ -13,6 +14,7 @@ use quorate_harness::case::Cases;
 
 pub(crate) const CASES: &[Cases] = &[
     hibernate::CASES,
+    overlaps::CASES,
     rolling_restart::CASES,
     rotation::CASES,
     settings::CASES,

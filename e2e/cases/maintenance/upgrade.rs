@@ -1,9 +1,7 @@
 //! etcd changes its version under load: `make day2`.
 
 use std::fs::File;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::UserAddOptions;
@@ -11,13 +9,14 @@ use quorate_core::condition::Status;
 use quorate_core::id::Revision;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::programs::{built, etcd};
-use quorate_harness::sites::{FEDERATION, Sites, THREE, executes, on_sites};
+use quorate_harness::sites::{FEDERATION, THREE, executes, on_sites};
 use quorate_harness::verify::verify;
-use quorate_harness::watch::Statuses;
+
 use quorate_snapshot::bolt::Edit;
 use quorate_snapshot::inspect;
 
-use crate::support::planned::{self, GAPS, common_hash, end};
+use crate::support::planned::{self, GAPS, end};
+use crate::support::versions::{begin, install, programs, reach, running, want};
 use quorate_harness::federation::TestFederation;
 
 pub(super) const CASES: Cases = Cases::of(
@@ -31,6 +30,7 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("lost_disk::between_two_minors", lost_disk).measures(GAPS),
         Case::new("checks::refuse_before_the_first_restart", checks).on(&[Minor::V3_6]).measures(GAPS),
         Case::new("checks::name_the_row_of_a_removed_member", stale_row).on(&[Minor::V3_5]).measures(GAPS),
+        Case::new("checks::s33_promotion_not_in_raft", s33).on(&[Minor::V3_5]).measures(GAPS),
         Case::new("rollback::from_a_member_that_does_not_start", rollback)
             .on(&[Minor::V3_5])
             .gate(&[Minor::V3_5])
@@ -47,57 +47,6 @@ pub(super) const RESTORES: Cases = Cases::of(
 
 const AT_ONCE: &str = "update: {soakSeconds: 0}";
 const DOWN: &str = "update: {soakSeconds: 0, allowDowngrade: true}";
-
-fn programs(sites: &Sites, site: &str) -> PathBuf {
-    sites.folder().join(format!("programs-{site}"))
-}
-
-/// Installs a folder with etcd as this version, in place of an earlier one.
-fn install(sites: &Sites, names: &[&str], version: &str, folder: &Path) -> Result<()> {
-    for site in names {
-        let place = programs(sites, site).join(format!("etcd-{version}"));
-        let _ = std::fs::remove_file(&place);
-        symlink(folder, place)?;
-    }
-    Ok(())
-}
-
-/// Three voters under load. Each site has a folder of its own for etcd's programs.
-async fn begin(sites: Arc<Sites>, minor: Minor) -> Result<TestFederation> {
-    for site in THREE {
-        let (config, folder) = (sites.site(site)?.config(), programs(&sites, site));
-        std::fs::create_dir(&folder)?;
-        let text = std::fs::read_to_string(&config)?;
-        let others = text.lines().filter(|line| !line.starts_with("etcdDir:")).collect::<Vec<_>>().join("\n");
-        std::fs::write(config, format!("{others}\netcdDir: {}\n", folder.display()))?;
-    }
-    install(&sites, &THREE, &minor.to_string(), &etcd(minor)?)?;
-    let spec = sites.one_voter_each(&THREE);
-    planned::with_lease(TestFederation::with_spec(sites, &spec, &THREE).await?).await
-}
-
-/// Applies the spec with another version.
-fn want(federation: &TestFederation, version: &str, more: &[&str]) -> Result<()> {
-    let spec = federation.spec(&THREE, more);
-    let line = spec.lines().find(|line| line.starts_with("  version:")).context("no version")?;
-    federation.apply(&spec.replace(line, &format!("  version: \"{version}\"")))
-}
-
-/// How many members are alive and report this version themselves.
-fn running(status: &Status, version: &str) -> usize {
-    status.members.iter().filter(|m| m.state == "alive" && m.version.starts_with(version)).count()
-}
-
-/// Waits until the change is over, and all members have the same data.
-async fn reach(federation: &TestFederation, version: &str) -> Result<()> {
-    let over = |status: &Status| {
-        running(status, version) == 3 && status.update().is_none() && status.decision == "Done"
-    };
-    let all = |now: &Statuses| now.len() == 3 && now.values().all(over);
-    federation.until(&format!("three voters with etcd {version}"), all).await?;
-    federation.writes().await?;
-    common_hash(federation, None).await.map(drop).with_context(|| format!("with {version}"))
-}
 
 /// Enables authentication as an operator does, with a user for the application.
 async fn authenticate(federation: &TestFederation) -> Result<()> {
@@ -212,8 +161,19 @@ fn checks(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// etcd 3.5 repairs such a row at its start, so the file is replaced while etcd has the real one open.
 fn stale_row(minor: Minor) -> Result<Outcome> {
+    let zombie =
+        |rows: &mut Vec<inspect::Member>| rows.push(inspect::Member { id: 0xdead, ..rows[0].clone() });
+    wrong_rows(minor, zombie, "dead is a voter there, and missing")
+}
+
+/// S33: etcd before 3.5.20 has left a promoted member in its database as a learner, with which 3.6 does not start.
+fn s33(minor: Minor) -> Result<Outcome> {
+    wrong_rows(minor, |rows| rows[0].learner = true, "is a learner there, and a voter in the member list")
+}
+
+/// etcd 3.5 repairs such a row at its start, so the file is replaced while etcd has the real one open.
+fn wrong_rows(minor: Minor, change: fn(&mut Vec<inspect::Member>), words: &str) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let next = etcd(Minor::V3_6)?;
         let federation = begin(sites, minor).await?;
@@ -223,7 +183,7 @@ fn stale_row(minor: Minor) -> Result<Outcome> {
         let volume = federation.site("west")?.member(FEDERATION, "main-west-0");
         let (file, real) = (volume.join("data/member/snap/db"), volume.join("db"));
         let mut members = inspect::stored(&File::open(&file)?)?.members;
-        members.push(inspect::Member { id: 0xdead, ..members[0].clone() });
+        change(&mut members);
         let row = |m: &inspect::Member| Ok((format!("{:x}", m.id).into_bytes(), serde_json::to_vec(m)?));
         let rows = members.iter().map(row).collect::<Result<_>>()?;
         std::fs::rename(&file, &real)?;
@@ -232,7 +192,7 @@ fn stale_row(minor: Minor) -> Result<Outcome> {
         edit.replace(b"members", &rows)?;
         edit.commit()?;
         want(&federation, "3.6", &["update: {pause: true}"])?;
-        federation.reported(&["MemberRowsDiffer", "site west", "dead is a voter there, and missing"]).await?;
+        federation.reported(&["MemberRowsDiffer", "site west", words]).await?;
         std::fs::rename(real, file)?;
         federation.reported(&["UpdatePaused"]).await?;
         want(&federation, "3.5", &[])?;

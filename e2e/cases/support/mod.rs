@@ -5,3 +5,5 @@ pub(crate) mod neighbours;
 pub(crate) mod operator;
 pub(crate) mod plain_cluster;
 pub(crate) mod planned;
+pub(crate) mod remedy;
+pub(crate) mod versions;

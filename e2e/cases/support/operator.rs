@@ -50,6 +50,14 @@ pub(crate) async fn eventually<T>(check: impl AsyncFn() -> Result<T>) -> Result<
     }
 }
 
+/// Runs a command at a site, without a terminal.
+pub(crate) async fn quorate(sites: &Sites, site: &str, args: &[&str]) -> Result<Output> {
+    let site = sites.site(site)?;
+    let mut command = tokio::process::Command::from(sites.mesh.command(site));
+    command.env("QUORATE_STATE_DIR", site.state()).args(args);
+    Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).output().await?)
+}
+
 /// Puts one folder in the place of another, like a mount.
 pub(crate) fn put(folder: &Path, at: &Path) -> Result<()> {
     if at.exists() {
@@ -107,10 +115,7 @@ impl Operator {
     }
 
     pub(crate) async fn run(&self, site: &str, args: &[&str]) -> Result<Output> {
-        let site = self.site(site)?;
-        let mut command = tokio::process::Command::from(self.mesh.command(site));
-        command.env("QUORATE_STATE_DIR", site.state()).args(args);
-        Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).output().await?)
+        quorate(self, site, args).await
     }
 
     /// The JSON of a command that succeeds.

@@ -75,6 +75,11 @@ impl Sites {
     /// Checks the rules, and the members and their data if the case leaves a settled federation of its own.
     pub(super) async fn check_what_is_left(&self) -> Result<()> {
         self.check_rules()?;
+        let debug = |line: &String| {
+            ["Some(", "Error {", "Status {", "Os {", "Custom {"].iter().any(|mark| line.contains(mark))
+        };
+        let unreadable = self.watch.messages().into_iter().find(debug);
+        ensure!(unreadable.is_none(), "a status has contained a Debug value: {unreadable:?}");
         let statuses = self.watch.statuses();
         let Some(executor) = statuses.values().find(executes) else { return Ok(()) };
         let sites: Vec<String> = executor.members.iter().map(|member| member.site.clone()).collect();

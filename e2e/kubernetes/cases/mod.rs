@@ -11,6 +11,7 @@ mod disruptions;
 mod history;
 mod how_to;
 mod losses;
+mod lost_site;
 mod maintenance;
 mod objects;
 mod platform;
@@ -34,6 +35,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         history::CASES,
         how_to::CASES,
         losses::CASES,
+        lost_site::CASES,
         maintenance::CASES,
         objects::CASES,
         platform::CASES,

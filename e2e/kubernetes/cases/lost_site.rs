@@ -1,0 +1,98 @@
+//! A cluster is destroyed and installed again: docs/how-to/replace-a-lost-site.md.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::{FutureExt as _, LocalBoxFuture};
+use quorate_harness::page::{self, Runner};
+use quorate_link::clock::Clock;
+use serde_json::{Value, json};
+
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::mesh::{self, MAIN};
+use crate::namespaces;
+use crate::writes::Writes;
+
+/// How long each step may take.
+const HEALED: Duration = Duration::from_mins(5);
+
+/// The cases.
+pub(crate) const CASES: &[Case] = &[Case::alone("lost_site::a_cluster_is_installed_again", rebuilt)];
+
+fn member_at<'a>(status: &'a Value, cluster: &Cluster) -> Option<&'a Value> {
+    status["members"].as_array()?.iter().find(|member| member["site"] == cluster.name.as_str())
+}
+
+/// The uids and restart counts of the agents' pods.
+async fn agents(clusters: &[Cluster]) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for cluster in clusters {
+        let path = "jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}";
+        found.push(cluster.kubectl(&["get", "pods", "-n", SYSTEM, "-o", path]).await?);
+    }
+    Ok(found)
+}
+
+fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let (stay, east, north) = (&clusters[..2], &clusters[0], &clusters[2]);
+        mesh::main(&clusters).await?;
+        let writes = Writes::start(stay, MAIN).await?;
+        let before = mesh::status(east, MAIN).await?;
+        let old = member_at(&before, north).context("no member in north")?["id"].clone();
+        north.script("down", &[]).await?;
+        north.script("up", &[&north.index.to_string(), &north.nodes.to_string()]).await?;
+        mesh::install(north, &mesh::values_beside(&clusters, north)).await?;
+        namespaces::create(north, namespace()).await?;
+        north.apply(&mesh::federation(MAIN, &clusters, &json!({"members": 3})).to_string()).await?;
+
+        let remedy = until("the remedy", HEALED, async || {
+            let status = mesh::status(east, MAIN).await?;
+            let command = status["remedies"][0]["command"].as_str();
+            Ok(command.filter(|_| status["reason"]["code"] == "RootsDiffer").map(str::to_owned))
+        });
+        let (remedy, folder) = (remedy.await?, tempfile::tempdir()?);
+        let command = page::commands("replace-a-lost-site.md", Runner::Kubernetes)?.remove(0).command;
+        ensure!(
+            command.starts_with(&format!("kubectl {remedy} ")),
+            "the page has another command than {remedy}"
+        );
+        east.prepare_shell(folder.path()).await?;
+        // The loss of a leader and the start of a cluster on the same processors are no part of the measurement.
+        let earlier = writes.done().await?;
+        let (writes, running) = (Writes::start(stay, MAIN).await?, agents(stay).await?);
+        let clock = Clock::start();
+        east.shell(folder.path(), &command).await?;
+        until("three voters", HEALED, async || {
+            let status = mesh::status(east, MAIN).await?;
+            let new = member_at(&status, north).is_some_and(|member| member["id"] != old);
+            Ok((new && status["arithmetic"]["alive"] == 3).then_some(()))
+        })
+        .await?;
+        let took_s = clock.elapsed().as_secs();
+        until("voters that have read the new roots", HEALED, async || {
+            let events = [
+                "get",
+                "events",
+                "-n",
+                namespace(),
+                "--field-selector=reason=SponsorshipEnded",
+                "-o",
+                "name",
+            ];
+            Ok((!north.kubectl(&events).await?.is_empty()).then_some(()))
+        })
+        .await?;
+        mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
+        ensure!(writes.failed() == 0, "{} writes have failed", writes.failed());
+        ensure!(agents(stay).await? == running, "an agent was restarted");
+        let id = &mesh::status(north, MAIN).await?["clusterId"];
+        ensure!(id.is_string() && *id == before["clusterId"], "north has joined the cluster {id}");
+        let measured = writes.kept().await?;
+        earlier.kept().await?;
+        Writes::start(&clusters, MAIN).await?.kept().await?;
+        Ok(Measured { figures: json!({"rebuilt_cluster_s": took_s}), ..measured })
+    }
+    .boxed_local()
+}
