@@ -1565,7 +1565,7 @@ spec:
                       description: Wait, ChangeSpec, Override, Command or Repair.
                       type: string
                     command:
-                      description: "With Command: the command, without the flags that select a cluster or a configuration."
+                      description: "With Command: the command to run for the site of this status, without the flags that select a cluster or a configuration."
                       nullable: true
                       type: string
                     edit:

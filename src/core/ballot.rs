@@ -134,7 +134,14 @@ pub fn next(s: Situation<'_>) -> BallotMove {
     }
     match &s.record.vote {
         Some(ballot) if current(s, ballot, &sites) => voted(s, ballot),
-        Some(ballot) if ballot.restore.is_some() && s.spec.restore.is_some() => {
+        // With its source at hand, the restore begins again in the next epoch.
+        Some(ballot)
+            if ballot.restore.is_some()
+                && s.spec
+                    .restore
+                    .as_ref()
+                    .is_some_and(|restore| recovery::source(s, restore.mode).is_err()) =>
+        {
             let epoch = ballot.epoch;
             BallotMove::Wait(Reason::new(Code::RestoreOutdated).site(s.me).numbers(epoch.0, epoch.next().0))
         }

@@ -170,7 +170,7 @@ codes! {
     DomainBound, Some(Rule::I4), "with this step the loss of site {site} would stop writes ({have} voters too many there)",
         "spread the voters over more sites or zones";
     /// The data directory is empty, outdated or of another member, although this incarnation had started before.
-    DataLost, Some(Rule::I5), "the data directory of member {member} at site {site} is not the one that belongs to it",
+    DataLost, Some(Rule::I5), "the data directory of member {member} at site {site} is missing, damaged or not its own",
         "none needed while etcd has a quorum: the member is replaced; without one, mount the right volume and the member resumes, or run quorate recover";
     /// Only the agent knows how recent the data directory has to be; without its high-water mark etcd is not started.
     HighWaterMissing, Some(Rule::I5), "member at site {site} waits: no high-water mark from outside its volume",
@@ -227,7 +227,7 @@ codes! {
         "none needed if it is rare; else look for a slow link between the sites, a slow disk or an agent that is short of CPU";
     /// The durable record of a site is missing or unreadable.
     NoRecord, Some(Rule::I8), "site {site} has no readable record",
-        "none needed while the other agents answer; else see runbooks/no-record";
+        "none needed if the agents of a majority of the voters answer it; quorate status at their sites says why one does not. Else see runbooks/no-record";
     /// The learner's agent does not report it as alive, or it is unreachable.
     LearnerNotAlive, Some(Rule::I9), "learner {member} at site {site} is not alive",
         "read etcd.log and supervisor.log of that member, at its site in <stateDir>/federations/<namespace>.<name>/members/<member>/";
@@ -289,7 +289,7 @@ codes! {
     DeletionWaits, Some(Rule::I13), "the deletion waits for site {site}, which still has the FederatedEtcd or is unreachable; all members keep running",
         "delete it there too, or apply it here again; if that site is permanently lost, first remove it from the spec";
     /// A site's report about its links is too old.
-    MatrixStale, Some(Rule::I13), "the connectivity report of site {site} is {have} ms old, at most {need} are allowed",
+    MatrixStale, Some(Rule::I13), "the connectivity report of site {site} is incomplete or older than {need} ms",
         "wait, or restart the agent of that site";
     /// The last change was too recent; etcd needs five seconds between changes.
     TooSoon, Some(Rule::I13), "the last change is {have} ms old, {need} are needed",

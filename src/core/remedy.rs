@@ -90,7 +90,7 @@ pub struct Remedy {
     /// With Override: the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// With Command: the command, without the flags that select a cluster or a configuration.
+    /// With Command: the command to run for the site of this status, without the flags that select a cluster or a configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// What has to be true, and only the operator can know. Without that it may lose data or availability.

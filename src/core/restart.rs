@@ -6,7 +6,7 @@ use crate::id::MemberId;
 use crate::intent::{Operation, OperationKind};
 use crate::membership::quorum::arithmetic;
 use crate::membership::upgrade::{self, Move};
-use crate::membership::{disruption, space, window};
+use crate::membership::{alarm, disruption, space, window};
 use crate::reason::{Code, Reason, Rule};
 use crate::served;
 
@@ -78,6 +78,9 @@ pub fn queue(view: &View, wish: &Wish) -> Vec<Restart> {
         all.extend(for_options(view, wish, m).filter(|_| !shared));
     }
     all.extend(defragmentations(view, wish));
+    for restart in all.iter_mut().filter(|restart| restart.blocked_by.is_none()) {
+        restart.blocked_by = view.member(restart.member).and_then(|m| behind_alarm(view, wish, m));
+    }
     // A voter that is not alive is interrupted at no cost, and may need just that restart.
     let alive = |restart: &Restart| view.member(restart.member).is_some_and(|m| m.life.alive());
     all.sort_by_key(|r| (r.postponed(), view.leader == Some(r.member), !r.urgent, r.cause, alive(r)));
@@ -102,13 +105,23 @@ pub fn next(view: &View, wish: &Wish) -> Option<Restart> {
 /// Whether a voter may be restarted although the others are no quorum without it: the operator has overridden rule I3
 /// for it, or it gains space while NOSPACE refuses all writes anyway.
 pub fn may_pause_writes(view: &View, wish: &Wish, m: &MemberView) -> bool {
+    // A voter that is starting is about to give the quorum its margin back.
+    is_worth_a_pause(view, wish, m)
+        && !view.voters().any(|other| other.id != m.id && disruption::starts(view, other))
+}
+
+fn is_worth_a_pause(view: &View, wish: &Wish, m: &MemberView) -> bool {
     let overridden =
         wish.exception.as_ref().is_some_and(|e| e.rule == Rule::I3 && e.operation == operation(m.id));
     let larger = m.options.as_ref().is_some_and(|own| own.quota_bytes < wish.options.quota_bytes);
-    let relieves = space::is_full(view) && (space::requested(view, m) || larger);
-    // A voter that is starting is about to give the quorum its margin back.
-    (overridden || relieves)
-        && !view.voters().any(|other| other.id != m.id && disruption::starts(view, other))
+    overridden || (space::is_full(view) && (space::requested(view, m) || larger))
+}
+
+/// Under NOSPACE no voter joins, so a restart that needs the margin has to let those pass that gain space.
+fn behind_alarm(view: &View, wish: &Wish, m: &MemberView) -> Option<Reason> {
+    let needs_margin = m.life.alive() && view.voters().count() > 1 && !is_worth_a_pause(view, wish, m);
+    let raised = space::alarms(view).next().filter(|_| needs_margin && arithmetic(view).margin() <= 0)?;
+    Some(alarm::reason(view, *raised))
 }
 
 /// Whether the quorum permits the restart of a voter.

@@ -67,9 +67,11 @@ pub fn trusted_by_all(view: &View, site: &SiteName) -> bool {
 /// The sites that can sign for the members of another one. During an adoption the external CA signs for all.
 pub fn sponsors<'a>(view: &'a View, wish: &Wish, site: &'a SiteName) -> impl Iterator<Item = &'a SiteName> {
     let able = |name: &SiteName| view.heard(name).is_some_and(|told| told.sponsoring);
-    let possible = wish.adopts.is_none() && able(site);
-    let hosts = peers(view).filter_map(MemberView::site);
-    hosts.filter(move |host| possible && *host != site && able(host) && distrusting(view, host).is_none())
+    let hosts = || peers(view).filter_map(MemberView::site);
+    // An older agent would refuse the certificates in its probes, and take its link to the member for broken.
+    let older = hosts().any(|host| view.heard(host).is_some_and(|told| !told.sponsoring));
+    let possible = wish.adopts.is_none() && able(site) && !older;
+    hosts().filter(move |host| possible && *host != site && able(host) && distrusting(view, host).is_none())
 }
 
 /// Whether a sponsor signs a certificate for a site: only for a member that an acknowledged intent has added, under its

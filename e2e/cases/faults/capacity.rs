@@ -57,7 +57,7 @@ fn s53(minor: Minor, by_hand: bool) -> Result<Outcome> {
         let before = federation.observer.calls().await;
         federation.watch.from_now();
         federation.apply(&swapped)?;
-        federation.reported(&["Frozen=True AlarmActive", "I13 AlarmActive", "has an alarm"]).await?;
+        federation.reported(&["Frozen=True AlarmActive", "I13 AlarmActive", "has the alarm NOSPACE"]).await?;
         federation.observer.stays_untouched(&before, QUIET).await?;
         // An operator frees space: deletes keys, compacts, and defragments each member in turn.
         let deleted = federation.ctl(&leader, &["del", "--prefix", "big/"]).await?;

@@ -233,6 +233,7 @@ impl Loss {
                 .filter(|member| matches!(member.state, IncarnationState::Voter | IncarnationState::Started))
         };
         let furthest = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
+        let lost = members().filter(|member| member.state == IncarnationState::Lost).count();
         let mode = match (from, furthest, saved) {
             (Some(Origin::Nothing), ..) => RestoreMode::Empty,
             (Some(Origin::Snapshot), ..) => RestoreMode::Snapshot,
@@ -254,6 +255,14 @@ impl Loss {
                         "{silent} of {name} has data but does not run: whether they are newer than the newest backup (revision {saved}) is unknown"
                     ),
                     "start that member and try again, or choose: --from survivors, --from snapshot",
+                );
+            }
+            (Some(Origin::Survivors), ..)
+                if lost >= status.arithmetic.voters.max(1) && left().next().is_none() =>
+            {
+                return refused(
+                    format!("no member of {name} has its data"),
+                    "mount the volume of a member, or choose --from snapshot",
                 );
             }
             (Some(Origin::Survivors) | None, ..) => RestoreMode::Survivors,

@@ -7,7 +7,8 @@ use crate::ballot::{self, Ballot, BallotMove, Situation, Voter};
 use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::Heard;
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
-use crate::id::{IncarnationId, SiteName, Slot, Uid};
+use crate::federation::view::MemberView;
+use crate::id::{IncarnationId, MemberId, SiteName, Slot, Uid};
 use crate::node;
 use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
@@ -98,6 +99,9 @@ impl Controller {
             // A member was added for this site, which requires an acknowledgement of its agent.
             return Some("other sites list a member at this one, but there is no record of it".to_owned());
         }
+        if let Some(member) = self.unknown_voter() {
+            return Some(format!("etcd lists the voter {member} at this site, but there is no record of it"));
+        }
         if let Some(site) = self.rolled_back() {
             return Some(format!(
                 "site {site} has seen higher numbers from here than the record contains: it is an old copy"
@@ -105,6 +109,19 @@ impl Controller {
         }
         let slot = self.unknown_life()?;
         Some(format!("{slot} has a member that the record does not contain: the record is an old copy"))
+    }
+
+    /// A local voter of whose slot the record knows nothing: the site was installed again, and has learned of the
+    /// federation from a site without a member list.
+    fn unknown_voter(&self) -> Option<MemberId> {
+        let view = self.view().filter(|view| view.leader.is_some() && !self.at_rest())?;
+        let local = |m: &&MemberView| m.site() == Some(&self.names.site) && !m.external();
+        let voter = view.voters().filter(local).find(|m| !self.record.removed.contains(&m.id))?;
+        self.record
+            .incarnations
+            .iter()
+            .all(|i| i.state == IncarnationState::Planned && !i.seed)
+            .then_some(voter.id)
     }
 
     /// Performs the next move of the ballot.

@@ -346,7 +346,9 @@ impl Controller {
                 .voters()
                 .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot)))
             && view.learners().next().is_none();
-        let blocked = self.updating.blocked && self.last.decision.step().is_none();
+        // Only the frequent probes renew the reports that a step waits for.
+        let stale = self.last.decision.reason().is_some_and(|reason| reason.code == Code::MatrixStale);
+        let blocked = self.updating.blocked && self.last.decision.step().is_none() && !stale;
         let decided = !view.own_leads || blocked || matches!(self.last.decision, Decision::Done);
         !as_wished
             || wish.pending.is_some()

@@ -7,8 +7,8 @@ use crate::federation::view::{Life, View, Wish};
 use crate::id::{MemberId, OpId, Slot};
 use crate::intent::{Intent, IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{arithmetic, quorum};
-use crate::membership::safety;
 use crate::membership::step::{Decision, StepKind};
+use crate::membership::{plan, safety};
 use crate::reason::{Code, Reason};
 
 /// After a step that was not taken; etcd itself requires some seconds between changes.
@@ -30,6 +30,8 @@ pub(super) struct Runs {
     last_refusal: Option<Reason>,
     /// Why the last run had no result.
     stuck: Option<Reason>,
+    /// How many steps in a row were given up.
+    voided: u8,
 }
 
 #[derive(Debug)]
@@ -159,6 +161,15 @@ impl Controller {
         }
     }
 
+    /// What the status reports in place of a step that keeps being given up (rule I21). A voter that is missing is the
+    /// cause for which its agent refuses, or does not answer.
+    pub(super) fn failing_step(&self, view: &View) -> Option<Decision> {
+        let repeats = self.run.voided >= 3 && (self.run.active() || self.last.decision.step().is_some());
+        let refusal = self.run.last_refusal.as_ref().filter(|_| repeats)?;
+        let missing = view.voters().find(|m| matches!(m.life, Life::Unknown(_)));
+        Some(Decision::Wait(missing.map_or_else(|| refusal.clone(), |m| plan::missing(view, m))))
+    }
+
     /// Starts effects until one has to be awaited.
     pub(super) fn continue_run(&mut self) {
         while self.writing.is_none()
@@ -232,7 +243,7 @@ impl Controller {
         match outcome {
             Outcome::Applied(kind, operation) => {
                 self.run.lonely_since = None;
-                self.run.last_refusal = None;
+                (self.run.last_refusal, self.run.voided) = (None, 0);
                 self.note(Note::Intent(kind.name(), "applied"));
                 if operation.kind == OperationKind::DropLearner
                     && let (IntentKind::Change(Remove { .. }), Some(slot)) = (&kind, run.target)
@@ -256,6 +267,7 @@ impl Controller {
             }
             Outcome::Voided(kind, reason) => {
                 self.note(Note::Intent(kind.name(), "void"));
+                self.run.voided = self.run.voided.saturating_add(1);
                 self.refusal(&reason, || format!("{kind} was given up: {reason}"));
             }
             Outcome::Interrupted(reason) => {

@@ -240,7 +240,9 @@ impl Controller {
 
     fn local_members(&self) -> Vec<LocalMember> {
         let incarnations = self.record.incarnations.iter().filter(|i| {
+            let earlier = i.state == IncarnationState::Lost && i.epoch < self.record.epoch;
             i.state != IncarnationState::Removed
+                && !earlier
                 && i.member.is_some_and(|id| !self.record.removed.contains(&id))
         });
         let member = |i: &Incarnation| {

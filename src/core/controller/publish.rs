@@ -11,7 +11,7 @@ use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
 use crate::id::{Digest, MemberId, SiteName};
-use crate::reason::Reason;
+use crate::reason::{Code, Reason};
 use crate::{recovery, remedy};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
@@ -153,13 +153,15 @@ impl Controller {
                 &self.record,
                 view,
                 wish,
-                &self.last.decision,
+                self.failing_step(view).as_ref().unwrap_or(&self.last.decision),
                 self.drains.refused.as_ref(),
             )
         } else {
             let heard = self.tracker.heard(self.now);
             let own = self.hindrances().map(|h| h.reason).next();
-            let waits = own.or_else(|| self.ballot.waits.clone());
+            // The fault of a seed that an earlier spec has started is no longer what the restore waits for.
+            let outdated = self.ballot.waits.clone().filter(|reason| reason.code == Code::RestoreOutdated);
+            let waits = outdated.or(own).or_else(|| self.ballot.waits.clone());
             status::unborn(&self.names, &self.record, &self.sites(), &heard, waits.as_ref())
         };
         let status = match &self.missing {

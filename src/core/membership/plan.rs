@@ -101,7 +101,9 @@ pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
     if let Some(hindrance) = m.slot.as_ref().and_then(|slot| view.hindrance(slot)) {
         return hindrance.clone().member(m.id);
     }
+    let unrecorded = m.site().and_then(|site| view.heard(site)).is_some_and(|told| told.record.missing);
     let code = match m.life {
+        Life::Unknown(_) if unrecorded => Code::NoRecord,
         Life::Unknown(code @ (Code::Starting | Code::MemberUnresponsive | Code::MemberStalled)) => code,
         Life::Unknown(Code::LearnerLagging) => Code::MemberStalled,
         Life::Unknown(_) => Code::LostMemberUnconfirmed,
@@ -144,9 +146,18 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
         // Restarts end these freezes: for another version, another quota, or a defragmentation.
         Code::MixedVersions | Code::AlarmActive => match hand_over_to_restart(view, wish) {
             Some(Goal::Step(kind, operation)) => return judge(view, wish, kind, operation),
-            _ => upgrade::next(view, wish)
-                .is_some_and(|next| next.is_err_and(|reason| reason.code == Code::BackupTooOld))
-                .then_some(StepKind::Snapshot),
+            _ => match upgrade::next(view, wish).and_then(Result::err) {
+                Some(cause) if cause.code == Code::BackupTooOld => Some(StepKind::Snapshot),
+                // The minors stay mixed until the operator ends what has stopped the upgrade.
+                Some(cause)
+                    if reason.code == Code::MixedVersions
+                        && upgrade::lasts(cause.code)
+                        && view.voters().all(|m| m.life.alive()) =>
+                {
+                    return Decision::Refuse(cause);
+                }
+                _ => None,
+            },
         },
         _ => None,
     };
@@ -320,7 +331,10 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
     let next = restart::next(view, wish).and_then(|next| view.member(next.member));
     let due = next.is_some_and(|m| view.leader == Some(m.id) && restart::has_margin(view, wish, m));
-    let to = due.then(|| safety::transferee(view, wish, None)).flatten()?.id;
+    // Under NOSPACE a voter that is to leave stays until the leader has gained space.
+    let leaving =
+        || view.voters().find(|m| space::is_full(view) && view.leader != Some(m.id) && safety::may_lead(m));
+    let to = due.then(|| safety::transferee(view, wish, None).or_else(leaving)).flatten()?.id;
     let operation = Operation { kind: OperationKind::Restart, source: view.leader, new: Some(to) };
     Some(Goal::Step(StepKind::MoveLeader { to }, operation))
 }

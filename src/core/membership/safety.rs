@@ -395,7 +395,7 @@ fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> boo
 
 /// Whether a member can take leadership. Right after a change of its URL its site still reports the old one, and
 /// [`super::check`] does not count that report.
-fn may_lead(m: &MemberView) -> bool {
+pub(crate) fn may_lead(m: &MemberView) -> bool {
     let follows = m.moves_to.as_ref() != Some(&m.peer_url);
     !m.learner && m.life.alive() && follows && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG)
 }

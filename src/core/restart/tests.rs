@@ -136,3 +136,19 @@ fn writes_pause_only_by_an_override_or_for_space_under_nospace() {
     view.alarms.clear();
     assert!(!may(&view, &wish));
 }
+
+#[test]
+fn under_nospace_a_restart_that_lacks_the_margin_lets_the_others_pass() {
+    let (mut view, wish) = three();
+    view.members[1].restart = true;
+    view.alarms.push(Alarm { member: MemberId(1), kind: AlarmKind::NoSpace });
+    assert_eq!(words(&view, &wish), ["2 Site"]);
+    view.members[1].life = Life::Unknown(Code::LearnerLagging);
+    assert_eq!(words(&view, &wish), ["2 Site"], "its restart costs nothing");
+    view.members[1].life = Life::Alive;
+    view.members.pop();
+    assert_eq!(words(&view, &wish), ["2 Site AlarmActive"]);
+    view.members.pop();
+    view.members[0].restart = true;
+    assert_eq!(words(&view, &wish), ["1 Site"]);
+}

@@ -146,8 +146,11 @@ impl World {
                 wanted
             }
             Fault::Hibernate(ms) => {
-                self.schedule(ms, Event::Hibernate(false));
-                self.want_hibernation(true)
+                let wanted = self.want_hibernation(true);
+                if wanted {
+                    self.schedule(ms, Event::Hibernate(false));
+                }
+                wanted
             }
             Fault::Rotate(urgent) => self.rotate(urgent),
             Fault::Fragment(asks) => self.fragment(asks),

@@ -167,7 +167,9 @@ impl Truth {
         self.alive_at.resize(cluster.nodes.len(), 0);
         self.steady_since.resize(cluster.nodes.len(), now);
         self.led_at.resize(cluster.nodes.len(), 0);
-        for (since, _) in self.steady_since.iter_mut().zip(&cluster.nodes).filter(|(_, node)| !node.running) {
+        for (since, _) in
+            self.steady_since.iter_mut().zip(&cluster.nodes).filter(|(_, node)| !node.running || node.stalled)
+        {
             *since = now;
         }
         let leader = cluster.true_leader()?;

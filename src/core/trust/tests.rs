@@ -39,7 +39,7 @@ fn a_sponsor_is_a_site_with_a_voter_that_all_voters_trust() {
     assert_eq!(found(|view| drop(view.members[0].options.as_mut().unwrap().trusts.pop())), "east");
     assert_eq!(
         found(|view| Arc::make_mut(view.sites[0].observation.as_mut().unwrap()).sponsoring = false),
-        "west"
+        ""
     );
     assert_eq!(
         found(|view| Arc::make_mut(view.sites[1].observation.as_mut().unwrap()).sponsoring = false),

@@ -41,7 +41,7 @@ pub(crate) fn cause(lines: &[String], status: &io::Result<ExitStatus>) -> String
         (Some(text), ..) => text,
         (None, Some(signal), _) => format!("it was ended by signal {signal}"),
         (None, None, Ok(status)) => last()
-            .or_else(|| lines.last().cloned())
+            .or_else(|| lines.last().filter(|line| entry(line).is_none()).cloned())
             .map_or_else(|| status.to_string(), |line| format!("{status}; its last message: {line}")),
         (None, None, Err(error)) => format!("its exit status cannot be read: {error}"),
     };
@@ -68,5 +68,6 @@ fn the_cause_is_the_first_fatal_line_or_else_the_exit_status() {
         "exit status: 1; its last message: failed to verify flags: too small"
     );
     assert_eq!(cause(&[], 256), "exit status: 1");
+    assert_eq!(cause(&[info], 0), "exit status: 0");
     assert_eq!(cause(&[&format!("panic: {}", "ä".repeat(400))], 512).len(), LENGTH - 1);
 }
