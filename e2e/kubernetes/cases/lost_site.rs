@@ -72,16 +72,8 @@ fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         .await?;
         let took_s = clock.elapsed().as_secs();
         until("voters that have read the new roots", HEALED, async || {
-            let events = [
-                "get",
-                "events",
-                "-n",
-                namespace(),
-                "--field-selector=reason=SponsorshipEnded",
-                "-o",
-                "name",
-            ];
-            Ok((!north.kubectl(&events).await?.is_empty()).then_some(()))
+            let logs = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--tail=-1"];
+            Ok(north.kubectl(&logs).await?.contains("SponsorshipEnded").then_some(()))
         })
         .await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
