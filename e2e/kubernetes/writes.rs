@@ -182,9 +182,17 @@ impl Writes {
         Ok(())
     }
 
-    /// How many attempts of the running writers have failed.
-    pub(crate) fn failed(&self) -> usize {
-        self.writers.iter().map(|writer| writer.progress.failures()).sum()
+    /// Fails if an attempt of a running writer has failed.
+    pub(crate) fn none_failed(&self) -> Result<()> {
+        for writer in &self.writers {
+            let (failures, last) = (writer.progress.failures(), writer.progress.last_error());
+            anyhow::ensure!(
+                failures == 0,
+                "{failures} writes have failed in {}, the last with {last:?}",
+                writer.cluster()
+            );
+        }
+        Ok(())
     }
 
     /// The fewest voters that answered at one time, and knew a leader.

@@ -71,13 +71,14 @@ fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         })
         .await?;
         let took_s = clock.elapsed().as_secs();
+        writes.none_failed().context("before the third voter")?;
         until("voters that have read the new roots", HEALED, async || {
             let logs = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--tail=-1"];
             Ok(north.kubectl(&logs).await?.contains("SponsorshipEnded").then_some(()))
         })
         .await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
-        ensure!(writes.failed() == 0, "{} writes have failed", writes.failed());
+        writes.none_failed().context("while the old voters were restarted")?;
         ensure!(agents(stay).await? == running, "an agent was restarted");
         let id = &mesh::status(north, MAIN).await?["clusterId"];
         ensure!(id.is_string() && *id == before["clusterId"], "north has joined the cluster {id}");
