@@ -449,8 +449,8 @@ impl Controller {
         let open = if request.windowed { self.window() } else { Ok(()) };
         let pauses = |(wish, m)| !request.spare && restart::may_pause_writes(view, &wish, m);
         let pauses = self.wish().zip(view.member(request.member)).is_some_and(pauses);
-        let grant = if pauses { Tokens::grant_without_margin } else { Tokens::grant };
-        let granted = open.and_then(|()| grant(&mut self.drains.tokens, view, request, busy, now));
+        let margin = usize::from(!pauses);
+        let granted = open.and_then(|()| self.drains.tokens.grant_with(view, request, busy, margin, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
         if let Ok(DrainGrant { term, .. }) = granted {
             let inherited = self.drains.tokens.relies_on_handover(now);

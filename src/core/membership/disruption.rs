@@ -198,7 +198,8 @@ impl Tokens {
         Decision::Wait(Reason::new(Code::RestartRunning).member(m.id).maybe_site(m.site()))
     }
 
-    /// Grants the token for a voter, or returns what blocks it. `busy`: a membership step runs or is planned.
+    /// [`Self::grant_with`] the usual margin.
+    #[cfg(test)]
     pub fn grant(
         &mut self,
         view: &View,
@@ -209,19 +210,11 @@ impl Tokens {
         self.grant_with(view, request, busy, 1, now)
     }
 
-    /// The same for a restart that may pause writes; see [`crate::restart::may_pause_writes`].
-    pub fn grant_without_margin(
-        &mut self,
-        view: &View,
-        request: DrainRequest,
-        busy: bool,
-        now: u64,
-    ) -> Result<DrainGrant, Reason> {
-        self.grant_with(view, request, busy, 0, now)
-    }
-
-    /// `margin`: how many alive voters there have to be beyond the quorum.
-    fn grant_with(
+    /// Grants the token for a voter, or returns what blocks it. `busy`: a membership step runs or is planned.
+    ///
+    /// `margin` is the number of alive voters that it needs beyond the quorum: none for a restart that
+    /// [may pause writes](crate::restart::may_pause_writes).
+    pub(crate) fn grant_with(
         &mut self,
         view: &View,
         request: DrainRequest,
