@@ -115,7 +115,7 @@ async fn connect(sites: &Sites, new: &str, remedy: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Does the rest of the page. No agent is restarted, no write fails, and in the end no etcd trusts the lost machine.
+/// Does the rest of the page. The two old voters are restarted only once there is a third, and writes go on.
 async fn bring_back(
     federation: &TestFederation,
     old: &str,
