@@ -47,7 +47,7 @@ struct File {
     ports: PortsFile,
     /// The folder with `etcd`, `etcd-<minor>/etcd` or `etcd-<version>/etcd`. Default: the `etcd` on the PATH.
     etcd_dir: Option<String>,
-    /// The agents of the other sites. The agent follows changes of this list while it runs.
+    /// The agents of the other sites. On a machine the agent follows changes of this list while it runs.
     peers: Option<Vec<PeerFile>>,
     /// The address ranges (CIDRs) of other agents and members. Default: any address. A change requires a restart of the
     /// agent; members keep running.
