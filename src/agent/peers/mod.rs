@@ -33,9 +33,7 @@ use quorate_core::reason::{Code, Reason};
 use quorate_core::report::PeerReport;
 use quorate_core::trust::Roots;
 use quorate_link::clock::Clock;
-
 use quorate_link::durable;
-
 use quorate_link::pki::SitePki;
 use quorate_link::repeats::Repeats;
 use quorate_link::tls::TlsStore;

@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use quorate_core::condition::{MemberStatus, PlanLine, Status};
+use quorate_core::federation::observed::AlarmKind;
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason, Rule};
+use quorate_core::restart;
 use serde_json::json;
 
 use super::Outcome;
@@ -157,13 +159,13 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             lines: "spec:\n  allowSingleVoter: true\n".into(),
         }),
         Code::RestartPausesWrites => {
-let paste = exception(&quorate_core::restart::operation(reason.member?), Rule::I3)?;
-let when = format!("Only if writes may pause for about {} s, add to the FederatedEtcd in every cluster; it applies to this restart only:", reason.have);
-Some(Paste { when, ..paste })
-}
-// These end by themselves or by their remedy; an override would only hide them.
-Code::AlarmActive if reason.place.as_deref() == Some("NOSPACE") => None,
-Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
+            let paste = exception(&restart::operation(reason.member?), Rule::I3)?;
+            let when = format!("Only if writes may pause for about {} s, add to the FederatedEtcd in every cluster; it applies to this restart only:", reason.have);
+            Some(Paste { when, ..paste })
+        }
+        // These end by themselves or by their remedy; an override would only hide them.
+        Code::AlarmActive if reason.place.as_deref() == Some(AlarmKind::NoSpace.name()) => None,
+        Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
         _ => exception(operation?, reason.rule()?),
     }
 }

@@ -8,7 +8,6 @@ use crate::federation::member::{
 };
 use crate::federation::observed::Seeded;
 use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
-
 use crate::node::{self, Local, LocalAction};
 use crate::reason::Code;
 use crate::{returned, served};

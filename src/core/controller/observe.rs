@@ -15,7 +15,6 @@ use crate::federation::spec::RestoreMode;
 use crate::federation::view::HEARD_MS;
 use crate::federation::watermark::Watermark;
 use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
-
 use crate::{node, recovery};
 
 /// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s

@@ -3,7 +3,6 @@
 
 use crate::federation::observed::{Alarm, AlarmKind};
 use crate::federation::view::{MemberView, View, Wish};
-
 use crate::membership::{alarm, disruption, window};
 use crate::reason::{Code, Reason};
 use crate::restart;

@@ -11,7 +11,6 @@ use super::rng::Rng;
 use super::setup::SiteSetup;
 use super::site::{Cr, Site, Store};
 use super::world::{Event, Options, World};
-
 use crate::federation::member::{
     EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, OutsideMark, Process,
 };

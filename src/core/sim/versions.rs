@@ -9,7 +9,6 @@ use crate::federation::member::{Grant, GrantKind, Process};
 use crate::federation::observed::Version;
 use crate::federation::spec::{Spec, UpdateSpec};
 use crate::id::Slot;
-
 use crate::membership::upgrade::minor;
 use crate::reason::{Code, Reason};
 

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use quorate_core::reason::Code;
-
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::server::ParsedCertificate;
