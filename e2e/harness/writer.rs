@@ -71,6 +71,8 @@ struct Log {
     acknowledged: Vec<Duration>,
     /// Attempts beyond the first one of a key.
     retries: usize,
+    /// Attempts that ended with an error.
+    failures: usize,
     last_error: Option<String>,
 }
 
@@ -111,7 +113,8 @@ impl Writer {
     }
 
     fn failed(&self, error: String) {
-        self.log().last_error = Some(error);
+        let mut log = self.log();
+        (log.failures, log.last_error) = (log.failures + 1, Some(error));
     }
 
     /// Stops it after the current put, and returns how many keys were acknowledged: all keys with a lower number.
@@ -128,6 +131,11 @@ impl Writer {
     /// How many attempts there were beyond the first one of a key.
     pub fn retries(&self) -> usize {
         self.log().retries
+    }
+
+    /// How many attempts have ended with an error.
+    pub fn failures(&self) -> usize {
+        self.log().failures
     }
 
     /// Why the last failed attempt failed.

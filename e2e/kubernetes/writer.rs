@@ -111,6 +111,17 @@ impl Writer {
         go_on(self.cluster(), &self.progress).await
     }
 
+    /// Fails if an attempt has failed.
+    pub(crate) fn none_failed(&self) -> Result<()> {
+        let (failures, last) = (self.progress.failures(), self.progress.last_error());
+        anyhow::ensure!(
+            failures == 0,
+            "{failures} writes have failed in {}, the last with {last:?}",
+            self.cluster()
+        );
+        Ok(())
+    }
+
     /// Stops it after the attempt in flight; how many writes were acknowledged.
     pub(crate) async fn stop(&mut self) -> Result<usize> {
         self.drain.start();

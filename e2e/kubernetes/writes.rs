@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use quorate_harness::verify::verify;
 use quorate_link::drain::Drain;
-use quorate_link::etcd::EtcdClient;
+use quorate_link::etcd::{EtcdClient, Unknown};
 use quorate_link::pki::Pair;
 use quorate_link::tls::EtcdTls;
 use serde_json::json;
@@ -184,15 +184,21 @@ impl Writes {
 
     /// Fails if an attempt of a running writer has failed.
     pub(crate) fn none_failed(&self) -> Result<()> {
-        for writer in &self.writers {
-            let (failures, last) = (writer.progress.failures(), writer.progress.last_error());
-            anyhow::ensure!(
-                failures == 0,
-                "{failures} writes have failed in {}, the last with {last:?}",
-                writer.cluster()
-            );
-        }
-        Ok(())
+        self.writers.iter().try_for_each(Writer::none_failed)
+    }
+
+    /// The same across one move of leadership, at which etcd silently drops the request that a follower is forwarding.
+    /// Returns how many it has dropped.
+    pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
+        let dropped = |writer: &&Writer| {
+            writer.progress.failures() == 1
+                && writer
+                    .progress
+                    .last_error()
+                    .is_some_and(|error| error.contains(Unknown::Deadline.reason()))
+        };
+        self.writers.iter().filter(|writer| !dropped(writer)).try_for_each(Writer::none_failed)?;
+        Ok(self.writers.iter().filter(dropped).count())
     }
 
     /// The fewest voters that answered at one time, and knew a leader.

@@ -449,7 +449,7 @@ codes! {
         "set spec.version to the minor in between first";
     /// A single voter changes its minor only after a verified backup, and this etcd has no automatic backups.
     UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor without backups",
-        "scale up to three voters first, or set spec.version back";
+        "turn on the backups of its agent, scale up to three voters first, or set spec.version back";
     /// A supervisor keeps running when quorate is upgraded. An older one cannot take a new version back, nor defragment.
     SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old for this",
         "while all voters are healthy, end its process `quorate member` or delete its pod, and the new one starts; one site at a time";

@@ -4,7 +4,7 @@
 
 use crate::adopt::CertificateKind;
 use crate::federation::view::{MemberView, View, Wish};
-use crate::id::{Digest, SiteName};
+use crate::id::{Digest, SiteName, Slot};
 use crate::rotation::Held;
 
 /// The roots that an agent trusts.
@@ -62,6 +62,15 @@ pub fn distrusting<'a>(view: &'a View, site: &SiteName) -> Option<&'a MemberView
 pub fn trusted_by_all(view: &View, site: &SiteName) -> bool {
     let trusts = |m: &MemberView| m.options.as_ref().is_some_and(|options| options.trusts.contains(site));
     view.leader.is_some() && peers(view).filter(|m| m.site() != Some(site)).all(trusts)
+}
+
+/// The members of other sites to which the applications of a site are led while no local one serves. Those of a site
+/// whose roots a voter has not read come last: the applications have hardly read these roots either.
+pub fn fallbacks(view: &View, own: &SiteName) -> Vec<Slot> {
+    let alive = view.voters().filter(|m| m.life.alive() && !m.external()).filter_map(|m| m.slot.clone());
+    let (known, new): (Vec<_>, _) =
+        alive.filter(|slot| slot.site != *own).partition(|slot| distrusting(view, &slot.site).is_none());
+    if known.is_empty() { new } else { known }
 }
 
 /// The sites that can sign for the members of another one. During an adoption the external CA signs for all.

@@ -2,7 +2,7 @@
 //!
 //! `/livez` succeeds while the supervisor serves, whatever the state of etcd: a restart of the supervisor would stop
 //! etcd too.
-//! `/readyz` succeeds if etcd itself reports that it is ready.
+//! `/readyz` succeeds if etcd itself reports that it is ready, and is not about to be restarted.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -27,6 +27,8 @@ use crate::process::{command, probe};
 struct Http {
     options: Arc<Options>,
     report: watch::Receiver<MemberReport>,
+    /// Whether clients are moving to other members.
+    leaving: watch::Receiver<bool>,
 }
 
 /// Serves until the supervisor stops.
@@ -34,13 +36,14 @@ pub(crate) async fn serve(
     listener: TcpListener,
     options: Arc<Options>,
     report: watch::Receiver<MemberReport>,
+    leaving: watch::Receiver<bool>,
     drain: Drain,
 ) {
     let router = Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
-        .with_state(Http { options, report });
+        .with_state(Http { options, report, leaving });
     let served = axum::serve(listener, router).with_graceful_shutdown(async move { drain.signalled().await });
     if let Err(error) = served.await {
         tracing::error!(%error, "the HTTP server for health and metrics failed");
@@ -48,12 +51,14 @@ pub(crate) async fn serve(
 }
 
 /// Reports that etcd is ready, or what it waits for.
-async fn ready(State(Http { options, report }): State<Http>) -> (StatusCode, String) {
+async fn ready(State(Http { options, report, leaving }): State<Http>) -> (StatusCode, String) {
     let (process, last_words) = {
         let report = report.borrow();
         (report.process.clone(), report.last_words.clone().unwrap_or_default())
     };
+    let leaving = *leaving.borrow();
     let waits = match process {
+        Process::Running if leaving => "etcd is about to be restarted".to_owned(),
         Process::Running => match probe::get(command::metrics(&options), "/readyz").await {
             Ok(_) => return (StatusCode::OK, "ok\n".to_owned()),
             Err(error) => format!("etcd runs and is not ready: {error}"),
@@ -69,7 +74,7 @@ async fn ready(State(Http { options, report }): State<Http>) -> (StatusCode, Str
     (StatusCode::SERVICE_UNAVAILABLE, format!("{waits}\n"))
 }
 
-async fn metrics(State(Http { options: _, report }): State<Http>) -> Response {
+async fn metrics(State(Http { report, .. }): State<Http>) -> Response {
     let mut text = String::new();
     let registry = registry(&report.borrow());
     match prometheus_client::encoding::text::encode(&mut text, &registry) {

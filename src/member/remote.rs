@@ -19,9 +19,11 @@ use tokio::sync::watch;
 
 /// Maximum number of concurrent connections: an API server has some dozens, and a site may have many API servers.
 const MOST: usize = 4_096;
-/// How long a connection must be quiet after an answer of etcd before it is closed. An application that writes
-/// sequentially sends its next request soon, so the moment right after an answer is the best one.
-const QUIET_MS: u64 = 3;
+/// When a connection is closed, counted from an answer of etcd. A request that crosses the close fails, and an
+/// application is least likely to send one right after an answer.
+const AFTER_ANSWER_MS: std::ops::Range<u64> = 3..15;
+/// A connection without requests for this long is closed at any moment.
+const IDLE_MS: u64 = 1_000;
 /// Shorter reads are control frames of HTTP/2 in a TLS record, such as a ping: neither a request nor an answer.
 const CONTENT: usize = 66;
 /// A connection that is never quiet is closed after this time.
@@ -90,11 +92,16 @@ impl Last {
         self.moved.store(self.clock.now_ms() << 1 | u64::from(request), Ordering::Relaxed);
     }
 
-    /// Whether the last transfer was an answer, and the connection is quiet since.
+    /// Whether the connection may be closed now.
     fn quiet(&self) -> bool {
         let moved = self.moved.load(Ordering::Relaxed);
-        moved & 1 == 0 && self.clock.now_ms().saturating_sub(moved >> 1) >= QUIET_MS
+        moved & 1 == 0 && is_pause(self.clock.now_ms().saturating_sub(moved >> 1))
     }
+}
+
+/// Whether no request is expected so long after the last answer.
+fn is_pause(age_ms: u64) -> bool {
+    AFTER_ANSWER_MS.contains(&age_ms) || age_ms >= IDLE_MS
 }
 
 async fn lead(
@@ -197,8 +204,7 @@ mod tests {
         application.read_exact(&mut text[..30]).await.unwrap();
         bed.release.send_modify(|count| *count += 1);
         // The request is pending for much longer than the quiet period.
-        let early =
-            tokio::time::timeout(Duration::from_millis(QUIET_MS * 50), application.read(&mut text)).await;
+        let early = tokio::time::timeout(Duration::from_millis(150), application.read(&mut text)).await;
         assert!(early.is_err(), "ended without the answer");
         etcd.write_all(&[3; 100]).await.unwrap();
         application.read_exact(&mut text).await.unwrap();
@@ -210,9 +216,14 @@ mod tests {
         let (mut etcd, _) = bed.etcd.accept().await.unwrap();
         etcd.write_all(&[4; 100]).await.unwrap();
         next.read_exact(&mut text).await.unwrap();
-        let stays = tokio::time::timeout(Duration::from_millis(QUIET_MS * 50), next.read(&mut text)).await;
+        let stays = tokio::time::timeout(Duration::from_millis(150), next.read(&mut text)).await;
         assert!(stays.is_err());
         assert_eq!(bed.drain.finish(Duration::from_secs(5)).await, 0);
+    }
+
+    #[test]
+    fn a_connection_is_not_closed_when_the_next_request_may_be_on_its_way() {
+        assert_eq!([0, 5, 49, 500, 1_000].map(is_pause), [false, true, false, false, true]);
     }
 
     #[tokio::test]

@@ -124,10 +124,16 @@ async fn bring_back(
 ) -> Result<Outcome> {
     let (begun, voters) = (federation.now(), ["east", "west", new]);
     federation.mark();
+    let failures = federation.writer.failures();
     rest.await?;
     let three = |status: &Status| status.arithmetic.alive == 3 && status.members.iter().all(|m| m.id != old);
     federation.until_executor("three voters", three).await?;
     let took_s = federation.now().saturating_sub(begun).as_secs();
+    ensure!(
+        federation.writer.failures() == failures,
+        "a write has failed: {:?}",
+        federation.writer.last_error()
+    );
     ensure!(
         federation.count("Restarting") == 0,
         "one of two voters was restarted: {:#?}",

@@ -18,7 +18,33 @@ use crate::writes::Writes;
 const HEALED: Duration = Duration::from_mins(5);
 
 /// The cases.
-pub(crate) const CASES: &[Case] = &[Case::alone("lost_site::a_cluster_is_installed_again", rebuilt)];
+pub(crate) const CASES: &[Case] = &[
+    Case::alone("lost_site::a_cluster_is_installed_again", |clusters| rebuilt(clusters, Accept::Command)),
+    Case::alone("lost_site::changed_bundles_accept_it", |clusters| rebuilt(clusters, Accept::Bundles)),
+];
+
+/// How the operator accepts the new roots.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accept {
+    Command,
+    Bundles,
+}
+
+/// As with GitOps: the values of each cluster get the roots of the others.
+async fn commit_bundles(clusters: &[Cluster]) -> Result<()> {
+    let mut bundles = json!({});
+    for cluster in clusters {
+        let map = cluster.get(SYSTEM, "configmap", "quorate-bundle").await?.context("no bundle")?;
+        let text = map["data"][format!("{}.json", cluster.name)].as_str().context("an empty bundle")?;
+        bundles[&cluster.name] = serde_json::from_str(text)?;
+    }
+    mesh::change_values(clusters, |values| {
+        for peer in values["mesh"]["peers"].as_array_mut().into_iter().flatten() {
+            peer["bundle"] = bundles[peer["name"].as_str().unwrap_or_default()].clone();
+        }
+    })
+    .await
+}
 
 fn member_at<'a>(status: &'a Value, cluster: &Cluster) -> Option<&'a Value> {
     status["members"].as_array()?.iter().find(|member| member["site"] == cluster.name.as_str())
@@ -34,7 +60,7 @@ async fn agents(clusters: &[Cluster]) -> Result<Vec<String>> {
     Ok(found)
 }
 
-fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+fn rebuilt(clusters: Vec<Cluster>, accept: Accept) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (stay, east, north) = (&clusters[..2], &clusters[0], &clusters[2]);
         mesh::main(&clusters).await?;
@@ -63,7 +89,10 @@ fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let earlier = writes.done().await?;
         let (writes, running) = (Writes::start(stay, MAIN).await?, agents(stay).await?);
         let clock = Clock::start();
-        east.shell(folder.path(), &command).await?;
+        match accept {
+            Accept::Command => drop(east.shell(folder.path(), &command).await?),
+            Accept::Bundles => commit_bundles(&clusters).await?,
+        }
         until("three voters", HEALED, async || {
             let status = mesh::status(east, MAIN).await?;
             let new = member_at(&status, north).is_some_and(|member| member["id"] != old);
@@ -78,14 +107,21 @@ fn rebuilt(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         })
         .await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
-        writes.none_failed().context("while the old voters were restarted")?;
+        let dropped = writes.none_failed_but_dropped().context("while the old voters were restarted")?;
         ensure!(agents(stay).await? == running, "an agent was restarted");
         let id = &mesh::status(north, MAIN).await?["clusterId"];
         ensure!(id.is_string() && *id == before["clusterId"], "north has joined the cluster {id}");
         let measured = writes.kept().await?;
         earlier.kept().await?;
         Writes::start(&clusters, MAIN).await?.kept().await?;
-        Ok(Measured { figures: json!({"rebuilt_cluster_s": took_s}), ..measured })
+        if accept == Accept::Bundles {
+            // The next case has the usual values again, without bundles.
+            return east.shell(folder.path(), &command).await.map(|_| measured);
+        }
+        Ok(Measured {
+            figures: json!({"rebuilt_cluster_s": took_s, "dropped_requests": dropped}),
+            ..measured
+        })
     }
     .boxed_local()
 }

@@ -11,7 +11,7 @@ use quorate_core::reason::{Code, Reason};
 
 use super::cluster::{self, Cluster};
 use super::objects::{self, Owner};
-use super::trouble;
+use super::{image, trouble};
 
 /// The result of a Job: the exact version, or why no member could be started with it.
 pub(super) type Found = Result<Version, Reason>;
@@ -39,7 +39,7 @@ impl Cluster {
         version: &str,
     ) -> Result<Found, Reason> {
         let missing = |fault| Reason::new(Code::EtcdMissing).place(format!("{version} ({fault})"));
-        let image = cluster::found(section, version).map_err(missing)?;
+        let image = image::found(section, version).map_err(missing)?;
         let unchecked = |why: String| Reason::new(Code::VersionUnchecked).place(format!("{version}, {why}"));
         let described = self.described(federation).await.map_err(|fault| unchecked(fault.to_string()))?;
         let owner = Owner { federation, reference: described.owner.as_ref() };

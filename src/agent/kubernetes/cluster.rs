@@ -32,7 +32,7 @@ use serde_json::json;
 
 use super::healing::Healing;
 use super::objects::{self, Owner};
-use super::{names, volume};
+use super::{image, names, volume};
 use crate::ports::Fault;
 
 /// See the module; cheap to clone.
@@ -435,21 +435,8 @@ impl Cluster {
             .map_err(|error| refusal(&error))?
             .map(Box::new);
         let running = set.as_deref().and_then(image);
-        // The Secret outlives the StatefulSet: after a hibernation the spec may name a version that is not checked yet.
-        // Its image may have moved to another registry meanwhile.
-        let noted = |name| before.annotations().get(name).map(String::as_str);
-        let (image, chosen_for) = match (version, &running, noted(names::LAST_IMAGE)) {
-            (Some(version), ..) => (found(section, version)?, Some(version)),
-            (None, Some(running), _) => (running.clone(), noted(names::LAST_VERSION)),
-            (None, None, Some(last)) => {
-                let version = noted(names::LAST_VERSION);
-                (version.and_then(|version| section.etcd_image(version)).unwrap_or(last).to_owned(), version)
-            }
-            (None, None, None) => {
-                let version = described.version.as_deref().unwrap_or(spec::DEFAULT_VERSION);
-                (found(section, version)?, Some(version))
-            }
-        };
+        let (image, chosen_for) =
+            image::choose(section, version, running.as_deref(), &before, described.version.as_deref())?;
         let mut secret = objects::member_secret(&owner, slot, files);
         secret.annotations_mut().insert(names::LAST_IMAGE.to_owned(), image.clone());
         secret
@@ -623,16 +610,6 @@ impl Cluster {
             error => Err(refusal(&error)),
         }
     }
-}
-
-pub(super) fn found(section: &Kubernetes, version: &str) -> Result<String, Fault> {
-    section.etcd_image(version).map(str::to_owned).ok_or_else(|| {
-        let known: Vec<&str> = section.etcd_images.keys().map(String::as_str).collect();
-        let known = known.join(", ");
-        Fault::new(format!(
-            "no image of etcd {version} at this site, only of {known}; add it to kubernetes.etcdImages"
-        ))
-    })
 }
 
 /// The slot that a Service was made for.

@@ -62,8 +62,8 @@ pub(super) struct Known {
     pub(super) all: watch::Receiver<Option<Vec<Slot>>>,
     /// The addresses that other sites publish for their members.
     pub(super) told: watch::Receiver<Vec<MemberEndpoint>>,
-    /// The slots whose members vote and are alive, once that is known.
-    pub(super) alive: watch::Receiver<Option<Vec<Slot>>>,
+    /// The slots of the remote members that applications here may use, once that is known.
+    pub(super) fallbacks: watch::Receiver<Option<Vec<Slot>>>,
     /// The local slots whose members are about to be removed.
     pub(super) leaves: watch::Receiver<Vec<Slot>>,
     /// The certificate of the client ports.
@@ -77,7 +77,7 @@ impl Known {
             changed = self.slots.changed() => changed,
             changed = self.all.changed() => changed,
             changed = self.told.changed() => changed,
-            changed = self.alive.changed() => changed,
+            changed = self.fallbacks.changed() => changed,
             changed = self.leaves.changed() => changed,
             changed = self.certificate.changed() => changed,
         }
@@ -88,7 +88,7 @@ impl Known {
             slots: self.slots.borrow_and_update().clone(),
             all: self.all.borrow_and_update().clone(),
             told: self.told.borrow_and_update().clone(),
-            alive: self.alive.borrow_and_update().clone(),
+            fallbacks: self.fallbacks.borrow_and_update().clone(),
             leaves: self.leaves.borrow_and_update().clone(),
             certificate: self.certificate.borrow_and_update().clone(),
         }
@@ -101,7 +101,7 @@ struct Now {
     slots: Vec<Slot>,
     all: Option<Vec<Slot>>,
     told: Vec<MemberEndpoint>,
-    alive: Option<Vec<Slot>>,
+    fallbacks: Option<Vec<Slot>>,
     leaves: Vec<Slot>,
     certificate: Certificate,
 }
@@ -109,8 +109,8 @@ struct Now {
 impl Now {
     /// The remote members that can be fallbacks: they admit applications of other sites, and are not known to be down.
     fn stand_by(&self) -> impl Iterator<Item = &MemberEndpoint> {
-        let alive = |slot: &Slot| self.alive.as_ref().is_none_or(|alive| alive.contains(slot));
-        self.told.iter().filter(move |told| !told.clients.is_empty() && alive(&told.slot))
+        let usable = |slot: &Slot| self.fallbacks.as_ref().is_none_or(|all| all.contains(slot));
+        self.told.iter().filter(move |told| !told.clients.is_empty() && usable(&told.slot))
     }
 
     /// The URL of a member for clients. A provided certificate need not have the names of single members.
@@ -243,7 +243,8 @@ impl Front {
     async fn offer(&self, now: &Now, done: &mut Done) -> Result<(), Fault> {
         let wanted: BTreeMap<&Slot, &MemberEndpoint> =
             now.stand_by().map(|told| (&told.slot, told)).collect();
-        if now.alive.is_some() && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
+        if now.fallbacks.is_some()
+            && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
         {
             let stay: Vec<&Slot> = wanted.keys().copied().collect();
             self.cluster.withdraw(&self.federation, &stay).await?;
@@ -318,8 +319,8 @@ mod tests {
         let now = Now { told, ..Now::default() };
         let sites = |now: &Now| now.stand_by().map(|told| told.slot.site.to_string()).collect::<Vec<_>>();
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
-        assert_eq!(sites(&Now { alive: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
-        assert!(sites(&Now { alive: Some(vec![slot("north")]), ..now }).is_empty());
+        assert_eq!(sites(&Now { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
+        assert!(sites(&Now { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
     }
 
     #[test]

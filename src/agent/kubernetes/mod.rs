@@ -14,6 +14,7 @@ mod front;
 mod gardener;
 mod healing;
 mod host;
+mod image;
 mod index;
 mod keepers;
 mod lease;

@@ -76,8 +76,8 @@ pub(super) struct Shared {
     told: watch::Sender<Vec<MemberEndpoint>>,
     /// The slots of all sites, once they are known.
     all: watch::Sender<Option<Vec<Slot>>>,
-    /// The slots whose members vote and are alive, once that is known.
-    alive: watch::Sender<Option<Vec<Slot>>>,
+    /// The slots of the remote members that applications here may use, once that is known.
+    fallbacks: watch::Sender<Option<Vec<Slot>>>,
     /// The local slots whose members are about to be removed.
     leaves: watch::Sender<Vec<Slot>>,
     /// The sites whose applications may connect to the members, once they are known.
@@ -129,7 +129,7 @@ impl KubernetesRuntime {
             slots: watch::Sender::default(),
             told: watch::Sender::default(),
             all: watch::Sender::default(),
-            alive: watch::Sender::default(),
+            fallbacks: watch::Sender::default(),
             leaves: watch::Sender::default(),
             shares: watch::Sender::default(),
             said: watch::Sender::default(),
@@ -202,7 +202,7 @@ impl KubernetesRuntime {
                 slots: shared.slots.subscribe(),
                 all: shared.all.subscribe(),
                 told: shared.told.subscribe(),
-                alive: shared.alive.subscribe(),
+                fallbacks: shared.fallbacks.subscribe(),
                 leaves: shared.leaves.subscribe(),
                 certificate: shared.certificate.subscribe(),
             },
@@ -641,13 +641,13 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn reach(&self, others: Others) {
-        let Others { endpoints, slots, alive, leaves } = others;
+        let Others { endpoints, slots, fallbacks, leaves } = others;
         if slots.as_ref().is_some_and(Vec::is_empty) {
             self.shared.tidy();
         }
         replace(&self.shared.told, endpoints);
         replace(&self.shared.leaves, leaves);
-        for (known, next) in [(&self.shared.all, slots), (&self.shared.alive, alive)] {
+        for (known, next) in [(&self.shared.all, slots), (&self.shared.fallbacks, fallbacks)] {
             // An unknown value keeps the last one, unless that was the empty list of a deleted federation.
             if next.is_some() || known.borrow().as_ref().is_some_and(Vec::is_empty) {
                 replace(known, next);

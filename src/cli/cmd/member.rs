@@ -25,7 +25,7 @@ pub(super) struct Args {
     /// Port for applications of other sites; without it they cannot connect
     #[arg(long, value_name = "PORT")]
     remote_clients: Option<u16>,
-    /// Keep etcd running for this time after SIGTERM, but report it as not ready, so that clients move to other members
+    /// Report etcd as not ready for this time before a planned stop or restart, so that clients move to other members
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     hand_over: u8,
     /// Only restore the data for this grant beside the running supervisor, and exit; a Job of the agent does this

@@ -168,12 +168,15 @@ fn headline(status: &Status) -> String {
         Health::NotBootstrapped if status.cluster_id.is_some() => {
             "UNKNOWN: no etcd member responds to any reachable agent".to_owned()
         }
+        Health::NotBootstrapped if status.reason.as_ref().is_some_and(|reason| hides_etcd(reason.code)) => {
+            format!("UNKNOWN: {} has no record of this etcd; other sites may run it", status.observed_from)
+        }
         Health::NotBootstrapped => {
             match status.reason.as_ref().and_then(|reason| Some((reason, reason.site.as_ref()?))) {
                 Some((reason, site)) => {
-                    format!("NOT BOOTSTRAPPED: no etcd cluster exists yet; {} {site}", reason.code.name())
+                    format!("NOT BOOTSTRAPPED: this site knows of no etcd yet; {} {site}", reason.code.name())
                 }
-                None => "NOT BOOTSTRAPPED: no etcd cluster exists yet".to_owned(),
+                None => "NOT BOOTSTRAPPED: this site knows of no etcd yet".to_owned(),
             }
         }
         Health::NoQuorum if !unreachable(status).is_empty() => {
@@ -191,6 +194,11 @@ fn headline(status: &Status) -> String {
             format!("QUORATE: {voters}{missing}{}", dangers(status))
         }
     }
+}
+
+/// Whether a site cannot tell, for this reason, if the etcd exists.
+const fn hides_etcd(code: Code) -> bool {
+    matches!(code, Code::NoRecord | Code::RootsDiffer)
 }
 
 /// The voters that are not alive.

@@ -5,6 +5,7 @@ use crate::federation::observed::MemberEndpoint;
 use crate::federation::view::{MemberView, View, Wish};
 use crate::id::{SiteName, Slot};
 use crate::membership::safety;
+use crate::trust;
 
 /// The members of other sites. Unknown values leave the previous ones in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,8 +14,8 @@ pub struct Others {
     pub endpoints: Vec<MemberEndpoint>,
     /// All slots of the federation that have a member or should have one.
     pub slots: Option<Vec<Slot>>,
-    /// The slots of alive voters.
-    pub alive: Option<Vec<Slot>>,
+    /// The slots of the remote members that applications here may use ([`trust::fallbacks`]).
+    pub fallbacks: Option<Vec<Slot>>,
     /// The local slots whose members are about to be removed while others serve: clients must leave them first.
     pub leaves: Vec<Slot>,
 }
@@ -26,13 +27,10 @@ impl Controller {
             return Others { slots: Some(Vec::new()), ..Others::default() };
         }
         let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
-        let alive = led.map(|view| {
-            let alive = view.voters().filter(|member| member.life.alive());
-            alive.filter_map(|member| member.slot.clone()).collect()
-        });
+        let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
         let leaves =
             led.zip(self.wish()).map(|(view, wish)| self.about_to_leave(view, &wish)).unwrap_or_default();
-        Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), alive, leaves }
+        Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), fallbacks, leaves }
     }
 
     /// The local slots whose members are to be removed, once another voter serves and stays.

@@ -81,6 +81,20 @@ fn a_sponsor_signs_only_the_names_of_a_listed_member_and_only_while_that_is_need
 }
 
 #[test]
+fn applications_are_led_to_a_new_site_only_if_no_other_one_serves() {
+    let led =
+        |view: &View| fallbacks(view, &site("east")).into_iter().map(|slot| slot.site).collect::<Vec<_>>();
+    let (mut view, _) = joining();
+    view.members[2].learner = false;
+    assert_eq!(led(&view), [site("west")]);
+    let mut alone = view.clone();
+    alone.members[1].life = Life::DeadDeclared;
+    assert_eq!(led(&alone), [site("north")]);
+    (0..2).for_each(|at| read_north(&mut view, at));
+    assert_eq!(led(&view), [site("west"), site("north")]);
+}
+
+#[test]
 fn a_site_is_trusted_by_all_only_by_their_own_reports() {
     let ((mut view, _), east) = (joining(), site("east"));
     view.members[0].options = None;

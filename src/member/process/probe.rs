@@ -49,6 +49,11 @@ pub fn progress(metrics: &str) -> Option<Progress> {
     })
 }
 
+/// Whether etcd is the leader, according to `/metrics`.
+pub fn leads(metrics: &str) -> bool {
+    sum(metrics, "etcd_server_is_leader") == Some(1)
+}
+
 /// How much data a joiner has, according to `/metrics`. `None` if the metrics do not contain it yet.
 pub fn joining(metrics: &str) -> Option<joiner::Look> {
     Some(joiner::Look {

@@ -3,6 +3,7 @@
 //! All changes are made here, one at a time: requests of the agent, the exit of etcd, and the periodic check that the
 //! data directory still exists. The guard runs before every start.
 
+mod hand_over;
 mod requests;
 mod returned;
 mod room;
@@ -46,6 +47,8 @@ use crate::process::{command, fatal};
 use crate::volume::Volume;
 use crate::{api, http, remote, restore};
 
+use hand_over::Clients;
+pub use hand_over::HandOver;
 pub(crate) use requests::{Answer, Refusal, Request};
 use watch::Seen;
 
@@ -98,17 +101,6 @@ pub enum Error {
     Runtime,
 }
 
-/// How clients of a member move to another one. These options are flags on the command line of the pod, so they always
-/// match the version of the program.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HandOver {
-    /// The port for applications of other sites; none = they cannot connect.
-    pub remote_clients: Option<u16>,
-    /// How long etcd keeps running after its stop was requested, while `/readyz` already fails. Load balancers and
-    /// Services need this time to direct clients to other members.
-    pub after: Duration,
-}
-
 /// `quorate member`.
 #[derive(Debug)]
 pub struct Service;
@@ -143,16 +135,16 @@ impl Service {
 
         let options = Arc::new(options);
         let (requests, queue) = mpsc::channel(QUEUE);
-        let (supervisor, report) = Supervisor::new(options.clone(), clients, drain.clone(), queue, lock);
-        let release = remote::Release::new(0);
+        let (release, (leaving, leaves)) = (remote::Release::new(0), channel::channel(false));
+        let moved = Clients { after: clients.after, leaving, release: release.clone() };
+        let (supervisor, report) = Supervisor::new(options.clone(), moved, drain.clone(), queue, lock);
         if let Some(listener) = remote_listener {
             let etcd = options.address(options.ports.client);
             let (report, release) = (report.clone(), release.subscribe());
-            // The other half of the time is for requests that are pending then.
             drain.spawn(remote::serve(listener, etcd, report, release, (drain.clone(), clients.after / 2)));
         }
         drain.spawn(tls.clone().follow(RELOAD, drain.child()));
-        drain.spawn(http::serve(http_listener, Arc::clone(&options), report.clone(), drain.clone()));
+        drain.spawn(http::serve(http_listener, Arc::clone(&options), report.clone(), leaves, drain.clone()));
         let router = api::router(options, requests, report, release, drain.clone());
         let admit = Admit::Only(Identity::agent(site));
         let serve = transport::serve(
@@ -210,7 +202,7 @@ enum Event {
 
 struct Supervisor {
     options: Arc<Options>,
-    clients: HandOver,
+    clients: Clients,
     volume: Volume,
     lock: Lock,
     arrivals: returned::Arrivals,
@@ -248,7 +240,7 @@ struct Supervisor {
 impl Supervisor {
     fn new(
         options: Arc<Options>,
-        clients: HandOver,
+        clients: Clients,
         drain: Drain,
         queue: mpsc::Receiver<Request>,
         lock: Lock,
@@ -306,17 +298,6 @@ impl Supervisor {
         self.halt().await;
         self.process = Process::Stopped;
         self.publish();
-    }
-
-    /// Keeps etcd running for a while, so that Services and load balancers can direct its clients to other members. The
-    /// port of `/readyz` is closed already.
-    async fn hand_over(&mut self) {
-        let Phase::Running(running) = &mut self.phase else { return };
-        if running.answers && !self.clients.after.is_zero() {
-            tracing::info!(after = ?self.clients.after, "giving clients time to move to other members");
-            // If etcd exits in the meantime, there are no clients left to wait for.
-            let _ = tokio::time::timeout(self.clients.after, running.child.wait()).await;
-        }
     }
 
     async fn event(&mut self, tick: &mut tokio::time::Interval) -> Event {

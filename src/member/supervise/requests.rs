@@ -168,8 +168,10 @@ impl Supervisor {
     }
 
     async fn restart(&mut self) {
+        self.hand_over_for_restart().await;
         self.process = Process::Starting;
         self.publish();
+        self.clients.leaving.send_replace(false);
         self.halt().await;
         self.start().await;
     }

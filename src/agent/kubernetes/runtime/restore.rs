@@ -20,7 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Shared;
 use crate::backup::pack::{Initial, fetched, packed};
 use crate::backup::vault::Vault;
-use crate::kubernetes::cluster::{self, refusal};
+use crate::kubernetes::cluster::refusal;
+use crate::kubernetes::image;
 use crate::kubernetes::objects::{self, Owner};
 use crate::kubernetes::{names, trouble};
 use crate::ports::Fault;
@@ -134,7 +135,7 @@ impl Shared {
         let described = self.cluster.described(&self.federation).await?;
         let owner = Owner { federation: &self.federation, reference: described.owner.as_ref() };
         let section = described.section(&grant.slot.site, &self.section);
-        let image = cluster::found(&section, &grant.settings.version)?;
+        let image = image::found(&section, &grant.settings.version)?;
         let node = member.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
         let node = node.ok_or_else(|| Fault::new(format!("pod {} has no node", member.name_any())))?;
         let json = serde_json::to_string(grant).map_err(|error| Fault::from_error(&error))?;

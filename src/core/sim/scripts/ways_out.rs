@@ -155,6 +155,21 @@ fn a_voter_whose_disk_stalls_is_not_alive() {
 }
 
 #[test]
+fn a_learner_that_only_raft_reaches_is_dropped_although_it_keeps_up() {
+    let mut play = Play::three(&THREE);
+    play.wipe("north");
+    play.until(60, |p| p.listed().len() == 2);
+    play.0.setup.unreachable.push(play.at("north").volumes[0].url.clone());
+    play.until(60, |p| p.reason("east") == Some(Code::LearnerUnreachable));
+    let (stuck, applied) = (play.listed(), play.node("north").applied());
+    play.keeps(200, |p| p.listed() == stuck);
+    assert!(play.node("north").applied() > applied);
+    play.until(200, |p| p.listed() != stuck);
+    play.0.setup.unreachable.clear();
+    play.settle(3, 120);
+}
+
+#[test]
 fn a_member_with_a_damaged_database_is_replaced() {
     let mut play = Play::three(&THREE);
     let old = play.listed();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_api::document::format;
 use quorate_api::member::member_client::MemberClient;
-use quorate_api::member::{HelloRequest, LogsRequest, ReadDirRequest, Reply, WatchRequest};
+use quorate_api::member::{HelloRequest, LogsRequest, ReadDirRequest, Reply, RestartRequest, WatchRequest};
 use quorate_core::federation::member::{DirFacts, IncarnationState, Mark, MemberReport, Process};
 use quorate_core::federation::observed::{MemberList, Sample};
 use quorate_core::id::{ClusterId, IncarnationId, Index, MemberId, Term};
@@ -29,6 +29,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("etcd_dies_with_its_supervisor_and_the_next_one_resumes_alone", || Box::pin(supervisor())),
     ("a_wiped_etcd_directory_is_noticed_and_refused", || Box::pin(wiped())),
     ("a_joined_etcd_directory_is_refused_when_wiped_or_foreign", || Box::pin(joined())),
+    ("clients_leave_an_etcd_before_its_restart_unless_it_is_the_only_voter", || Box::pin(hand_over())),
     ("the_mark_of_a_running_etcd_follows_a_new_term", || Box::pin(new_term())),
     ("an_etcd_3_6_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.6"))),
     ("an_etcd_3_7_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.7"))),
@@ -210,6 +211,50 @@ async fn wiped() {
     assert_eq!(second.archived.len(), 1, "{:?}", second.archived);
     assert!(second.archived[0].starts_with("lost-"), "{:?}", second.archived);
     assert!(member.etcd().await.get("key", true).await.unwrap().is_none());
+}
+
+/// Restarts etcd, and returns whether it served a client while it was reported as about to restart.
+async fn hands_over(member: &Member, id: IncarnationId) -> bool {
+    let (before, etcd, mut api) = (member.until_running().await, member.etcd().await, member.api());
+    let restarted = api.restart(RestartRequest { incarnation: id.to_string(), defragment: false });
+    let mut served = false;
+    let observed = async {
+        while !served {
+            let ready = member.http("/readyz").await;
+            served = ready.starts_with("HTTP/1.0 503")
+                && ready.contains("about to be restarted")
+                && etcd.status().await.is_ok();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        answer = restarted => drop(answer.unwrap()),
+        () = observed => {}
+    }
+    member.until("running again", |r| r.process == Process::Running && r.starts > before.starts).await;
+    assert!(!member.http("/readyz").await.contains("about to be restarted"));
+    served
+}
+
+async fn hand_over() {
+    let site = Site::new("east");
+    let [mut seed, mut joiner] = [0, 1].map(|ordinal| Member::new(&site, ordinal));
+    (seed.hand_over_s, joiner.hand_over_s) = (4, 4);
+    let cluster = seed.start_seed(ONE).await.incarnation.unwrap().cluster.unwrap();
+    let (id, _) = seed.etcd().await.member_add_learner(&joiner.options.peer_url.0).await.unwrap();
+    joiner.outside(TWO, IncarnationState::Added, Mark::default());
+    joiner.start();
+    joiner.until("awaiting a grant", |report| report.process == Process::AwaitingGrant).await;
+    joiner.grant(&joiner.join(TWO, cluster, MemberId(id), &seed.seed(ONE))).await.unwrap();
+    let client = joiner.etcd().await.with_deadline(Duration::from_secs(30));
+    let clock = Clock::start();
+    while client.status().await.is_err() {
+        assert!(clock.elapsed() < Duration::from_mins(1), "{:?}", joiner.hello().await);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(hands_over(&joiner, TWO).await);
+    assert!(!hands_over(&seed, ONE).await);
 }
 
 async fn joined() {

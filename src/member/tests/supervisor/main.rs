@@ -23,7 +23,7 @@ fn main() -> ExitCode {
             eprintln!("{}", exec_etcd(std::env::args_os().skip(2)));
             ExitCode::FAILURE
         }
-        ["member", config] => supervise(Path::new(config)),
+        ["member", config, hand_over_s] => supervise(Path::new(config), hand_over_s.parse().unwrap()),
         _ => test(&args),
     }
 }
@@ -32,12 +32,13 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-fn supervise(config: &Path) -> ExitCode {
+fn supervise(config: &Path, hand_over_s: u64) -> ExitCode {
+    let clients = HandOver { after: Duration::from_secs(hand_over_s), remote_clients: None };
     let options = Options::load(config).unwrap();
     runtime().block_on(async {
         let drain = Drain::new();
         drain.on_signals().unwrap();
-        let result = Box::pin(Service::run(options, HandOver::default(), drain.clone())).await;
+        let result = Box::pin(Service::run(options, clients, drain.clone())).await;
         drain.finish(Duration::from_secs(10)).await;
         match result {
             Ok(()) => ExitCode::SUCCESS,

@@ -66,6 +66,8 @@ pub(crate) struct Member {
     config: PathBuf,
     /// The program that runs as supervisor.
     pub(crate) program: PathBuf,
+    /// How long clients get to move before a planned stop.
+    pub(crate) hand_over_s: u8,
     process: Option<Child>,
     agent: TlsStore,
     etcd_tls: EtcdTls,
@@ -138,14 +140,28 @@ impl Member {
         let config = volume.join("member.json");
         fs::write(&config, serde_json::to_vec_pretty(&options).unwrap()).unwrap();
         let program = std::env::current_exe().unwrap();
-        Self { options, minor, config, program, process: None, agent: site.agent_store(site), etcd_tls }
+        Self {
+            options,
+            minor,
+            config,
+            program,
+            hand_over_s: 0,
+            process: None,
+            agent: site.agent_store(site),
+            etcd_tls,
+        }
     }
 
     /// Starts the supervisor.
     pub(crate) fn start(&mut self) {
         assert!(self.process.is_none());
-        let process =
-            Command::new(&self.program).arg("member").arg(&self.config).stdin(Stdio::null()).spawn().unwrap();
+        let process = Command::new(&self.program)
+            .arg("member")
+            .arg(&self.config)
+            .arg(self.hand_over_s.to_string())
+            .stdin(Stdio::null())
+            .spawn()
+            .unwrap();
         self.process = Some(process);
     }
 
