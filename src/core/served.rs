@@ -90,6 +90,12 @@ pub fn for_lone_member(served: Option<&Served>, wanted: &EtcdOptions) -> EtcdOpt
     EtcdOptions { version, flags, quota_bytes: options.quota_bytes, ..wanted.clone() }
 }
 
+/// The options for a voter that is started again with a grant. Its site has kept none if it was down when the spec changed.
+pub fn for_stopped_voter(view: &View, wish: &Wish, served: Option<&Served>, member: MemberId) -> EtcdOptions {
+    let beside = view.member(member).filter(|_| served.is_none()).and_then(|m| for_new_member(view, wish, m));
+    beside.unwrap_or_else(|| for_lone_member(served, &wish.options))
+}
+
 /// A local member whose etcd keeps exiting.
 #[derive(Debug, Clone, Copy)]
 pub struct Failing<'a> {
@@ -126,7 +132,11 @@ pub fn attempt(view: &View, wish: &Wish, served: Option<&Served>, failing: Faili
     // A version and a quota that it was not given before have not passed their checks.
     let given = served.is_some_and(|served| served.rejected.is_some());
     let fits = view.leader.is_some() && space::quota(view, wish.options.quota_bytes).is_ok();
-    let quota_bytes = served.filter(|_| !fits).map_or(&wish.options, |served| &served.options).quota_bytes;
+    let quota_bytes = if fits {
+        wish.options.quota_bytes
+    } else {
+        for_stopped_voter(view, wish, served, failing.member).quota_bytes
+    };
     let runnable = given
         && upgrade::refusal(view, wish).is_none()
         && format <= Some(upgrade::minor(&wish.options.version));

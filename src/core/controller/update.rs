@@ -262,6 +262,9 @@ impl Controller {
         let version = voter.and_then(|m| upgrade::for_exited_member(view, wish, m, granted));
         // Without a better one, the image of the version that it has run comes back.
         let version = version.or_else(|| other_image.then(|| granted.clone()))?;
-        Some(EtcdOptions { version, ..served::for_lone_member(self.record.served.as_deref(), &wish.options) })
+        Some(EtcdOptions {
+            version,
+            ..served::for_stopped_voter(view, wish, self.record.served.as_deref(), member)
+        })
     }
 }

@@ -179,3 +179,24 @@ fn a_failing_member_gets_no_quota_or_version_that_has_not_passed_its_checks() {
     assert_eq!(forward(|c| c.wish.options.version = "3.6.99".into(), Some(1)), ("3.6.99".into(), false));
     assert_eq!(forward(|c| c.wish.options.version = "3.9".into(), Some(1)), (old, false));
 }
+
+#[test]
+fn a_voter_that_was_down_when_the_spec_changed_gets_no_refused_quota() {
+    let mut c = case();
+    (c.view.members[1].space.size, c.wish.options.quota_bytes) = (1 << 20, 1);
+    c.stop(0, AWAY);
+    let quota = |options: EtcdOptions| options.quota_bytes;
+    assert_eq!(quota(for_stopped_voter(&c.view, &c.wish, None, MemberId(1))), c.old.quota_bytes);
+    let served = Served { options: EtcdOptions { quota_bytes: 7, ..c.old.clone() }, rejected: None };
+    assert_eq!(quota(for_stopped_voter(&c.view, &c.wish, Some(&served), MemberId(1))), 7);
+    let Some(Attempt::Forward(forward)) = c.attempt(None, &c.old) else {
+        panic!("the flag may be the repair")
+    };
+    assert_eq!(forward.quota_bytes, c.old.quota_bytes);
+}
+
+#[test]
+fn ports_and_roots_belong_to_one_member() {
+    let (old, site) = (case().old, "east".parse().unwrap());
+    assert_eq!(common(&EtcdOptions { peer_ports: vec![1], trusts: vec![site], ..old.clone() }), old);
+}
