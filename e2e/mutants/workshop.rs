@@ -45,8 +45,9 @@ impl Workshop {
         std::fs::create_dir_all(folder)?;
         std::fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock"))?;
         let manifest = std::fs::read_to_string(root.join("Cargo.toml"))?;
-        let members = manifest.lines().find(|line| line.starts_with("members = ")).ok_or("no members")?;
-        std::fs::write(folder.join("Cargo.toml"), manifest.replace(members, "members = [\"src/core\"]"))?;
+        let (before, rest) = manifest.split_once("\nmembers = [").ok_or("no members")?;
+        let (_, after) = rest.split_once(']').ok_or("no end of the members")?;
+        std::fs::write(folder.join("Cargo.toml"), format!("{before}\nmembers = [\"src/core\"]{after}"))?;
         // Some tests read the pages to which reasons refer.
         let docs = folder.join("docs");
         if !docs.exists() {

@@ -530,6 +530,11 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
         .effective,
         retired: Some(Generation(1)),
         deleted: true,
+        voters: Some(4),
+        served: Some(Box::new(crate::served::Served {
+            options: crate::federation::member::EtcdOptions::default(),
+            rejected: None,
+        })),
         hibernated: Some(Box::new(crate::federation::hibernation::Hibernated {
             since_s: 1,
             ends: Vec::new(),
@@ -540,5 +545,21 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
     };
     assert!(full.effective.is_some());
     let incarnations = vec![life(2, Removed), life(2, Lost), life(3, Voter)];
-    assert_eq!(risen(&full, Uid(7), Epoch(3)), Record { incarnations, ..kept });
+    assert_eq!(risen(&full, Uid(7), Epoch(3)), Record { incarnations, served: full.served.clone(), ..kept });
+    let unstarted = Record { seeded: None, ..full };
+    assert_eq!(risen(&unstarted, Uid(7), Epoch(3)).served, None, "the spec may have been corrected");
+}
+
+#[test]
+fn backups_do_not_count_while_a_site_has_their_etcd() {
+    let (w, east) = (three(), site("east"));
+    let mut heard = w.heard();
+    let sites: Vec<SiteName> = w.spec.sites().cloned().collect();
+    let permitted = |heard: &[(SiteName, Heard)]| w.ask(&east, heard, |s| beside_backups(s, &sites)).is_ok();
+    let reading = crate::backup::Copies { audited: Some(0), ..Default::default() };
+    Arc::make_mut(&mut heard[1].1.observation).backup = Some(reading);
+    assert!(!permitted(&heard));
+    let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
+    Arc::make_mut(&mut Arc::make_mut(&mut heard[2].1.observation).record).seeded = Some(seeded);
+    assert!(permitted(&heard));
 }

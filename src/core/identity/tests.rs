@@ -157,3 +157,19 @@ fn a_directory_is_started_only_if_nothing_at_all_speaks_against_it() {
     };
     assert_eq!(Volume::start(earlier), Err(Code::AwaitingGrant));
 }
+
+#[test]
+fn the_highest_mark_of_an_incarnation_counts_and_none_of_another_one() {
+    let raise: [fn(&mut Volume); 3] = [
+        |v| v.incarnation.mark = mark(9),
+        |v| v.outside.as_mut().unwrap().mark = mark(9),
+        |v| v.grant.mark = mark(9),
+    ];
+    for raise in raise {
+        let mut v = Volume::new();
+        raise(&mut v);
+        let (incarnation, outside, grant) = (Some(&v.incarnation), v.outside.as_ref(), Some(&v.grant));
+        let evidence = Evidence { incarnation, outside, dir: &v.dir, grant, seen: mark(1), fenced: false };
+        assert_eq!((evidence.known(ONE), evidence.known(IncarnationId(2))), (mark(9), mark(1)));
+    }
+}

@@ -166,6 +166,32 @@ mod tests {
     }
 
     #[test]
+    fn each_local_member_remembers_whom_it_followed() {
+        let (mut before, after) = (view(2, 1, 7), reported_by("east", TO_WEST, view(2, 2, 8)));
+        let third = before.sites[1].observation.as_ref().unwrap().members.clone();
+        Arc::make_mut(before.sites[2].observation.as_mut().unwrap()).members.extend(third);
+        assert_eq!(successor(&before, &after, after.settle_ms), Ok(()));
+    }
+
+    #[test]
+    fn a_successor_relies_on_the_report_for_as_long_as_a_token_is_valid() {
+        let mut tokens = Tokens::default();
+        tokens.note(&view(2, 1, 7), 0);
+        tokens.note(&reported_by("east", TO_WEST, view(2, 2, 8)), NOW);
+        assert_eq!([TOKEN_MS - 1, TOKEN_MS].map(|ms| tokens.relies_on_handover(NOW + ms)), [true, false]);
+        assert!(!east(NOW).relies_on_handover(NOW));
+    }
+
+    #[test]
+    fn elections_delay_only_a_restart_that_needs_a_margin() {
+        let unstable = View { leader_changes: 2, ..view(1, 1, 7) };
+        let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+        let refusal =
+            |margin| east(0).grant_with(&unstable, request, false, margin, NOW).err().map(|why| why.code);
+        assert_eq!([1, 0].map(refusal), [Some(Code::LeaderUnstable), None]);
+    }
+
+    #[test]
     fn after_any_other_change_the_full_wait_stays() {
         let (before, leads) = (view(2, 1, 7), view(2, 2, 8));
         let reported = |site, handover| reported_by(site, handover, leads.clone());

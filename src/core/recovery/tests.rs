@@ -421,3 +421,59 @@ fn slots_that_were_given_up_are_not_waited_for() {
 fn left_of(record: &Record, reports: &[MemberReport]) -> Option<Vec<MemberId>> {
     Some(left(record, &[], reports)?.into_iter().map(|left| left.member).collect())
 }
+
+#[test]
+fn a_restore_whose_spec_has_changed_begins_again_only_with_its_source() {
+    let mut w = World::new(CONFIRM);
+    w.archive();
+    let ballot = Arc::new(w.at(0, |s| ballot::mint(s, Uid(7), Epoch(2))));
+    for site in 0..3 {
+        w.records[site] = w.vote(site, &ballot).unwrap();
+    }
+    w.digest = Digest([9; 32]);
+    assert_eq!(w.next(0), BallotMove::Mint { uid: Some(Uid(7)), epoch: Epoch(3) });
+    w.observations[2].backup = None;
+    assert_eq!(w.refused(0), Code::RestoreOutdated);
+}
+
+#[test]
+fn a_restore_waits_until_each_site_has_read_its_backups() {
+    let waits = |gathered, recorded: bool| {
+        let mut w = World::new(CONFIRM);
+        let copies = w.observations[2].backup.as_mut().unwrap();
+        (copies.audited, copies.gathered) = (Some(0), Epoch(gathered));
+        if !recorded {
+            w.records[2] = Record::new(key());
+        }
+        matches!(w.next(0), BallotMove::Wait(_))
+    };
+    assert_eq!([1, 2, 3].map(|gathered| waits(gathered, true)), [true, false, false]);
+    assert!(waits(2, false), "without any record the backups of earlier epochs have to be known too");
+}
+
+#[test]
+fn only_a_promotion_that_may_have_happened_in_a_replacement_is_a_voter_more() {
+    use crate::federation::change::Change::Remove;
+    let voters = |change, operation, state| {
+        let mut w = World::new(CONFIRM);
+        let intent = crate::intent::crossings::intent(1, 1, IntentKind::Change(change), "west", operation);
+        w.records[2].intent = Some(Arc::new(HeldIntent::new(intent, state, true)));
+        w.at(2, last_voters)
+    };
+    let (member, replaces) = (MemberId(4), OperationKind::ReplaceLive);
+    assert_eq!(voters(Promote { member }, replaces, IntentState::Open), 4);
+    assert_eq!(voters(Promote { member }, replaces, IntentState::Void), 3);
+    assert_eq!(voters(Promote { member }, OperationKind::ScaleUp, IntentState::Open), 3);
+    assert_eq!(voters(Remove { member, learner: false }, replaces, IntentState::Open), 3);
+}
+
+#[test]
+fn a_copy_of_another_etcd_is_never_restored_and_a_rejected_one_last() {
+    let chosen = |uid, rejected| {
+        let mut w = World::new(CONFIRM);
+        let west = w.observations[2].backup.clone().unwrap();
+        w.observations[0].backup = Some(Copies { uid: Some(Uid(uid)), rejected, ..west });
+        w.at(0, snapshot).unwrap().0.site.to_string()
+    };
+    assert_eq!([chosen(7, false), chosen(8, false), chosen(7, true)], ["east", "west", "west"]);
+}

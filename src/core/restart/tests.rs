@@ -1,5 +1,5 @@
 use super::*;
-use crate::federation::member::VolumeUse;
+use crate::federation::member::{Process, VolumeUse};
 use crate::federation::observed::{Alarm, AlarmKind, Rejected};
 use crate::federation::spec::Override;
 use crate::federation::view::{Life, Opening, Space};
@@ -151,4 +151,14 @@ fn under_nospace_a_restart_that_lacks_the_margin_lets_the_others_pass() {
     view.members.pop();
     view.members[0].restart = true;
     assert_eq!(words(&view, &wish), ["1 Site"]);
+}
+
+#[test]
+fn writes_do_not_pause_while_another_voter_is_starting() {
+    let (mut view, mut wish) = three();
+    view.alarms.push(Alarm { member: MemberId(1), kind: AlarmKind::NoSpace });
+    wish.options.quota_bytes += 1;
+    std::sync::Arc::make_mut(view.sites[0].observation.as_mut().unwrap()).members[0].process =
+        Process::Starting;
+    assert_eq!([0, 1].map(|at| may_pause_writes(&view, &wish, &view.members[at])), [true, false]);
 }

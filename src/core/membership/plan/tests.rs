@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::federation::change::Change::{Promote, Remove};
-use crate::federation::observed::SiteObservation;
+use crate::federation::observed::{Hindrance, SiteObservation};
 use crate::id::{IncarnationId, PeerUrl};
 use crate::intent::LastChange;
 use crate::membership::scenario::Story;
@@ -203,4 +203,53 @@ fn a_plan_goes_on_to_the_end() {
     // One site offers both of its slots in turn.
     let two = planned("wish east north north-1\nmember 1 east leader", &[]);
     assert_eq!(two, "AddLearner Promote AddLearner Promote");
+}
+
+#[test]
+fn the_site_of_a_missing_member_says_why_it_is_missing() {
+    let unrecorded = |view: &mut View| Arc::make_mut(&mut told(view, "north").record).missing = true;
+    assert_eq!(first(&format!("{THREE} unknown"), unrecorded), "NoRecord");
+    let learner = format!("{THREE} learner unknown");
+    assert_eq!(first(&learner, |_| {}), "LearnerNotAlive");
+    let exits = Hindrance { slot: None, reason: Code::EtcdExits.into() };
+    assert_eq!(first(&learner, |view| told(view, "north").hindered.push(exits)), "EtcdExits");
+}
+
+#[test]
+fn under_nospace_the_leader_still_hands_over_only_to_a_follower_that_has_caught_up() {
+    let hands_over = |lag: u64| {
+        let followers = format!("member 2 west lag={lag}\nmember 3 north lag={lag}");
+        let story = Story::read(&format!("wish east west north\nmember 1 east leader alarm\n{followers}"));
+        let mut view = story.view();
+        view.members[0].restart = true;
+        hand_over_to_restart(&view, &story.wish()).is_some()
+    };
+    assert_eq!([safety::TRANSFEREE_LAG, safety::TRANSFEREE_LAG + 1].map(hands_over), [true, false]);
+}
+
+#[test]
+fn under_nospace_a_learner_stays_only_if_the_freeze_is_overridden() {
+    let step = |rule: &str| {
+        let story = Story::read(&format!("{THREE} learner alarm\noverride {rule} ScaleUp/3"));
+        let view = story.view();
+        let Goal::Step(kind, _) = with_learner(&view, &story.wish(), &view.members[2]) else {
+            panic!("{rule}")
+        };
+        kind.name()
+    };
+    assert_eq!(["I13", "I3"].map(step), ["Promote", "RemoveLearner"]);
+}
+
+#[test]
+fn only_the_restart_of_one_of_two_voters_needs_an_override_which_names_its_pause() {
+    let waits = |second: &str| {
+        let facts = "wish east west north\noffer north\nelection 2500\nrestarted 1 2\nmember 1 east leader";
+        let story = Story::read(&format!("{facts}\n{second}"));
+        let mut view = story.view();
+        let last = view.members.last_mut().unwrap();
+        (last.restart, last.options.as_mut().unwrap().trusts) = (true, vec![SiteName::new("east").unwrap()]);
+        next(&view, &story.wish()).reason().map(|reason| (reason.code, reason.have))
+    };
+    assert_eq!(waits("member 2 west"), Some((Code::RestartPausesWrites, 11)));
+    assert_eq!(waits(""), Some((Code::PeerRootsUnread, 0)));
 }

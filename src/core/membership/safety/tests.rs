@@ -317,3 +317,34 @@ fn leadership_waits_until_a_site_has_followed_the_new_url_of_its_member() {
     assert_eq!(moved(|_| crate::id::PeerUrl("https://elsewhere:2380".into())), Ok(()));
     assert_eq!(moved(|m| m.peer_url.clone()), Err(Code::NoTransferee));
 }
+
+#[test]
+fn a_lost_quorum_names_a_voter_that_does_not_run() {
+    let mut view = Story::read("wish east west\nmember 1 east leader\nmember 2 west unknown").view();
+    (view.leader, view.members[0].life) = (None, Life::Unknown(Code::QuorumLost));
+    assert_eq!(i11_quorum_lost_hands_off(&view).unwrap_err().member, Some(MemberId(2)));
+}
+
+#[test]
+fn a_learner_may_be_removed_during_a_freeze() {
+    let remove = |learner| {
+        let kind = StepKind::Change(Remove { member: MemberId(3), learner });
+        verdict(i13_freeze, &kind, |view, _| view.leader_changes = 2)
+    };
+    assert_eq!([true, false].map(remove), [Ok(()), Err(Code::LeaderUnstable)]);
+}
+
+#[test]
+fn an_external_leader_is_in_the_way_of_a_backup_only_if_a_desired_voter_can_lead() {
+    let said = |lag| {
+        verdict(
+            i17_backup_first,
+            &StepKind::Change(Remove { member: MemberId(1), learner: false }),
+            |view, wish| {
+                view.members[0].slot = Some(crate::id::Slot::external(&view.me, MemberId(1)));
+                (view.members[1].lag, wish.max_backup_age_s) = (Some(lag), Some(60));
+            },
+        )
+    };
+    assert_eq!([0, TRANSFEREE_LAG + 1].map(said), [Err(Code::LeaderInTheWay), Err(Code::BackupTooOld)]);
+}

@@ -99,6 +99,7 @@ fn nothing_is_restarted_while_a_check_fails() {
         said,
         ["HealthUnproven 3", "HealthUnproven 3", "AlarmActive 3", "DivergentData 3", "LearnerPresent 4", "2"]
     );
+    assert_eq!(next("unknown alarm"), "HealthUnproven 3", "only a requested one goes on without a voter");
     let with = |change: fn(&mut Case)| case(THREE, 100 * MB, MB).with(change).next();
     assert_eq!(with(Case::close), "OutsideWindow 0");
     assert_eq!(with(|c| c.wish.maintenance.defragments = false), "");

@@ -228,3 +228,10 @@ fn two_minors_freeze_neither_the_hand_over_nor_the_backup_of_the_upgrade() {
     assert_eq!(step(|c| c.wish.max_backup_age_s = Some(900)), Some("Snapshot"));
     assert_eq!(step(|c| c.wish.update.pause = true), None);
 }
+
+#[test]
+fn a_pause_of_the_upgrade_does_not_hide_why_the_membership_waits() {
+    let Case { view, mut wish } = case(["3.6", "3.7", "3.7"], "3.7");
+    (wish.slots, wish.allow_single_voter, wish.update.pause) = (wish.slots[..1].to_vec(), true, true);
+    assert_eq!(plan::next(&view, &wish).reason().map(|reason| reason.code), Some(Code::MixedVersions));
+}
