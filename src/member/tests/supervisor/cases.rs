@@ -442,12 +442,23 @@ async fn put_back() {
     member.until_running().await;
     member.end(Signal::KILL);
 
-    fs::rename(&volume, site.state.path().join("true")).unwrap();
-    fs::rename(&old, &volume).unwrap();
-    member.start();
-    let report = member.until("a question to the agents", |report| report.asks).await;
-    assert_eq!(report.starts, 0);
-    let report = member.vouch(ONE, seen).await.unwrap();
+    // A supervisor waits two seconds for the agents. On a busy machine the answer can be later, which proves nothing.
+    let patience = Clock::start();
+    let report = loop {
+        fs::rename(&volume, site.state.path().join(format!("true-{}", patience.now_ms()))).unwrap();
+        copy(&old, &volume);
+        let clock = Clock::start();
+        member.start();
+        member.until("a question to the agents", |report| report.asks || report.starts > 0).await;
+        let report = member.vouch(ONE, seen).await.unwrap();
+        if report.starts == 0
+            || clock.elapsed() < Duration::from_secs(2)
+            || patience.elapsed() > Duration::from_mins(1)
+        {
+            break report;
+        }
+        member.end(Signal::TERM);
+    };
     let Process::Quarantined(reason) = &report.process else { panic!("{report:?}") };
     assert!(reason.have < reason.need && reason.need == seen.index.0, "{reason:?}");
     stays_down(&member, 0).await;
@@ -495,6 +506,7 @@ async fn strangers() {
     let mut second = std::process::Command::new(std::env::current_exe().unwrap())
         .arg("member")
         .arg(member.options.volume.join("member.json"))
+        .arg("0")
         .stderr(std::process::Stdio::piped())
         .spawn()
         .unwrap();

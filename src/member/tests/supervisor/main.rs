@@ -24,6 +24,7 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
         ["member", config, hand_over_s] => supervise(Path::new(config), hand_over_s.parse().unwrap()),
+        ["member", ..] => panic!("usage: member CONFIG HAND_OVER_SECONDS"),
         _ => test(&args),
     }
 }
