@@ -173,8 +173,16 @@ async fn is_lost(site: &SiteConfig, pki: &SitePki, lost: &SiteName) -> Result<()
         )
         .hint("give --replace at the sites that stay, with the name of the lost site"));
     }
-    let peers = Client::new(site.socket()).site().await.map(|report| report.peers).unwrap_or_default();
-    if peers.iter().any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < HEARD_MS)) {
+    let answered = async || {
+        let peers = Client::new(site.socket()).site().await.map(|report| report.peers).unwrap_or_default();
+        peers.iter().any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < HEARD_MS))
+    };
+    // A site that was lost a moment ago has a recent message too, but sends no further one.
+    let answers = answered().await && {
+        tokio::time::sleep(Duration::from_millis(HEARD_MS)).await;
+        answered().await
+    };
+    if answers {
         return Err(Failure::message(
             Exit::Unsafe,
             format!("--replace: the agent of {lost} still answers with the roots that are trusted here"),
