@@ -56,7 +56,8 @@ read_cluster() { # FOLDER
 locked() {
   mkdir -p "$run"
   (
-    exec 9>"$run/.lock"
+    # The last cluster that goes down removes the folder, perhaps just now.
+    { exec 9>"$run/.lock"; } 2>/dev/null || { mkdir -p "$run" && exec 9>"$run/.lock"; }
     flock -w 60 9 || die "$run/.lock: another run holds it for more than a minute"
     "$@"
   )
