@@ -17,7 +17,7 @@ use quorate_harness::sites::{PATIENCE, Sites, THREE, on_loopback, on_sites};
 use quorate_harness::skew::Skew;
 
 use crate::support::operator::{ONE, operate};
-use crate::support::remedy::remedies;
+use crate::support::remedy::remedies_of_any;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -34,7 +34,14 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("a_damaged_database_is_replaced::deleted", |minor| {
             damaged(minor, |db| Ok(std::fs::remove_file(db)?))
         }),
-        Case::new("a_voter_whose_disk_stalls_is_not_alive", stalled).gate(&[Minor::V3_6]),
+        Case::new("a_voter_whose_disk_stalls_is_not_alive::its_log", |minor| {
+            stalled(minor, Some(LOG), &["MemberStalled"])
+        })
+        .gate(&[Minor::V3_6]),
+        // The status call of etcd waits for a commit of the database, if one was due when the disk stalled.
+        Case::new("a_voter_whose_disk_stalls_is_not_alive::every_file", |minor| {
+            stalled(minor, None, &["MemberStalled", "MemberUnresponsive"])
+        }),
         Case::new("etcd_gets_no_proxy", proxy).on(&[Minor::V3_6]),
         Case::new("a_corrected_address_takes_effect", new_address).on(&[Minor::V3_6]),
         Case::new("a_corrected_clock_takes_effect", clock).on(&[Minor::V3_6]),
@@ -43,6 +50,7 @@ pub(super) const CASES: Cases = Cases::of(
 );
 
 const PAGE: usize = 4_096;
+const LOG: &str = "data/member/wal/0000000000000000-0000000000000000.wal";
 
 fn zero(db: &Path, first: usize, pages: usize) -> Result<()> {
     Ok(OpenOptions::new()
@@ -79,8 +87,8 @@ fn damaged(minor: Minor, damage: fn(&Path) -> Result<()>) -> Result<Outcome> {
     })
 }
 
-/// Each sync of a follower takes 90 s, while its process answers.
-fn stalled(minor: Minor) -> Result<Outcome> {
+/// Each sync of a follower takes 90 s: of one file in its volume, or of all.
+fn stalled(minor: Minor, file: Option<&'static str>, reasons: &'static [&'static str]) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
         let [leader, follower, _] = federation.leader_and_followers().await?;
@@ -88,8 +96,11 @@ fn stalled(minor: Minor) -> Result<Outcome> {
         let mut strace = tokio::process::Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
         strace.args(["-e", "inject=fsync,fdatasync:delay_enter=90s", "-p", &etcd.pid.to_string()]);
+        if let Some(file) = file {
+            strace.arg("-P").arg(federation.volume(&follower)?.join(file).canonicalize()?);
+        }
         let mut strace = strace.kill_on_drop(true).spawn().context("cannot start strace")?;
-        let repair = remedies(&federation, &leader, "MemberStalled", Action::Repair).await?.remove(0);
+        let repair = remedies_of_any(&federation, &leader, reasons, Action::Repair).await?.remove(0);
         ensure!((repair.site.as_ref(), repair.fault) == (Some(&follower), Some(Fault::Member)), "{repair:?}");
         let exposed =
             |status: &Status| status.arithmetic.alive == 2 && status.arithmetic.can_lose_members == 0;

@@ -16,10 +16,25 @@ pub(crate) async fn printed(sites: &Sites, site: &str) -> Result<Status> {
 
 /// Waits until a site prints this reason, and returns its remedies of one kind. There is at least one.
 pub(crate) async fn remedies(sites: &Sites, site: &str, reason: &str, action: Action) -> Result<Vec<Remedy>> {
+    remedies_of_any(sites, site, &[reason], action).await
+}
+
+/// The same for whichever of these reasons is printed first.
+pub(crate) async fn remedies_of_any(
+    sites: &Sites,
+    site: &str,
+    reasons: &[&str],
+    action: Action,
+) -> Result<Vec<Remedy>> {
+    let reason = reasons.join(" or ");
     let status = eventually(async || {
         let status = printed(sites, site).await?;
         let found = status.reason.as_ref().map(|reason| reason.code.name());
-        ensure!(found == Some(reason), "{site} does not report {reason}: {}", status.decision);
+        ensure!(
+            found.is_some_and(|found| reasons.contains(&found)),
+            "{site} does not report {reason}: {}",
+            status.decision
+        );
         Ok(status)
     });
     let mut all = status.await?.remedies;
