@@ -257,7 +257,7 @@ codes! {
         "wait for the followers to catch up";
     /// etcd has no quorum: there is no linearizable read, and nothing is changed.
     QuorumLost, Some(Rule::I11), "{have} voters are alive, {need} are needed",
-        "bring members back; if they are permanently lost, see runbooks/quorum-lost";
+        "bring members back, and check the disks and links of those that run; if they are permanently lost, see runbooks/quorum-lost";
     /// The step would make the number of voters even, and the next step, which makes it odd again, is not possible yet.
     EvenStateUnprepared, Some(Rule::I12), "the step after this one is not prepared at site {site}",
         "start the agent of that site";

@@ -1,5 +1,7 @@
 //! The remedy of each reason in a form that a program can follow (rule I21). The simulated operator does nothing else.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +53,7 @@ pub enum Fault {
     Member,
     /// The installed program of etcd, or its image.
     Program,
-    /// The backup folder or the backup store.
+    /// The backup folder or the backup store, or backups that are turned off.
     Backup,
     /// A certificate or the key of a CA.
     Certificate,
@@ -109,6 +111,9 @@ pub const CONNECT: &str = "quorate mesh connect";
 /// The command that begins that exchange on machines; it prints the one for the other site.
 const INVITE: &str = "quorate mesh invite";
 
+/// What may be broken if a member is missing.
+const UNKNOWN_CAUSE: [Fault; 3] = [Fault::Agent, Fault::Network, Fault::Member];
+
 impl Remedy {
     const fn of(action: Action) -> Self {
         Self {
@@ -159,8 +164,20 @@ impl Case<'_> {
 
     /// The repairs for a member that is missing for an unknown cause, and then its loss.
     fn bring_back(&self) -> Vec<Remedy> {
-        let repairs = [Fault::Agent, Fault::Network, Fault::Member].map(|fault| self.repair(fault));
-        repairs.into_iter().chain(self.declare_lost()).collect()
+        UNKNOWN_CAUSE.map(|fault| self.repair(fault)).into_iter().chain(self.declare_lost()).collect()
+    }
+
+    /// The repairs at the site of the reason, and then at the other sites with a voter that is not alive. Without a
+    /// leader the member list may be outdated, and a voter that answers may still be unable to vote.
+    fn regain_quorum(&self) -> Vec<Remedy> {
+        let named = self.reason.site.as_ref().map(ToString::to_string);
+        let missing = self.status.members.iter().filter(|m| m.role == "voter" && m.state == "unknown");
+        let others: BTreeSet<_> =
+            missing.map(|m| Some(m.site.clone())).filter(|site| *site != named).collect();
+        let sites = [named].into_iter().chain(others);
+        sites
+            .flat_map(|site| UNKNOWN_CAUSE.map(|fault| Remedy { site: site.clone(), ..self.repair(fault) }))
+            .collect()
     }
 
     /// The member of the reason; without one, those of its site.
@@ -270,11 +287,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::HealthUnproven
         | C::QuorumAtRisk => case.bring_back(),
         C::RemovalWhileDegraded => case.bring_back().into_iter().chain(case.overriding(Rule::I3)).collect(),
-        C::QuorumLost => [Fault::Agent, Fault::Network, Fault::Member]
-            .map(|fault| case.repair(fault))
-            .into_iter()
-            .chain([recover()])
-            .collect(),
+        C::QuorumLost => case.regain_quorum().into_iter().chain([recover()]).collect(),
         C::DataLost => vec![case.repair(Fault::Member), recover()],
         C::MemberUnresponsive | C::MemberStalled | C::EtcdExits => {
             [case.repair(Fault::Member)].into_iter().chain(case.declare_lost()).collect()
@@ -364,7 +377,10 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::Paused => vec![case.at_site(remove("metadata.annotations.quorate.dev/pause"))],
         C::UpdatePaused => vec![remove("spec.update.pause")],
         C::Hibernated => vec![remove("spec.hibernate")],
-        C::UpgradeSkipsMinor | C::UpgradeOfSingleVoter | C::BackupNewer => vec![correct("spec.version")],
+        C::UpgradeSkipsMinor | C::BackupNewer => vec![correct("spec.version")],
+        C::UpgradeOfSingleVoter => {
+            vec![case.repair(Fault::Backup), correct("spec.clusters"), correct("spec.version")]
+        }
         C::DowngradeNotAllowed => {
             vec![correct("spec.version"), Remedy::edit(Edit::Set, "spec.update.allowDowngrade").value(true)]
         }
