@@ -315,9 +315,12 @@ codes! {
     /// A learner's URL is never updated.
     UpdateOfLearner, Some(Rule::I16), "member {member} at site {site} is a learner; it is removed and added again instead",
         "none needed";
-    /// The new URL is not reachable from every voter, or another voter is missing.
+    /// The new URL is not reachable from every voter.
     UpdateUnproven, Some(Rule::I16), "the new peer URL of member {member} at site {site} is not reachable from every voter yet",
         "check the address, port and certificate";
+    /// The peer URL of a voter is to change, and another voter is missing.
+    UpdateWhileDegraded, Some(Rule::I16), "the peer URL of another voter does not change while member {member} at site {site} is not alive",
+        "bring it back; if it can never run again, list its id in spec.clusters[].lostMembers";
     /// No verified backup is recent enough.
     BackupTooOld, Some(Rule::I17), "no verified backup is younger than {need} s",
         "wait: a backup is being made, and the condition BackupReady names what blocks it; or override I17 once";

@@ -285,6 +285,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::LostMemberUnconfirmed
         | C::NoSlack
         | C::HealthUnproven
+        | C::UpdateWhileDegraded
         | C::QuorumAtRisk => case.bring_back(),
         C::RemovalWhileDegraded => case.bring_back().into_iter().chain(case.overriding(Rule::I3)).collect(),
         C::QuorumLost => case.regain_quorum().into_iter().chain([recover()]).collect(),

@@ -73,7 +73,8 @@ mod tests {
             assert_eq!(decide(THREE, reached).reason().unwrap().code, Code::UpdateUnproven, "{reached:?}");
         }
         let silent = THREE.replace("member 3 north", "member 3 north unknown");
-        assert_eq!(decide(&silent, &good).reason().unwrap().code, Code::UpdateUnproven);
+        let reason = decide(&silent, &good).reason().cloned().unwrap();
+        assert_eq!((reason.code, reason.member), (Code::UpdateWhileDegraded, Some(MemberId(3))));
         // A learner's URL is not changed.
         assert!(
             url_changes(&view("wish east west\nmember 2 west leader\nmember 3 east learner\n", &[]))

@@ -200,6 +200,7 @@ const fn passes(code: Code) -> bool {
                 | Code::IdRemoved
                 | Code::UpdateOfLearner
                 | Code::UpdateUnproven
+                | Code::UpdateWhileDegraded
                 | Code::LearnerTooOld
                 | Code::CertificateExpiring
                 | Code::TooFar

@@ -632,9 +632,11 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     if m.learner {
         return Err(about(Code::UpdateOfLearner, m));
     }
-    let others_alive = p.view.voters().filter(|other| other.id != m.id).all(|other| other.life.alive());
+    if let Some(other) = p.view.voters().find(|other| other.id != m.id && !other.life.alive()) {
+        return Err(about(Code::UpdateWhileDegraded, other));
+    }
     let proven = p.wish.url_changes.iter().any(|(id, url, good)| *id == m.id && url == peer_url && *good);
-    if others_alive && proven { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
+    if proven { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
 }
 
 /// An external member that may add itself again is removed only once it is declared lost.

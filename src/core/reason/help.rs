@@ -122,7 +122,9 @@ impl Code {
                 "no other change until the new voter reports that it is a voter and ready"
             }
             Self::UpdateOfLearner => "the learner is removed, and added again with the new URL",
-            Self::UpdateUnproven => "the old URL stays in use; the new one is probed repeatedly",
+            Self::UpdateUnproven | Self::UpdateWhileDegraded => {
+                "the old URL stays in use; the new one is probed repeatedly"
+            }
             Self::BackupTooOld => "a backup is made first",
             Self::NoBackup => "nothing: rule I17 does not apply, and the status shows it",
             Self::BackupFailed => {
@@ -409,6 +411,7 @@ impl Code {
             | Self::LeaderUnstable
             | Self::MatrixStale
             | Self::UpdateUnproven
+            | Self::UpdateWhileDegraded
             | Self::Stale
             | Self::WrongEpoch
             | Self::EpochConflict

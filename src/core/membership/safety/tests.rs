@@ -283,7 +283,7 @@ fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live
             wish.url_changes = vec![(MemberId(2), url.clone(), true)];
         })
     };
-    assert_eq!([said(1), said(2)], [Ok(()), Err(Code::UpdateUnproven)]);
+    assert_eq!([said(1), said(2)], [Ok(()), Err(Code::UpdateWhileDegraded)]);
 }
 
 #[test]
