@@ -83,6 +83,7 @@ impl World {
         act(self, &mut agent);
         if agent.dies {
             self.note(|| "agent ends".to_owned(), Some(s));
+            self.sites[s].agents.iter_mut().for_each(|other| other.mailbox.repeat());
             self.schedule(if agent.ended { 10 } else { 2_000 }, Event::StartAgent(s));
         } else {
             let at = at.min(self.sites[s].agents.len());

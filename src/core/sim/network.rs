@@ -46,6 +46,12 @@ impl Mailbox {
     pub(super) fn publish(&mut self, publication: Box<Publication>) {
         self.unsent = Some(publication);
     }
+
+    /// Peers number what arrives, and a real agent repeats its observation from time to time. So it replaces that of a
+    /// second agent of the site that has ended.
+    pub(super) fn repeat(&mut self) {
+        self.sent = None;
+    }
 }
 
 /// The links between sites, for agents and members alike.

@@ -56,13 +56,12 @@ impl World {
         }
     }
 
-    /// The reasons that the operator has read last.
+    /// What the statuses say now.
     pub(super) fn reasons(&self) -> String {
-        let read = self
-            .notes
-            .iter()
-            .zip(&self.names)
-            .filter_map(|(note, site)| Some(format!("{site}: {}", note.as_ref()?.0)));
+        let read = self.names.iter().enumerate().filter_map(|(s, site)| {
+            let status = self.agent(s)?.controller.snapshot(Events::default(), &[]).status;
+            Some(format!("{site}: {}", status.reason?))
+        });
         read.collect::<Vec<_>>().join("; ")
     }
 

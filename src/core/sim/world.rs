@@ -284,6 +284,7 @@ impl World {
             Event::EndSecondAgent(s) => {
                 if self.sites[s].agents.len() > 1 {
                     self.sites[s].agents.remove(0);
+                    self.sites[s].agents[0].mailbox.repeat();
                 }
             }
             Event::Write => self.write(),
