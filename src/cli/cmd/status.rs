@@ -169,7 +169,7 @@ fn headline(status: &Status) -> String {
             "UNKNOWN: no etcd member responds to any reachable agent".to_owned()
         }
         Health::NotBootstrapped if status.reason.as_ref().is_some_and(|reason| hides_etcd(reason.code)) => {
-            format!("UNKNOWN: {} has no record of this etcd; other sites may run it", status.observed_from)
+            format!("UNKNOWN: {} cannot tell whether this etcd runs at other sites", status.observed_from)
         }
         Health::NotBootstrapped => {
             match status.reason.as_ref().and_then(|reason| Some((reason, reason.site.as_ref()?))) {

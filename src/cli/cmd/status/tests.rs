@@ -192,3 +192,16 @@ fn backups_are_shown_once_there_are_some() {
     });
     assert_eq!(told(&saved).unwrap(), "  backup    up to revision 4711, at east, north");
 }
+
+#[test]
+fn a_site_that_was_installed_again_does_not_claim_that_there_is_no_etcd() {
+    let first_line = |code| {
+        let mut status = Status { observed_from: "north".to_owned(), ..Status::default() };
+        reason(&mut status, serde_json::json!({"code": code, "site": "east"}));
+        headline(&status)
+    };
+    assert!(first_line("WaitingForClusters").starts_with("NOT BOOTSTRAPPED"));
+    for code in ["NoRecord", "RootsDiffer"] {
+        assert_eq!(first_line(code), "UNKNOWN: north cannot tell whether this etcd runs at other sites");
+    }
+}
