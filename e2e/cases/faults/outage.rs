@@ -37,10 +37,9 @@ fn site(minor: Minor) -> Result<Outcome> {
             federation.reported(&["PeersReachable=False", &site]).await?;
             federation.reported(&["LostMemberUnconfirmed", &id]).await?;
             federation
-                .until_executor("two of three voters, and no other site that may be lost", |status| {
+                .until_executor("two of three voters, and no site that may be lost", |status| {
                     let now = &status.arithmetic;
-                    (now.voters, now.alive, now.margin) == (3, 2, 0)
-                        && now.can_lose_clusters == [site.as_str()]
+                    (now.voters, now.alive, now.margin) == (3, 2, 0) && now.can_lose_clusters.is_empty()
                 })
                 .await?;
             federation.writes().await?;
