@@ -4,7 +4,7 @@
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-if [[ ${1:-} == --histories && ${2:-} =~ ^[0-9]{5,}$ ]]; then
+if [[ ${1:-} == --histories && ${2:-} =~ ^[0-9]{5,}$ && " $* " != *" --trace "* ]]; then
   (cd "$root" && cargo build --profile sim --package quorate-sim --bin quorate-sim >&2)
   exec "$(target_dir)/sim/quorate-sim" "$@"
 fi
