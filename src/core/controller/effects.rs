@@ -41,7 +41,9 @@ impl Controller {
             Effect::Collect(sites) => {
                 let sites = if sites.is_empty() { self.others() } else { sites };
                 self.ask(Purpose::Collect, sites, &Question::Record, PATIENCE_MS);
-                self.hurry_after(self.majority(None));
+                // How a pending intent ends may depend on the record of any site.
+                let pending = self.view().is_some_and(|view| view.open.is_some());
+                self.hurry_after(self.majority(self.reachable(|_| pending)));
             }
             Effect::Look => {
                 self.run.look(self.now);
@@ -88,8 +90,11 @@ impl Controller {
             }
             Own::Ack(intent, mut sites, sent) => {
                 self.reach_moment(Moment::ProposeOwn);
+                let mut awaited = self.reachable(|site| self.run.needs_attestation(site, &sites));
+                awaited.extend(self.target_site(&intent.kind));
                 sites.retain(|site| *site != self.names.site);
-                let enough = self.majority(self.target_site(&intent.kind));
+                awaited.retain(|site| sites.contains(site));
+                let enough = self.majority(awaited);
                 self.ask(Purpose::Propose(sent), sites, &Question::Propose(intent), PATIENCE_MS);
                 self.hurry_after(enough);
             }
@@ -106,7 +111,7 @@ impl Controller {
                 // One answer is enough: a lost message only costs another check.
                 let weights = sites.iter().map(|site| (site.clone(), 1)).collect();
                 self.ask(Purpose::Tell, sites, &Question::Resolve(resolution), PATIENCE_MS);
-                self.hurry_after(Enough { weights, need: 1, with: None });
+                self.hurry_after(Enough { weights, need: 1, awaited: Vec::new() });
             }
         }
     }
@@ -145,15 +150,21 @@ impl Controller {
         self.run.answer(Answer::Acks(replies.into_iter().filter_map(ack).chain([own]).collect()));
     }
 
-    /// Other agents that host a majority of the voters together with the local one, and this site among them.
-    fn majority(&self, with: Option<SiteName>) -> Enough {
+    /// Other agents that host a majority of the voters together with the local one, and the answers of these sites.
+    fn majority(&self, awaited: Vec<SiteName>) -> Enough {
         let voters_at = |site: &SiteName| self.view().map_or(0, |view| view.voters_at(site));
         let need = quorum(self.view().map_or(1, |view| view.voters().count()));
         Enough {
             weights: self.others().into_iter().map(|site| (site.clone(), voters_at(&site))).collect(),
             need: need.saturating_sub(voters_at(&self.names.site)),
-            with: with.filter(|site| *site != self.names.site),
+            awaited,
         }
+    }
+
+    /// The other sites that have a recent observation and satisfy a condition.
+    fn reachable(&self, holds: impl Fn(&SiteName) -> bool) -> Vec<SiteName> {
+        let recent = |site: &SiteName| self.view().is_some_and(|view| view.heard(site).is_some());
+        self.others().into_iter().filter(|site| recent(site) && holds(site)).collect()
     }
 
     /// The site of the target if that is alive: its acknowledgement is required.

@@ -4,7 +4,7 @@ use super::{Command, Controller, Moment, Note};
 use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Look, Outcome};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::view::{Life, View, Wish};
-use crate::id::{MemberId, OpId, Slot};
+use crate::id::{MemberId, OpId, SiteName, Slot};
 use crate::intent::{Intent, IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{arithmetic, quorum};
 use crate::membership::step::{Decision, StepKind};
@@ -105,6 +105,10 @@ impl Runs {
             Waits::Until(at) => Some(at.saturating_sub(now)),
             Waits::Sampled | Waits::Answered(_) => Some(0),
         }
+    }
+
+    pub(super) fn needs_attestation(&self, site: &SiteName, asked: &[SiteName]) -> bool {
+        self.current.as_ref().is_some_and(|run| run.machine.needs_attestation(site, asked))
     }
 
     pub(super) fn ready(&self, now: u64) -> bool {

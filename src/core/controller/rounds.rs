@@ -29,8 +29,8 @@ pub(super) enum Purpose {
 pub(super) struct Enough {
     pub(super) weights: Vec<(SiteName, usize)>,
     pub(super) need: usize,
-    /// A site that has to be among them.
-    pub(super) with: Option<SiteName>,
+    /// Sites whose answers the result depends on: they are awaited however many others have agreed.
+    pub(super) awaited: Vec<SiteName>,
 }
 
 impl Enough {
@@ -41,7 +41,7 @@ impl Enough {
             replies.iter().any(|(name, reply)| name == site && reply.as_ref().is_ok_and(agrees))
         };
         let have: usize = self.weights.iter().filter(|(site, _)| yes(site)).map(|(_, weight)| weight).sum();
-        have >= self.need && self.with.as_ref().is_none_or(yes)
+        have >= self.need && self.awaited.iter().all(|site| replies.iter().any(|(name, _)| name == site))
     }
 }
 

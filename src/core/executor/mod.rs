@@ -67,7 +67,6 @@ pub struct Executor {
     intent: Option<Arc<Intent>>,
     /// Pending intents that the proposal closes.
     closing: Vec<Arc<Intent>>,
-    acked: Vec<(SiteName, bool)>,
 }
 
 impl Executor {
@@ -85,7 +84,6 @@ impl Executor {
             looked_at: 0,
             intent: None,
             closing: Vec::new(),
-            acked: Vec::new(),
         }
     }
 
@@ -97,6 +95,13 @@ impl Executor {
     /// The observation on which that intent was judged.
     pub fn judged_on(&self) -> Option<&View> {
         self.look.as_ref().map(|look| &look.view)
+    }
+
+    /// Whether the proposal cannot close the pending intents without this site, whatever the other `asked` ones attest.
+    pub fn needs_attestation(&self, site: &SiteName, asked: &[SiteName]) -> bool {
+        let others: Vec<_> =
+            asked.iter().filter(|other| *other != site).map(|s| (s.clone(), false)).collect();
+        self.closed_for_good(&others).is_err()
     }
 
     /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
@@ -559,8 +564,8 @@ impl Executor {
                 .numbers(have as u64, need as u64);
             return self.give_up(refusal.unwrap_or(reason));
         }
-        self.acked = acks.into_iter().filter_map(|(site, ack)| Some((site, ack.ok()?))).collect();
-        if let Err(reason) = self.closed_for_good() {
+        let acked: Vec<_> = acks.into_iter().filter_map(|(site, ack)| Some((site, ack.ok()?))).collect();
+        if let Err(reason) = self.closed_for_good(&acked) {
             return finish(Outcome::Interrupted(reason));
         }
         let happened = self.role.as_ref().is_some_and(|role| resolve::effect_present(&intent, &role.list));
@@ -581,20 +586,20 @@ impl Executor {
     }
 
     /// Other ops end with the proposed one, as void, if their executors have attested that they did not send.
-    fn closed_for_good(&self) -> Result<(), Reason> {
+    fn closed_for_good(&self, acked: &[(SiteName, bool)]) -> Result<(), Reason> {
         let (Some(look), Some(role), Some(intent)) = (&self.look, &self.role, &self.intent) else {
             return Ok(());
         };
         let evidence =
             Evidence { list: &role.list, records: &self.records, view: &look.view, wish: &look.wish };
         if matches!(intent.kind, IntentKind::Void { .. }) {
-            return resolve::attested(intent, intent, &self.acked, evidence);
+            return resolve::attested(intent, intent, acked, evidence);
         }
         for open in self.closing.iter().filter(|open| open.op != intent.op) {
             // A Void yields to what it closes.
             let taken_up = open.closes_ops.contains(&intent.op);
             if !resolve::pointless_after(&open.kind, &intent.kind) && !taken_up {
-                resolve::closed_for_good(open, intent, &self.acked, evidence)?;
+                resolve::closed_for_good(open, intent, acked, evidence)?;
             }
         }
         Ok(())

@@ -267,6 +267,10 @@ pub(crate) fn run(story: &Story, facts: &[String], runs: u8) -> String {
         while let Some(answer) = next {
             let effect = machine.step(answer);
             out += &shown(&effect);
+            if let Effect::Propose(_, asked) = &effect {
+                let needed = asked.iter().filter(|site| machine.needs_attestation(site, asked));
+                out.extend(needed.map(|site| format!("awaits {site}\n")));
+            }
             next = stage.answer(effect);
         }
     }
