@@ -306,13 +306,14 @@ async fn joined() {
 async fn marked_term(member: &Member) -> Term {
     let (etcd, clock) = (member.etcd().await, Clock::start());
     loop {
-        etcd.put("key", "value").await.unwrap();
+        // etcd does not answer a write that it has forwarded while leadership moves.
+        let written = etcd.put("key", "value").await;
         let term = Term(etcd.status().await.unwrap().header.raft_term);
         let mark = member.hello().await.unwrap().incarnation.unwrap().mark;
         if mark.term == term {
             return term;
         }
-        assert!(clock.elapsed() < Duration::from_mins(1), "{mark:?} in term {term:?}");
+        assert!(clock.elapsed() < Duration::from_mins(1), "{mark:?} in term {term:?}, after {written:?}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
