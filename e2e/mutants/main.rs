@@ -83,8 +83,8 @@ fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), 
     let shop = Workshop::open(&std::path::absolute(CORE)?, folder)?;
     let mut left_out = BTreeSet::new();
     let woven = loop {
-        let woven = weave::weave(due, Path::new(CORE), &left_out)?;
-        let broken = shop.check(&woven)?;
+        let mut woven = weave::weave(due, Path::new(CORE), &left_out)?;
+        let broken = shop.check(&mut woven)?;
         if broken.is_empty() {
             break woven;
         }

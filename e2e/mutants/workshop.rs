@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::Failure;
 use crate::weave::Woven;
 
+/// The error of the compiler for a call of an ordinary function in a `const` one.
+const NOT_CONST: &str = "E0015";
+
 /// The function that woven functions call. It records each function that a test reaches once.
 const CHOICE: &str = r#"
 mod woven {
@@ -73,9 +76,19 @@ impl Workshop {
     }
 
     /// Writes the woven files, and returns the mutants that do not compile.
-    pub(crate) fn check(&self, woven: &Woven) -> Result<BTreeSet<usize>, Failure> {
+    pub(crate) fn check(&self, woven: &mut Woven) -> Result<BTreeSet<usize>, Failure> {
         self.fill(Path::new(""), woven)?;
         let (good, messages) = self.cargo("check", &["--profile", "test"])?;
+        // A woven function is not `const`, so its callers in other files cannot be either.
+        let errors = messages.iter().map(|line| &line["message"]);
+        let calls = errors.filter(|message| message["code"]["code"] == NOT_CONST);
+        let mut files =
+            calls.filter_map(|call| call["spans"][0]["file_name"].as_str()?.strip_prefix("src/core/"));
+        if let Some(file) = files.find(|file| !woven.files.contains_key(*file)) {
+            let text = std::fs::read_to_string(self.core.join(file))?;
+            woven.files.insert(file.to_owned(), text.replace("const fn", "fn"));
+            return self.check(woven);
+        }
         let mut broken = BTreeSet::new();
         for message in
             messages.iter().map(|line| &line["message"]).filter(|message| message["level"] == "error")
