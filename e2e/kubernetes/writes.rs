@@ -187,15 +187,14 @@ impl Writes {
         self.writers.iter().try_for_each(Writer::none_failed)
     }
 
-    /// The same across one move of leadership, at which etcd silently drops the request that a follower is forwarding.
-    /// Returns how many it has dropped.
+    /// The same across one move of leadership, at which etcd drops the request that is under way: silently if a follower
+    /// has forwarded it, otherwise with an error. Returns how many it has dropped.
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
         let dropped = |writer: &&Writer| {
             writer.progress.failures() == 1
-                && writer
-                    .progress
-                    .last_error()
-                    .is_some_and(|error| error.contains(Unknown::Deadline.reason()))
+                && writer.progress.last_error().is_some_and(|error| {
+                    error.contains(Unknown::Deadline.reason()) || error.contains("raft proposal dropped")
+                })
         };
         self.writers.iter().filter(|writer| !dropped(writer)).try_for_each(Writer::none_failed)?;
         Ok(self.writers.iter().filter(dropped).count())
