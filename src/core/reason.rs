@@ -263,7 +263,7 @@ codes! {
         "start the agent of that site";
     /// A NOSPACE or CORRUPT alarm is active.
     AlarmActive, Some(Rule::I13), "etcd refuses writes: member {member} at site {site} has the alarm {place}",
-        "NOSPACE: delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim; CORRUPT: see runbooks/alarm";
+        "NOSPACE: delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim; with CORRUPT, or while an operation is pending, see runbooks/alarm";
     /// Alive members run different minors, or a downgrade is enabled.
     MixedVersions, Some(Rule::I13), "members run different minors; {member} at site {site} differs",
         "none needed while spec.version is being changed and all voters are alive; to replace a dead voter meanwhile, override I13 as quorate plan prints";

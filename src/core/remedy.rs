@@ -209,6 +209,11 @@ impl Case<'_> {
         self.at_site(Remedy::edit(Edit::ReplaceSite, "spec.clusters").only_if("the site is given up"))
     }
 
+    /// The override that lets a pending intent be repeated during an alarm.
+    fn finish_pending(&self) -> Option<Remedy> {
+        self.status.operation.clone().map(|operation| overriding(Rule::I13, operation))
+    }
+
     /// An override for the operation that waits.
     fn overriding(&self, rule: Rule) -> Option<Remedy> {
         let planned = self.status.plan.first().map(|line| &line.operation);
@@ -389,7 +394,11 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::QuotaTooLarge => vec![case.repair(Fault::Member), correct("spec.etcd.quotaBytes")],
         C::QuotaTooSmall | C::DatabaseFull => vec![correct("spec.etcd.quotaBytes"), Remedy::command(RECLAIM)],
         C::AlarmActive if reason.place.as_deref() == Some(AlarmKind::Corrupt.name()) => {
-            vec![case.repair(Fault::Member)]
+            [case.repair(Fault::Member)].into_iter().chain(case.finish_pending()).collect()
+        }
+        // No restart for space, and no other quota, can pass a pending intent.
+        C::AlarmActive if status.operation.is_some() => {
+            case.finish_pending().into_iter().chain([wait]).collect()
         }
         C::AlarmActive => vec![Remedy::command(RECLAIM), correct("spec.etcd.quotaBytes")],
         C::MixedVersions => {

@@ -158,7 +158,12 @@ pub(super) fn living(
     let (plan, _) = plan::plan(view, wish);
     let decision = &seen_by_the_executor(view, wish, decision);
     let lost = data_lost(view);
+    let recorded = from_record(names, record);
+    // An intent that waits for an alarm may be pending only at other sites, and the remedy needs its operation.
+    let alarmed = decision.reason().is_some_and(|reason| reason.code == Code::AlarmActive);
+    let pending = view.open.as_ref().filter(|_| alarmed).map(|(_, held)| held.intent.operation.to_string());
     let status = Status {
+        operation: pending.or_else(|| recorded.operation.clone()),
         conditions: condition::conditions(view, wish, decision, lost.as_ref()),
         arithmetic: condition::arithmetic_status(view),
         members: match view.list {
@@ -182,7 +187,7 @@ pub(super) fn living(
         reason: decision.reason().cloned(),
         backup: backup::status(view),
         sites: sites(view),
-        ..from_record(names, record)
+        ..recorded
     };
     if view.list.is_some() { status } else { without_list(status, record, view, wish) }
 }
