@@ -201,6 +201,9 @@ backups:
   # (az://CONTAINER@ACCOUNT.blob.core.windows.net/PATH) and the label azure.workload.identity/use in `podLabels`. Agents read it when
   # they start. With a NetworkPolicy, `networkPolicy.extraEgress` must allow the store.
   credentials: ""
+  # -- The stores, with everything below them, that FederatedEtcds may use with the credentials or the volumes of the agents,
+  # such as ["s3://backups/{namespace}"]. An empty list permits none; null permits any.
+  sharedStores: null
   # -- The ConfigMap with private certificate authorities of stores, as PEM files. The agents trust them in addition to the public ones.
   authorities: ""
   # -- Whether clients of an etcd may request backups at port 8080 of its Service, with the same certificate: /snapshot/full,

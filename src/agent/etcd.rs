@@ -9,7 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::observed::{Alarm, MemberList, Sample, Status};
-use quorate_core::id::{ClusterId, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
+use quorate_core::id::{ClusterId, FederationKey, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
+use quorate_core::users;
 use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::etcd::peer_port::{PeerPort, Permits};
@@ -17,11 +18,11 @@ use quorate_link::etcd::remembered::Compactions;
 use quorate_link::etcd::sampler::{self, LOOK};
 use quorate_link::etcd::words::status as seen;
 use quorate_link::etcd::{EtcdClient, Sampler};
-use quorate_link::pki::{ForeignPeers, Leaf, Pair, Root, SitePki};
+use quorate_link::pki::{ForeignPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, Foreign};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
-use crate::ports::{DataHash, Target};
+use crate::ports::{DataHash, Fault, Target};
 
 /// How long etcd may take to delete the rows of a compaction: it pauses after each thousand.
 const COMPACTION: Duration = Duration::from_mins(10);
@@ -45,8 +46,10 @@ pub struct Listen {
     pub client: u16,
     /// etcd's health port.
     pub metrics: u16,
-    /// If the client port has a provided certificate: a host in it, and the roots that verify it.
-    pub provided: Option<(String, PathBuf)>,
+    /// A host in the certificate of the client port, if that need not contain the address.
+    pub host: Option<String>,
+    /// The roots that verify this certificate; none = the client root of the site.
+    pub roots: Option<PathBuf>,
 }
 
 /// Access to the members of an external etcd.
@@ -60,6 +63,7 @@ pub struct Abroad {
 
 /// See the module.
 pub struct EtcdPorts {
+    federation: FederationKey,
     pki: SitePki,
     abroad: Abroad,
     /// Where members of other sites may be; none = anywhere.
@@ -117,6 +121,7 @@ struct Own {
 impl EtcdPorts {
     /// Does not connect yet. All federations of an agent share `resting`, which has [`RESTING`] permits.
     pub fn new(
+        federation: FederationKey,
         pki: SitePki,
         folder: PathBuf,
         listens: Listens,
@@ -125,6 +130,7 @@ impl EtcdPorts {
         resting: Arc<Semaphore>,
     ) -> Self {
         Self {
+            federation,
             pki,
             abroad,
             permits,
@@ -157,12 +163,11 @@ impl EtcdPorts {
             known.asked = Clock::start();
             return Some(Arc::clone(&known.sampler));
         }
-        let Listen { address, client, metrics, provided } = listen.clone();
+        let Listen { address, client, metrics, host, roots } = listen.clone();
         let at = SocketAddr::new(address, client).to_string();
-        let (endpoint, roots) = match provided {
-            Some((host, roots)) => (format!("https://{host}:{client}"), roots),
-            None => (format!("https://{at}"), self.pki.root_path(Root::Client)),
-        };
+        let endpoint =
+            host.map_or_else(|| format!("https://{at}"), |host| format!("https://{host}:{client}"));
+        let roots = roots.unwrap_or_else(|| self.pki.root_path(Root::Client));
         let pair = self.pki.etcd_client_pair();
         let made = self.pki.ensure(&Leaf::AgentEtcdClient, &pair);
         let tls = made
@@ -236,6 +241,7 @@ impl EtcdPorts {
         }
         let pair = Pair::at(&self.folder, "probe");
         self.pki
+            .scoped(Scope::of(&self.federation, *uid))
             .ensure(&Leaf::Probe { uid: uid.to_string() }, &pair)
             .map_err(|error| crate::chain(&error))?;
         let mut roots = self.pki.trust().peer_path(site.as_str());
@@ -371,6 +377,14 @@ impl EtcdPorts {
     pub async fn downgrade(&self, slot: &Slot, minor: Option<u16>) -> Result<(), String> {
         let client = self.client(slot).await.ok_or("there is no client for the local etcd")?;
         client.downgrade(minor.map(|minor| format!("3.{minor}"))).await.map_err(|error| error.to_string())
+    }
+
+    /// Enables or disables authentication; false if it was so already.
+    pub async fn set_authentication(&self, slot: &Slot, enabled: bool) -> Result<bool, Fault> {
+        let client =
+            self.client(slot).await.ok_or_else(|| Fault::new("there is no client for the local etcd"))?;
+        let set = client.set_authentication(enabled, &users::default_user(&self.federation.name)).await;
+        set.map_err(|error| Fault::from_error(&error))
     }
 
     /// Compacts the history before a revision; also false if that was done already.

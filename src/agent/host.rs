@@ -103,6 +103,7 @@ impl Site {
         let abroad = Abroad { peers: foreign.clone(), credentials: credentials.clone() };
         let ports: Ports<T, R> = Ports {
             etcd: Arc::new(EtcdPorts::new(
+                federation.clone(),
                 pki.clone(),
                 folder.join("pki"),
                 listens,

@@ -12,7 +12,7 @@ pub use quorate_core::controller::{
 };
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
-use quorate_core::id::{PeerUrl, SiteName, Slot};
+use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::intent::record::Record;
 use quorate_core::reason::Reason;
 
@@ -46,8 +46,21 @@ pub trait Runtime: Send + Sync + 'static {
     fn retire(&self, slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Stops all supervisors and their etcds, unless they are pods; deletes nothing.
     fn stop_all(&self) -> impl Future<Output = ()> + Send;
-    /// The environment variables with the credentials of this name, for the backup store of the federation.
-    fn credentials(&self, name: &str) -> impl Future<Output = Result<Variables, Fault>> + Send;
+    /// The environment variables with the credentials of this name for a store; none stands for those of the agent.
+    /// Fails if the federation may not use the store with them.
+    fn credentials(
+        &self,
+        url: &str,
+        name: Option<&str>,
+    ) -> impl Future<Output = Result<Option<Variables>, Fault>> + Send;
+    /// Whether specs may come from others than the operator of this site.
+    fn has_tenants(&self) -> bool {
+        false
+    }
+    /// The CAs of the local users, PEM; none while they are not read.
+    fn user_roots(&self) -> Option<String> {
+        Some(String::new())
+    }
     /// The local slots whose host wants to evict their member for a while: their node is being drained.
     fn leaving(&self) -> Vec<Slot>;
     /// The local slots whose members need a new pod. [`Runtime::admit`] replaces it.
@@ -81,7 +94,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Passes on what is known about the members of other sites. Does not block.
     fn reach(&self, others: Others);
     /// Sets the sites whose applications use this etcd; empty if it does not exist or is being deleted. Does not block.
-    fn share(&self, sites: Vec<SiteName>);
+    fn share(&self, uid: Option<Uid>, sites: Vec<SiteName>);
     /// Renews certificates and bundles that have changed, without waiting for the next periodic check.
     fn renew(&self);
     /// Whether the certificates that the host hands to applications were written after the last change of any roots.

@@ -90,7 +90,8 @@ impl<T: Runtime> Members for Local<T> {
                 .boxed();
         }
         let late = (!self.runtime.applications_current()).then(|| {
-            let place = format!("Secret {}/{}-client-tls", status.namespace, status.name);
+            let place =
+                format!("Secret {}/{}-client-tls, or that of an EtcdUser,", status.namespace, status.name);
             Reason::new(Code::RootsUndelivered).site(&self.site).place(place)
         });
         supervisors.survey(from, demand).map(|waits| waits.into_iter().chain(late).collect()).boxed()
@@ -276,10 +277,19 @@ impl Rotator {
     async fn follow_host(&self) {
         let clock = Clock::start();
         let origin = || i128::from(Clock::unix_seconds()) - i128::from(clock.elapsed().as_secs());
-        let mut before = origin();
+        let (mut before, mut stored) = (origin(), None);
         loop {
             tokio::time::sleep(FOLLOW).await;
             let _alone = self.writing.lock().await;
+            let unscoped = Some(self.mesh.read_unscoped());
+            if let Some(secret) = self.secret.as_ref().filter(|_| stored != unscoped) {
+                match secret.store_unscoped(&self.pki).await {
+                    Ok(()) => stored = unscoped,
+                    Err(fault) => {
+                        tracing::debug!(%fault, "cannot store until when certificates without a scope are valid");
+                    }
+                }
+            }
             let jumped = std::mem::replace(&mut before, origin()).abs_diff(before) >= JUMP_S;
             if jumped && let Err(error) = self.pki.renew() {
                 tracing::error!(error = crate::chain(&error), "the agent's certificate cannot be renewed");

@@ -171,6 +171,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     mesh.opening(true);
     let router = peers::router(Arc::clone(&mesh), None, drain.clone());
     hear(mesh_listener, tls.clone(), Admit::AnyAgent, router, &drain);
+    mesh.read_unscoped();
     mesh.start(&drain);
     // On Kubernetes a change of the chart's values replaces the pod.
     if active.is_none() {

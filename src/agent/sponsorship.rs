@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_core::adopt::CertificateRequest;
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
-use quorate_link::pki::{ForeignPeers, Pair, SitePki};
+use quorate_link::pki::{ForeignPeers, Pair, Scope, SitePki};
 
 use crate::ports::Fault;
 use crate::process::{ProcessAdoption, kinds_of};
@@ -13,6 +13,7 @@ use crate::process::{ProcessAdoption, kinds_of};
 #[derive(Debug, Clone)]
 pub struct Sponsored {
     pki: SitePki,
+    federation: FederationKey,
     peers: ForeignPeers,
     /// The requests and certificates of the local slots.
     pub certificates: ProcessAdoption,
@@ -29,7 +30,11 @@ impl Sponsored {
         let own = folder.join("sponsor");
         let peers = ForeignPeers::new(pki.clone(), own.clone());
         let certificates = ProcessAdoption::new(peers.clone(), federation.clone(), folder, certificates, own);
-        Self { pki: pki.clone(), peers, certificates }
+        Self { pki: pki.clone(), federation: federation.clone(), peers, certificates }
+    }
+
+    fn issuer(&self, uid: Uid) -> SitePki {
+        self.pki.scoped(Scope::of(&self.federation, uid))
     }
 
     /// From now on only certificates of this site are accepted for the requests.
@@ -47,14 +52,14 @@ impl Sponsored {
     pub fn end(&self, uid: Uid, slots: &[(Slot, PeerUrl)]) -> Result<(), Fault> {
         for kind in slots.iter().flat_map(kinds_of) {
             let (leaf, pair) = (self.certificates.leaf(uid, &kind), self.certificates.pair(&kind));
-            self.pki.end_sponsorship(&leaf, &pair).map_err(fault)?;
+            self.issuer(uid).end_sponsorship(&leaf, &pair).map_err(fault)?;
         }
         self.peers.trust(None).map(drop).map_err(fault)
     }
 
     /// Signs the request of another site with the local peer root.
     pub fn sign(&self, site: &SiteName, uid: Uid, asked: &CertificateRequest) -> Result<String, Fault> {
-        self.pki
+        self.issuer(uid)
             .sponsor(site.as_str(), &self.certificates.leaf(uid, &asked.kind), &asked.request)
             .map_err(fault)
     }

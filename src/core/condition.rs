@@ -13,6 +13,7 @@ pub use crate::federation::status::{
 };
 use crate::federation::view::{Life, View, Wish};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
+use crate::isolation::IsolationStatus;
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{arithmetic, at_risk, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
@@ -197,6 +198,12 @@ pub struct Status {
     /// Client endpoints of the voters; those that will be removed come last.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub endpoints: Vec<String>,
+    /// Whether the members admit only certificates of this federation. Absent while none runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Box<IsolationStatus>>,
+    /// Whether etcd's authentication is enabled. Absent until the leader has confirmed `spec.etcd.authentication`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authentication: Option<bool>,
 }
 
 impl Status {

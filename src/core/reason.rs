@@ -38,11 +38,12 @@ pub enum Rule {
     I19,
     I20,
     I21,
+    I22,
 }
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -64,6 +65,7 @@ impl Rule {
         Self::I19,
         Self::I20,
         Self::I21,
+        Self::I22,
     ];
 
     /// The rule in a few words.
@@ -92,6 +94,9 @@ impl Rule {
             Self::I19 => "backups belong to one history, and count only while their files are whole",
             Self::I20 => "no empty etcd starts beside the backups of an earlier one",
             Self::I21 => "trouble ends by waiting, or by the remedy that the status names",
+            Self::I22 => {
+                "a federation accepts no certificate, name, uid, backup or credential of another one"
+            }
         }
     }
 }
@@ -353,7 +358,7 @@ codes! {
         "remove spec.restore from the file to start a new etcd, or run quorate recover to restore these backups";
     /// Before a bootstrap the store is searched for backups of an earlier etcd, and it cannot be read.
     StoreUnreadable, Some(Rule::I20), "site {site} cannot look for earlier backups: {place}",
-        "repair the store or its credentials; the bootstrap goes on without it within a minute, so delete the FederatedEtcd now if that store has backups that you need";
+        "repair the store or its credentials; unless rule I22 forbids the store, the bootstrap goes on without it within a minute, so delete the FederatedEtcd now if that store has backups that you need";
     /// A restore is requested while etcd still has a leader.
     StillQuorate, Some(Rule::I11), "not restored: a member at site {site} is leader, and etcd accepts writes",
         "remove spec.restore from the file; to go back to older data on purpose, first delete the federation everywhere";
@@ -615,6 +620,21 @@ codes! {
     /// After a learner was removed, its slot stays empty for half a minute.
     JoinBackoff, None, "a learner at site {site} was removed; the next one is added after a pause",
         "wait";
+    /// An older agent issues certificates that every federation admits, and its members admit those of every federation.
+    UnscopedIssuer, Some(Rule::I22), "certificates of other etcds are admitted, because site {site} runs an older agent",
+        "upgrade quorate there";
+    /// A member trusts the CA roots of the sites without the name constraint of its federation.
+    RootsUnconstrained, Some(Rule::I22), "member {member} at site {site} admits certificates of other etcds until it has read constrained CA roots",
+        "members are restarted in turn, a single voter only in a maintenance window or by you; if it stays after a restart, remove the root of the site from clientService.tls.clientCA";
+    /// Certificates that an older agent has issued name no federation, and are admitted by all until they expire.
+    UnscopedCertificates, Some(Rule::I22), "certificates that site {site} has issued to other etcds before its upgrade are admitted until {place}",
+        "wait, or end that now with `quorate certs isolate` at every site";
+    /// It is not known whether the members admit certificates of other federations.
+    IsolationUnknown, Some(Rule::I22), "it is not known whether certificates of other etcds are admitted, because at site {site} {place}",
+        "none needed during a restart; else start that agent or restart that supervisor, or remove a lost site from the mesh";
+    /// The store of a spec would give a federation access to something that is not its own.
+    StoreForbidden, Some(Rule::I22), "site {site} does not use the store: {place}",
+        "name a bucket with credentials of its own in spec.backup";
     /// The independent check refused a planned step: a bug in quorate. Nothing was changed.
     PlanRejected, None, "the independent check refused the planned step for member {member} at site {site}",
         "please report it with the output of `quorate plan -o json`";

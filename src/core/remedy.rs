@@ -279,6 +279,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::DefragmentationPending
         | C::RootsUndelivered
         | C::RootsUnread
+        | C::UnscopedCertificates
         | C::AsWished
         | C::Starting
         | C::MemberLost
@@ -308,7 +309,11 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
             .chain(case.declare_lost())
             .collect(),
         C::EvenStateUnprepared if reason.member.is_some() => case.bring_back(),
-        C::SlotNotReady | C::EvenStateUnprepared | C::DeletionWaits | C::RootsUnknown => {
+        C::SlotNotReady
+        | C::EvenStateUnprepared
+        | C::DeletionWaits
+        | C::RootsUnknown
+        | C::IsolationUnknown => {
             vec![case.repair(Fault::Agent), case.repair(Fault::Network), case.replace_site()]
         }
         C::WaitingForClusters | C::ActivationPending => {
@@ -330,6 +335,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::VolumesWithoutRecord
         | C::StepTooSlow
         | C::SupervisorOutdated
+        | C::UnscopedIssuer
         | C::NoPeer
         | C::NamespaceTerminating => vec![case.repair(Fault::Agent)],
         C::VersionUnchecked => vec![case.repair(Fault::Agent), case.repair(Fault::Program)],
@@ -375,6 +381,8 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
             case.declare_lost().into_iter().chain([case.repair(Fault::ExternalEtcd)]).collect()
         }
         C::AdoptOtherCluster | C::AdoptEndpointMissing | C::AdoptUnfinished => vec![correct("spec.adopt")],
+        C::StoreForbidden => vec![correct("spec.backup")],
+        C::RootsUnconstrained => vec![case.at_site(Remedy::command("quorate certs isolate"))],
         C::AdoptNameClash => vec![correct("metadata.name")],
         C::SingleVoterNotAllowed => vec![Remedy::edit(Edit::Set, "spec.allowSingleVoter").value(true)],
         C::DomainBound | C::TooFar | C::SlowFailover | C::SurvivorLeftOut | C::BackupMissing => {

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
+use crate::isolation::BundleState;
 use crate::reason::{Code, Reason};
 
 /// An agent root, a peer root and a client root.
@@ -63,6 +64,16 @@ pub struct Held {
     pub loaded: Option<Vec<Digest>>,
     /// Those that have signed its certificates.
     pub issuers: Vec<Digest>,
+    /// What the agent concludes from these digests.
+    #[serde(skip)]
+    pub bundles: BundleState,
+}
+
+impl Held {
+    /// The roots that its etcd trusts, or will trust when it starts.
+    pub fn trusted(&self) -> &[Digest] {
+        self.loaded.as_ref().unwrap_or(&self.files)
+    }
 }
 
 /// What an agent reports about the rotation of its site.

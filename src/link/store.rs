@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use url::Url;
 
-pub use environment::is_meant;
+pub use environment::{is_meant, self_contained};
 use gently::Gently;
 pub use survey::Survey;
 
@@ -89,6 +89,22 @@ fn knows_no_conditions(error: &object_store::Error) -> bool {
 fn folder(place: &str) -> Option<PathBuf> {
     let whole = std::path::absolute(place).ok()?;
     whole.ancestors().find_map(|above| Some(above.canonicalize().ok()?.join(whole.strip_prefix(above).ok()?)))
+}
+
+/// The place that a URL names, without links, `..` and escapes, and with a final slash; none if that is not certain.
+pub fn canonical(url: &str) -> Option<String> {
+    let url = Url::parse(url).ok()?;
+    let (scheme, host, path) = (url.scheme(), url.authority(), Path::from_url_path(url.path()).ok()?);
+    let place = match scheme {
+        // Their links lead to other places from one moment to the next.
+        "file" if ["proc", "dev"].iter().any(|top| path.prefix_matches(&Path::from(*top))) => return None,
+        "file" => folder(&format!("/{path}"))?.to_str()?.to_owned(),
+        "s3" | "gs" | "az" if !host.contains('%') && host.starts_with(char::is_alphanumeric) => {
+            format!("{host}/{path}")
+        }
+        _ => return None,
+    };
+    Some(format!("{scheme}://{}/", place.strip_suffix('/').unwrap_or(&place)))
 }
 
 /// An object in a store.

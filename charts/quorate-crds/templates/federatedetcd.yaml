@@ -543,6 +543,12 @@ spec:
                 description: Settings of etcd itself.
                 nullable: true
                 properties:
+                  authentication:
+                    description: |-
+                      Enables or disables etcd's authentication, which an `EtcdUser` needs. quorate and the Secret `<name>-client-tls`
+                      keep all rights; every other client needs a user. Absent: it stays as it is.
+                    nullable: true
+                    type: boolean
                   autoCompactionMode:
                     description: |-
                       How etcd compacts old revisions: by time (periodic) or by their number (revision), together with
@@ -1136,6 +1142,12 @@ spec:
                     minimum: 0.0
                     type: integer
                 type: object
+              authentication:
+                description: >-
+                  Whether etcd's authentication is enabled. Absent until the leader has confirmed
+                  `spec.etcd.authentication`.
+                nullable: true
+                type: boolean
               backup:
                 description: Backups.
                 nullable: true
@@ -1368,6 +1380,32 @@ spec:
                 description: The pending intent, or the last one.
                 nullable: true
                 type: string
+              isolation:
+                description: >-
+                  Whether the members admit only certificates of this federation. Absent while
+                  none runs.
+                nullable: true
+                properties:
+                  isolated:
+                    description: >-
+                      True if every member is known to refuse the certificates that quorate has
+                      issued to other federations.
+                    type: boolean
+                  message:
+                    description: The explanation, with the remedy.
+                    nullable: true
+                    type: string
+                  reason:
+                    description: The reason code, for `quorate explain`.
+                    nullable: true
+                    type: string
+                  until:
+                    description: >-
+                      When the last such certificate that is admitted expires. Absent if none is
+                      admitted, or if no end is known.
+                    nullable: true
+                    type: string
+                type: object
               leader:
                 description: The id of the raft leader.
                 nullable: true

@@ -230,6 +230,9 @@ kubernetes:
   {{- if .Values.members.networkPolicy }}
   networkPolicy: true
   {{- end }}
+  {{- if kindIs "slice" .Values.backups.sharedStores }}
+  sharedStores: {{ toJson .Values.backups.sharedStores }}
+  {{- end }}
   {{- if .Values.backups.endpoints }}
   backupEndpoints: true
   {{- end }}
@@ -285,10 +288,10 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
   resources: [federatedetcds/status]
   verbs: [patch]
 - apiGroups: [quorate.dev]
-  resources: [etcdsnapshots]
+  resources: [etcdsnapshots, etcdusers]
   verbs: [list, watch]
 - apiGroups: [quorate.dev]
-  resources: [etcdsnapshots/status]
+  resources: [etcdsnapshots/status, etcdusers/status]
   verbs: [patch]
 {{- if .Values.openshift }}
 # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).

@@ -114,7 +114,7 @@ impl Members {
         };
         tokio::select! {
             () = died => Ok(()),
-            served = answer(port, place.clone(), TokioIo::new(stream)) => served,
+            served = answer(port, place.clone(), &self.pki[0], TokioIo::new(stream)) => served,
         }
     }
 
@@ -161,12 +161,14 @@ impl Members {
 async fn answer(
     port: Port,
     place: Place,
+    measured: &SitePki,
     stream: TokioIo<tokio_rustls::server::TlsStream<TcpStream>>,
 ) -> Result<()> {
     let h2 = || hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     match port {
         Port::Supervisor => {
-            let routes = tonic::service::Routes::new(MemberServer::new(Supervisor(place))).prepare();
+            let state = measured.folder().with_file_name("");
+            let routes = tonic::service::Routes::new(MemberServer::new(Supervisor(place, state))).prepare();
             let service =
                 hyper::service::service_fn(move |request: Request<Incoming>| routes.clone().oneshot(request));
             h2().serve_connection(stream, service).await?;

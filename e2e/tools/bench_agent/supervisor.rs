@@ -10,6 +10,9 @@ use quorate_api::member::{
     ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart, SegmentRequest,
     StopRequest, VouchRequest, WatchRequest,
 };
+use quorate_core::rotation::Held;
+use quorate_link::options::Certificates;
+use quorate_link::pki;
 use quorate_member::sample;
 use quorate_snapshot::bolt::{Db, Edit, Rows};
 use quorate_snapshot::mvcc::{Change, Compaction, hash_kv};
@@ -22,8 +25,8 @@ use crate::fleet::Federation;
 use crate::fleet::REVISION;
 use crate::member::Place;
 
-/// The supervisor of one member.
-pub(crate) struct Supervisor(pub(crate) Place);
+/// The supervisor of one member, and the state folder in which the agent has the files of its Secret.
+pub(crate) struct Supervisor(pub(crate) Place, pub(crate) std::path::PathBuf);
 
 impl Supervisor {
     fn report(&self) -> Result<Response<Report>, Status> {
@@ -150,7 +153,13 @@ impl Member for Supervisor {
     }
 
     async fn roots(&self, _: Request<RootsRequest>) -> Result<Response<Report>, Status> {
-        unexpected(&format!("a question for the roots of {}", self.0.member().name))
+        let (key, name) = (&self.0.federation().manifest.key, &self.0.member().name);
+        let folder = quorate_agent::store::folder(&self.1, key).join("members").join(name);
+        let held = pki::held(&Certificates::in_folder(&folder))
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let body = serde_json::to_vec(&Held { loaded: Some(held.files.clone()), ..held });
+        let body = body.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(Report { format: format::HELD.to_owned(), body, age_ms: 0 }))
     }
 
     async fn fence(&self, _: Request<FenceRequest>) -> Result<Response<Report>, Status> {

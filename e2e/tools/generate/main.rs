@@ -42,6 +42,7 @@ fn files() -> Result<Vec<(String, String)>> {
         one("docs/reference/federatedetcd.crd.yaml", crd::yaml(&crd::definition())),
         one("charts/quorate-crds/templates/federatedetcd.yaml", crd::yaml(&crd::definition())),
         one("charts/quorate-crds/templates/etcdsnapshot.yaml", crd::yaml(&crd::snapshot_definition())),
+        one("charts/quorate-crds/templates/etcduser.yaml", crd::yaml(&crd::user_definition())),
     ])
 }
 
@@ -205,6 +206,8 @@ fn crd_page() -> String {
          condition `Saved`.\n",
     );
     fields(&crd::snapshot_definition(), "###", &mut text);
+    text.push_str("\n## EtcdUser\n\nA user of an etcd, and a Secret with its credentials: [Connect applications](../how-to/connect-applications.md).\n");
+    fields(&crd::user_definition(), "###", &mut text);
     text
 }
 

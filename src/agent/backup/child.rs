@@ -15,12 +15,13 @@ pub(super) fn snapshot(program: &Path, vault: &Path) -> Command {
     command
 }
 
-/// Sets the credentials of one federation, and removes those of the agent.
+/// Sets the credentials of one federation, and removes those of the agent. Other variables, such as `LD_PRELOAD`, would
+/// give the owner of a Secret control of the process.
 pub(super) fn only_with(command: &mut Command, variables: &Variables) {
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_meant(name)) {
         command.env_remove(name);
     }
-    command.envs(variables.iter().map(|(name, value)| (name, value)));
+    command.envs(variables.iter().filter(|(name, _)| is_meant(name)).map(|(name, value)| (name, value)));
 }
 
 /// Runs the command to its end; its error output becomes the fault.
@@ -35,4 +36,15 @@ pub(super) async fn output(command: &mut Command) -> Result<String, Fault> {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(Fault::new(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+#[test]
+fn only_the_variables_of_a_bucket_reach_the_subprocess() {
+    let mut command = snapshot(Path::new("quorate"), Path::new("/backups"));
+    only_with(
+        &mut command,
+        &["LD_PRELOAD", "TMPDIR", "AWS_REGION"].map(|name| (name.into(), "given".into())).into(),
+    );
+    let given = command.as_std().get_envs().filter(|(_, value)| value.is_some_and(|value| value == "given"));
+    assert_eq!(given.map(|(name, _)| name).collect::<Vec<_>>(), ["AWS_REGION"]);
 }

@@ -7,6 +7,7 @@
 //! Making backups gives no authority over anything (rule I17). Two agents may do it at once during a leader change: a
 //! revision has one content, so their files only overlap.
 
+pub(crate) mod access;
 mod child;
 mod copy;
 mod evidence;
@@ -16,6 +17,7 @@ pub mod keeper;
 pub(crate) mod leftovers;
 mod listing;
 mod moving;
+mod ownership;
 pub(crate) mod pack;
 mod repository;
 mod save;

@@ -62,10 +62,10 @@ impl<R: Runtime> Backups<R> {
         // It outlives the manifest's entries, and the previous store.
         let receipt = format!("moved/{:.16}", sha256_hex(moving.from.as_bytes()));
         let receipts = keys(&to, &federation, &receipt).await?;
-        let from = open(
-            &moving.from,
-            self.credentials(assignment.spec.previous_credentials.as_ref()).await?.as_ref(),
-        )?;
+        let folders =
+            self.folders(assignment, &moving.from, assignment.spec.previous_credentials.as_deref()).await?;
+        folders.permit(&moving.from)?;
+        let from = open(&moving.from, folders.credentials.as_ref())?;
         let previous = Journal::read(&from, &federation).await.map_err(|error| fault(&error))?;
         let Some(last) = previous.last() else {
             let text = "it has no backups of this etcd; if it has a folder for each site, name one of them";

@@ -39,13 +39,11 @@ pub(crate) async fn fetched(
     program: &Path,
     place: &Path,
     Initial { store, of, revision }: &Initial,
-    credentials: Option<&Variables>,
+    credentials: &Variables,
 ) -> Result<File, Fault> {
     fs::create_dir_all(place).await.map_err(|error| Fault::from_error(&error))?;
     let mut compact = child::snapshot(program, place);
-    if let Some(variables) = credentials {
-        child::only_with(&mut compact, variables);
-    }
+    child::only_with(&mut compact, credentials);
     // Without --revision: a snapshot of etcd-backup-restore may have more than its name says.
     let (file, said) = run(compact.args(["compact", "--of", of, store]), place).await?;
     // The command leaves out a damaged last file.

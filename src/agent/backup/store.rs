@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{self, OptionFuture};
+use futures::future;
 use quorate_core::backup::history::{self, Verdict};
 use quorate_core::backup::{Assignment, Depth, File, Schedule, Sets};
 use quorate_core::id::{FileId, Slot, Uid};
@@ -19,8 +19,9 @@ use uuid::Uuid;
 
 use super::copy::Attempts;
 use super::listing::Label;
+use super::ownership::Owner;
 use super::repository::Repository;
-use super::{Backups, fault, tend};
+use super::{Backups, access, fault, tend};
 use crate::host;
 use crate::ports::{Fault, Runtime, Variables};
 
@@ -58,13 +59,16 @@ pub(crate) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, 
 }
 
 impl<R: Runtime> Backups<R> {
-    /// The variables of the credentials with a name.
-    pub(super) async fn credentials(&self, name: Option<&String>) -> Result<Option<Variables>, Fault> {
-        OptionFuture::from(name.map(|name| self.runtime.credentials(name))).await.transpose()
-    }
-
     pub(super) async fn opened(&self, assignment: &Assignment, uid: Uid, url: &str) -> Result<Stock, Fault> {
-        let credentials = self.credentials(assignment.spec.credentials.as_ref()).await?;
+        let folders = self.folders(assignment, url, assignment.spec.credentials.as_deref()).await?;
+        folders.permit(url)?;
+        let credentials = folders.credentials.clone();
+        // While the local backups still prove whose they are.
+        for (store, _) in folders.all.iter().filter(|(_, owner)| matches!(owner, Owner::Unlabelled)) {
+            Repository::new(store.clone(), uid, self.names.site.clone())
+                .label(Label::name(&self.names.federation))
+                .await?;
+        }
         let mut store = open(url, credentials.as_ref())?;
         let probe = format!("{}/probe/{}", folder(&uid.to_string()), Uuid::from_u128(host::uuid()));
         let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
@@ -72,6 +76,7 @@ impl<R: Runtime> Backups<R> {
             // During a leader change two sites may write; an overwritten entry would break the whole backup set.
             store =
                 open(&format!("{}/{}", store.url(), self.names.site), credentials.as_ref())?.of_one_writer();
+            folders.permit(store.url())?;
             tracing::warn!(
                 url = store.url(),
                 "this store does not support conditional writes: each site has its own folder, and nothing is ever deleted"
@@ -95,7 +100,7 @@ impl<R: Runtime> Backups<R> {
                 .await
             });
             let Err(fault) = stowed.await;
-            self.failed(&mut writer.attempts, &fault, writer.damaged).await;
+            self.failed(&mut writer.attempts, &fault, writer.damaged || access::is_forbidden(&fault)).await;
         }
     }
 

@@ -12,7 +12,7 @@ use quorate_link::store::Store;
 
 use super::listing::{Label, labels};
 use super::repository::earlier;
-use super::{Backups, leftovers, open, vault};
+use super::{Backups, access, leftovers, vault};
 use crate::peers::Offer;
 use crate::ports::{Fault, Runtime};
 
@@ -29,26 +29,6 @@ const PARALLEL: usize = 16;
 const REPORTED: usize = 24;
 
 impl<R: Runtime> Backups<R> {
-    /// The stores of an assignment. One without conditional writes has a folder for each site.
-    pub(super) async fn stores(&self, assignment: &Assignment) -> Result<Vec<Store>, Fault> {
-        let spec = &assignment.spec;
-        let mut stores = Vec::new();
-        for (url, credentials) in
-            [(&spec.store, &spec.credentials), (&spec.previous_store, &spec.previous_credentials)]
-        {
-            let Some(url) = url else { continue };
-            let credentials = self.credentials(credentials.as_ref()).await?;
-            let store = open(url, credentials.as_ref())?;
-            let folders = store.folders("").await.map_err(|error| Fault::from_error(&error))?;
-            let sites = assignment.others.iter().chain([&self.names.site]);
-            for site in sites.filter(|site| folders.iter().any(|folder| folder == site.as_str())) {
-                stores.push(open(&format!("{}/{site}", store.url()), credentials.as_ref())?);
-            }
-            stores.push(store);
-        }
-        Ok(stores)
-    }
-
     /// The backups in a store that have this name. With `unnamed` also those that an older agent has written.
     async fn stored(&self, store: &Store, unnamed: impl Fn(Uid) -> bool) -> Result<Vec<Earlier>, Fault> {
         let (name, unnamed) = (&Label::name(&self.names.federation), &unnamed);
@@ -87,15 +67,17 @@ impl<R: Runtime> Backups<R> {
         let mut stored = Vec::new();
         loop {
             let here = self.here().await;
-            let tell = |stored: &[Earlier], unreadable: Option<String>| {
+            let tell = |stored: &[Earlier], unreadable: Option<Fault>| {
                 let mut found = [here.as_deref().unwrap_or_default(), stored].concat();
                 found.sort_by_key(|earlier| {
                     std::cmp::Reverse((earlier.deleted_at.is_none(), !earlier.unnamed, earlier.saved_at))
                 });
                 found.truncate(if supplied { 0 } else { REPORTED });
                 // A folder that cannot be read is a fault of this host, and is waited for.
-                let complete = here.is_ok() && (unreadable.is_none() || begun.elapsed() >= patience);
-                let unreadable = here.as_ref().err().map(ToString::to_string).or(unreadable).map(Into::into);
+                let given_up = |fault: &Fault| begun.elapsed() >= patience && !access::is_forbidden(fault);
+                let complete = here.is_ok() && unreadable.as_ref().is_none_or(given_up);
+                let unreadable =
+                    here.as_ref().err().or(unreadable.as_ref()).map(|fault| fault.to_string().into());
                 self.vault.with(|local| local.survey = Some(Survey { spec, found, unreadable, complete }));
             };
             let silent = async {
@@ -103,10 +85,10 @@ impl<R: Runtime> Backups<R> {
                     tokio::time::sleep(pause).await;
                     tell(
                         &stored,
-                        Some(format!(
+                        Some(Fault::new(format!(
                             "{} does not answer",
                             assignment.spec.store.as_deref().unwrap_or("the store")
-                        )),
+                        ))),
                     );
                 }
                 future::pending().await
@@ -115,7 +97,7 @@ impl<R: Runtime> Backups<R> {
                 read = Box::pin(self.in_stores(assignment)) => read,
                 never = silent => never,
             };
-            let unreadable = read.map(|found| stored = found).err().map(|fault| fault.to_string());
+            let unreadable = read.map(|found| stored = found).err();
             let waits = unreadable.is_some() && begun.elapsed() < patience;
             tell(&stored, unreadable);
             tokio::time::sleep(if waits || assignment.spec.store.is_none() {

@@ -68,6 +68,9 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::Downgrade(slot, minor) => {
                 self.spawn(|io| async move { Input::Downgraded(minor, io.etcd.downgrade(&slot, minor).await) });
             }
+            Command::SetAuthentication(slot, enabled) => self.spawn(|io| async move {
+                Input::AuthenticationSet(Box::pin(io.etcd.set_authentication(&slot, enabled)).await.map_err(Into::into))
+            }),
             Command::ProveRole(slot) => {
                 self.spawn(|io| async move { Input::Role(reads::role(&io.etcd, &slot).await) });
             }
@@ -159,7 +162,10 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 self.snapshot.send_replace(Arc::new(snapshot));
             }
             Command::Route => {
-                self.ports.runtime.share(self.controller.sharing());
+                self.ports.runtime.share(self.controller.sender().uid, self.controller.sharing());
+                if self.ports.runtime.supervisors().bundles.trust_users(self.controller.user_roots()) {
+                    self.ports.runtime.renew();
+                }
                 self.ports.runtime.reach(self.controller.other_members());
                 self.ports.runtime.supervisors().listen(!self.controller.busy());
                 if let Some((vault, bytes)) = self.vault.as_ref().zip(self.controller.backup_room()) {

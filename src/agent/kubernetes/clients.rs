@@ -3,10 +3,11 @@
 //! The members of a federation admit the applications of its own sites only.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Secret;
 use quorate_core::id::FederationKey;
+use quorate_core::users::layout::Connection;
 use quorate_link::durable;
 use quorate_link::pki::{Leaf, Pair, SitePki};
 use quorate_link::tls::EtcdTls;
@@ -32,7 +33,7 @@ pub(super) async fn listed(cluster: &Cluster, federation: &FederationKey) -> Res
     Ok(text.trim().split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect())
 }
 
-/// Makes or renews the Secret. `state` is the federation's folder in memory.
+/// Makes or renews the Secret. `pki` has the scope of the federation, and `state` is its folder in memory.
 pub(super) async fn keep(
     cluster: &Cluster,
     federation: &FederationKey,
@@ -75,6 +76,13 @@ pub(super) async fn keep(
 pub(super) fn identity(state: &Path) -> Result<EtcdTls, Fault> {
     let here = state.join(FOLDER);
     EtcdTls::load(here.join(ROOTS), pair(&here)).map_err(|error| Fault::from_error(&error))
+}
+
+/// The roots and endpoints in the Secret, with the file of the roots; none before it is written.
+pub(super) fn connection(state: &Path) -> Option<(Connection, PathBuf)> {
+    let [roots, endpoints] = [ROOTS, ENDPOINTS].map(|name| state.join(FOLDER).join(name));
+    let text = |path| std::fs::read_to_string(path).ok();
+    Some((Connection { roots: text(&roots)?, endpoints: text(&endpoints)? }, roots))
 }
 
 fn pair(folder: &Path) -> Pair {

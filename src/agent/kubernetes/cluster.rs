@@ -591,7 +591,7 @@ impl Cluster {
         self.delete::<Service>(federation, &slot).await
     }
 
-    async fn delete<K>(&self, federation: &FederationKey, name: &str) -> Result<(), Fault>
+    pub(super) async fn delete<K>(&self, federation: &FederationKey, name: &str) -> Result<(), Fault>
     where
         K: k8s_openapi::Resource
             + Resource<Scope = NamespaceResourceScope, DynamicType = ()>

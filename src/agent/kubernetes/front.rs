@@ -13,6 +13,7 @@ use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::id::{FederationKey, SiteName, Slot};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::pki::Scope;
 use quorate_link::repeats::Repeats;
 use tokio::sync::watch;
 
@@ -68,6 +69,8 @@ pub(super) struct Known {
     pub(super) leaves: watch::Receiver<Vec<Slot>>,
     /// The certificate of the client ports.
     pub(super) certificate: watch::Receiver<Certificate>,
+    /// The scope of the certificates, once the federation has a uid.
+    pub(super) scope: watch::Receiver<Option<Scope>>,
 }
 
 impl Known {
@@ -80,6 +83,7 @@ impl Known {
             changed = self.fallbacks.changed() => changed,
             changed = self.leaves.changed() => changed,
             changed = self.certificate.changed() => changed,
+            changed = self.scope.changed() => changed,
         }
     }
 
@@ -91,6 +95,7 @@ impl Known {
             fallbacks: self.fallbacks.borrow_and_update().clone(),
             leaves: self.leaves.borrow_and_update().clone(),
             certificate: self.certificate.borrow_and_update().clone(),
+            scope: *self.scope.borrow_and_update(),
         }
     }
 }
@@ -104,6 +109,7 @@ struct Now {
     fallbacks: Option<Vec<Slot>>,
     leaves: Vec<Slot>,
     certificate: Certificate,
+    scope: Option<Scope>,
 }
 
 impl Now {
@@ -188,7 +194,8 @@ impl Front {
                 }
                 drop(turn);
             }
-            self.written.send_replace((!here || done.secret.is_some()).then_some(renewed.1));
+            let needed = here && self.known.scope.borrow().is_some();
+            self.written.send_replace((!needed || done.secret.is_some()).then_some(renewed.1));
             if home.is_some_and(|at| at <= clock.elapsed()) {
                 home = None;
                 self.releases.send_modify(|count| *count += 1);
@@ -221,9 +228,9 @@ impl Front {
             done.service =
                 self.cluster.clients(&self.federation, &self.site.config.site, &self.section).await?;
         }
-        if now.certificate == Certificate::Unknown {
+        let Some(scope) = now.scope.filter(|_| now.certificate != Certificate::Unknown) else {
             return Ok(());
-        }
+        };
         let listed = done.secret.as_ref().map(|(_, names)| names.clone());
         let before = match listed {
             Some(names) => names,
@@ -232,8 +239,15 @@ impl Front {
         let all = now.names(&self.federation, &before);
         if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW || *names != all) {
             let provided = now.certificate.provided().map(Arc::as_ref);
-            clients::keep(&self.cluster, &self.federation, &self.site.pki, &self.folder, &all, provided)
-                .await?;
+            clients::keep(
+                &self.cluster,
+                &self.federation,
+                &self.site.pki.scoped(scope),
+                &self.folder,
+                &all,
+                provided,
+            )
+            .await?;
             done.secret = Some((Clock::start(), all));
         }
         self.offer(now, done).await

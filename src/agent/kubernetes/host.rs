@@ -49,6 +49,7 @@ impl Host for KubernetesHost {
             let runtime = Arc::new(runtime);
             // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
+            site.drain.spawn_until(Arc::clone(&runtime).follow_users(opened.handle.clone()));
             if section.backup_endpoints {
                 site.drain.spawn_until(runtime.answering(opened.handle.clone()));
             }

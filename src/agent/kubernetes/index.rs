@@ -54,7 +54,7 @@ impl Changes {
     }
 
     /// Notifies the federation that an object belongs to, or all.
-    fn tell(&self, federation: Option<&Place>) {
+    pub(super) fn tell(&self, federation: Option<&Place>) {
         let all = self.0.lock();
         let wake = |changes: &watch::Sender<u64>| changes.send_modify(|count| *count += 1);
         match federation {

@@ -33,6 +33,7 @@ mod runtime;
 mod site;
 mod status;
 mod trouble;
+mod users;
 mod volume;
 mod watch;
 
@@ -163,7 +164,8 @@ impl Active {
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);
             let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config));
-            let made = futures::future::join4(healing, records, led, etcds);
+            let users = self.sight.users.follow(&self.client, &self.section, &registry);
+            let made = futures::future::join5(healing, records, led, etcds, Box::pin(users));
             futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
         };
         tokio::select! {

@@ -36,8 +36,10 @@ pub(super) const RECONCILE: &str = "quorate.dev/reconcile";
 pub(super) const FEDERATION: &str = "quorate.dev/federation";
 /// Label with the name of the slot that an object belongs to.
 pub(super) const MEMBER: &str = "quorate.dev/member";
-/// Label with the purpose of an object; for a Secret `member`, `record`, `highwater`, `client` or `site`.
+/// Label with the purpose of an object; for a Secret `member`, `record`, `highwater`, `client`, `user` or `site`.
 pub(super) const KIND: &str = "quorate.dev/kind";
+/// Annotation on the Secret of an `EtcdUser`, with the name of that object.
+pub(super) const USER: &str = "quorate.dev/user";
 /// The label of all objects that quorate manages.
 pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Its value.
@@ -149,7 +151,15 @@ pub(super) fn clients_host(federation: &FederationKey) -> String {
 
 /// The Secret with the certificates and endpoints for clients.
 pub(super) fn client_secret(federation: &ObjectName) -> String {
-    format!("{federation}-client-tls")
+    quorate_core::users::default_user(federation)
+}
+
+/// Whether the agent may need a Secret of this name for a federation.
+pub(super) fn is_reserved(secret: &str, federation: &ObjectName) -> bool {
+    secret == client_secret(federation)
+        || ["-quorate", "-quorate-record", "-quorate-adopt", "-highwater"]
+            .iter()
+            .any(|end| secret.ends_with(end))
 }
 
 /// The pod of a slot: the only one of its StatefulSet.

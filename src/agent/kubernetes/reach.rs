@@ -47,6 +47,7 @@ pub(super) struct Sight {
     services: Index<Service>,
     pub(super) pods: Index<Pod>,
     pub(super) nodes: Index<Node>,
+    pub(super) users: super::users::Users,
     refusals: Refusals,
     pub(super) changes: Changes,
     turns: Arc<Semaphore>,
@@ -60,6 +61,7 @@ impl Sight {
             pods: Index::new(changes.clone()),
             nodes: Index::new(changes.clone()),
             refusals: Refusals::new(changes.clone()),
+            users: super::users::Users::default(),
             changes,
             turns: Arc::new(Semaphore::new(AT_ONCE)),
         }

@@ -9,7 +9,7 @@ use kube::api::{Api, PostParams};
 use quorate_api::config::Kubernetes;
 use quorate_core::id::SiteName;
 use quorate_link::durable;
-use quorate_link::pki::{Announced, RING, SitePki};
+use quorate_link::pki::{Announced, RING, SitePki, UNSCOPED};
 
 use super::site;
 use crate::ports::Fault;
@@ -47,6 +47,16 @@ impl SiteSecret {
                 }
             }
             data.extend(files.into_iter().map(|(name, content)| (name, ByteString(content))));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Stores which certificates without a scope the site has issued.
+    pub(crate) async fn store_unscoped(&self, pki: &SitePki) -> Result<(), Fault> {
+        let text = std::fs::read(pki.folder().join(UNSCOPED)).map_err(|error| Fault::from_error(&error))?;
+        self.update(|data| {
+            data.insert(UNSCOPED.to_owned(), ByteString(text));
             Ok(())
         })
         .await

@@ -5,6 +5,7 @@ mod backup_port;
 mod provided;
 mod restore;
 mod stores;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,11 +17,11 @@ use parking_lot::Mutex;
 use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::federation::member::Grant;
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
-use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
+use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
-use quorate_link::pki::ForeignPeers;
+use quorate_link::pki::{ForeignPeers, Scope};
 use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
@@ -38,6 +39,7 @@ use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
 use crate::process::foreign_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
+use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::{Lasting, Subject};
 pub(super) use provided::Certificate;
 
@@ -69,6 +71,7 @@ pub(super) struct Shared {
     trusts: Mutex<Vec<SiteName>>,
     /// See [`Front::written`].
     written: watch::Sender<Option<u64>>,
+    users: Mutex<users::Published>,
     foreign: ForeignPeers,
     /// The local slots that have a Service.
     slots: watch::Sender<Vec<Slot>>,
@@ -82,6 +85,8 @@ pub(super) struct Shared {
     leaves: watch::Sender<Vec<Slot>>,
     /// The sites whose applications may connect to the members, once they are known.
     shares: watch::Sender<Option<Vec<SiteName>>>,
+    /// The scope of the certificates, once the federation has a uid.
+    scope: watch::Sender<Option<Scope>>,
     /// The published addresses of the local members.
     said: watch::Sender<Vec<MemberEndpoint>>,
     /// The version that was checked last, and the result. The images only change with the agent's configuration.
@@ -125,6 +130,7 @@ impl KubernetesRuntime {
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
             written: watch::Sender::default(),
+            users: Mutex::default(),
             foreign,
             slots: watch::Sender::default(),
             told: watch::Sender::default(),
@@ -132,6 +138,7 @@ impl KubernetesRuntime {
             fallbacks: watch::Sender::default(),
             leaves: watch::Sender::default(),
             shares: watch::Sender::default(),
+            scope: watch::Sender::default(),
             said: watch::Sender::default(),
             checked: Mutex::default(),
             restoring: Mutex::default(),
@@ -147,9 +154,12 @@ impl KubernetesRuntime {
         move |slot| {
             let address = shared.address(slot).ok()?;
             let (client, metrics) = (port::MEMBER.client, port::MEMBER.metrics);
-            let roots = server_roots(&Certificates::in_folder(&shared.volume(slot)));
-            let provided = roots.map(|roots| (names::clients_host(&shared.federation), roots));
-            Some(Listen { address, client, metrics, provided })
+            let files = Certificates::in_folder(&shared.volume(slot));
+            let provided = server_roots(&files);
+            let host = provided.as_ref().map(|_| names::clients_host(&shared.federation));
+            // Constrained roots: any spec can get a certificate for this address.
+            let roots = provided.or_else(|| Some(files.client_roots).filter(|roots| roots.exists()));
+            Some(Listen { address, client, metrics, host, roots })
         }
     }
 
@@ -205,6 +215,7 @@ impl KubernetesRuntime {
                 fallbacks: shared.fallbacks.subscribe(),
                 leaves: shared.leaves.subscribe(),
                 certificate: shared.certificate.subscribe(),
+                scope: shared.scope.subscribe(),
             },
             releases,
             written: shared.written.clone(),
@@ -247,7 +258,8 @@ impl KubernetesRuntime {
         let shared = &self.shared;
         let channel = shared.supervisors.connect(wanted, &shared.member_api(&wanted.slot)?)?;
         let drain = shared.site.drain.child();
-        shared.supervisors.enter(wanted, channel, drain.clone());
+        let files = Certificates::in_folder(&shared.volume(&wanted.slot));
+        shared.supervisors.enter(wanted, &files, channel, drain.clone());
         let (shared, wanted) = (Arc::clone(shared), wanted.clone());
         drain.spawn_until(async move {
             let address = || shared.member_api(&wanted.slot);
@@ -413,7 +425,8 @@ impl Shared {
             ClientScope::Local => Some(Vec::new()),
         };
         let subject = self.subject(wanted, address, further);
-        let sites = subject.ensure(&certificates, &self.site.pki, &self.foreign, shared.as_deref())?;
+        let sources = Sources { pki: &self.site.pki, foreign: &self.foreign, shared: shared.as_deref() };
+        let sites = subject.ensure(&certificates, sources, &self.supervisors)?;
         *self.trusts.lock() = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
         let member = self.member(wanted, address);
         let mut text = serde_json::to_vec_pretty(&member).map_err(|error| Fault::from_error(&error))?;
@@ -595,8 +608,16 @@ impl Runtime for KubernetesRuntime {
         self.shared.supervisors.leave_all();
     }
 
-    async fn credentials(&self, name: &str) -> Result<Variables, Fault> {
-        self.shared.variables(name).await
+    async fn credentials(&self, url: &str, name: Option<&str>) -> Result<Option<Variables>, Fault> {
+        self.shared.credentials(url, name).await
+    }
+
+    fn has_tenants(&self) -> bool {
+        true
+    }
+
+    fn user_roots(&self) -> Option<String> {
+        self.shared.users.lock().roots.clone()
     }
 
     fn leaving(&self) -> Vec<Slot> {
@@ -655,7 +676,14 @@ impl Runtime for KubernetesRuntime {
         }
     }
 
-    fn share(&self, sites: Vec<SiteName>) {
+    fn share(&self, uid: Option<Uid>, sites: Vec<SiteName>) {
+        if let Some(scope) = uid.map(|uid| Scope::of(&self.shared.federation, uid)) {
+            let other = self.shared.scope.borrow().is_some_and(|before| before != scope);
+            replace(&self.shared.scope, Some(scope));
+            if other {
+                self.renew();
+            }
+        }
         let before = self.shared.shares.borrow().clone();
         if before.as_ref() == Some(&sites) {
             return;
@@ -673,7 +701,8 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn applications_current(&self) -> bool {
-        *self.shared.written.borrow() == Some(*self.shared.site.mesh.client_roots().borrow())
+        let current = Some(*self.shared.site.mesh.client_roots().borrow());
+        *self.shared.written.borrow() == current && self.shared.users.lock().written == current
     }
 
     fn certificates_good(&self, slot: &Slot) -> bool {

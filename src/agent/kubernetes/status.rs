@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use quorate_api::crd::{self, FederatedEtcdStatus};
 use quorate_core::id::FederationKey;
-use quorate_link::clock::Clock;
+use quorate_link::clock::{self, Clock};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -126,6 +125,5 @@ async fn pass(
 
 /// The current time in the format of conditions.
 pub(super) fn now() -> String {
-    let seconds = i64::try_from(Clock::unix_seconds()).unwrap_or_default();
-    Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()
+    clock::rfc3339(Clock::unix_seconds())
 }

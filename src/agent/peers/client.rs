@@ -216,5 +216,14 @@ fn fresh(mesh: &Mesh, peer: &SiteName) -> (u64, Message) {
     });
     let (contacts, wall_ms) = (contacts.collect(), Clock::unix_millis());
     let envelope = mesh.envelope(None, Sender::default());
-    (envelope.seq, Message::Ping(Ping { envelope: Some(envelope), fresh, wall_ms, contacts }))
+    (
+        envelope.seq,
+        Message::Ping(Ping {
+            envelope: Some(envelope),
+            fresh,
+            wall_ms,
+            contacts,
+            unscoped: mesh.own_unscoped(),
+        }),
+    )
 }

@@ -5,6 +5,7 @@ mod client;
 mod contact;
 mod copies;
 mod envelope;
+mod issuers;
 mod links;
 mod parting;
 mod questions;
@@ -29,6 +30,7 @@ use quorate_api::peer::{Document, Envelope};
 use quorate_core::federation::distance::{Distance, Window};
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, SiteName};
+use quorate_core::isolation::Issuers;
 use quorate_core::reason::{Code, Reason};
 use quorate_core::report::PeerReport;
 use quorate_core::trust::Roots;
@@ -104,6 +106,7 @@ pub struct Mesh {
     pki: SitePki,
     /// The names of the roots in its trust folder, as last read.
     roots: Mutex<Arc<Roots>>,
+    issuers: Mutex<Arc<Issuers>>,
     /// Counts the client roots that peers have sent.
     client_roots: watch::Sender<u64>,
     rotator: OnceLock<Weak<crate::rotation::Rotator>>,
@@ -163,6 +166,7 @@ impl Mesh {
             keepers: watch::Sender::default(),
             roots: Mutex::new(Arc::new(pki.trust().digests())),
             pki,
+            issuers: Mutex::default(),
             client_roots: watch::Sender::default(),
             rotator: OnceLock::new(),
             metrics,

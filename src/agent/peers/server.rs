@@ -358,6 +358,7 @@ fn own_only(site: &SiteName, observation: &SiteObservation) -> Result<(), Refusa
 async fn pinged(mesh: &Mesh, site: &SiteName, ping: Ping) {
     let now = mesh.clock.now_ms();
     mesh.contacts.pinged(site, (ping.wall_ms, Clock::unix_millis()), ping.contacts);
+    mesh.receive_unscoped(site, ping.unscoped);
     for fresh in ping.fresh {
         let (Ok(namespace), Ok(name)) = (ObjectName::new(&fresh.namespace), ObjectName::new(&fresh.name))
         else {

@@ -51,7 +51,7 @@ impl Host for ProcessHost {
             let listens = move |slot: &Slot| {
                 let address = addresses.get(&key, slot)?;
                 let (client, metrics) = (address.ports.client, address.ports.metrics);
-                Some(Listen { address: address.bind, client, metrics, provided: None })
+                Some(Listen { address: address.bind, client, metrics, host: None, roots: None })
             };
             let config = Arc::clone(&site.config);
             let permits: Permits = Arc::new(move |address| config.admits(address));

@@ -17,11 +17,12 @@ use quorate_api::config::SiteConfig;
 use quorate_api::text;
 use quorate_core::federation::member::Grant;
 use quorate_core::federation::observed::{MemberEndpoint, Version};
-use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot};
+use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::program;
+use quorate_link::options::Certificates;
 use quorate_link::pki::{ForeignPeers, SitePki};
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
@@ -215,12 +216,13 @@ impl Runtime for ProcessRuntime {
         slot::prepared(&self.shared, &Supervised { uid, slot: slot.clone() }).await
     }
 
-    async fn credentials(&self, name: &str) -> Result<Variables, Fault> {
+    async fn credentials(&self, _: &str, name: Option<&str>) -> Result<Option<Variables>, Fault> {
+        let Some(name) = name else { return Ok(None) };
         let Shared { site, federation, .. } = self.shared.as_ref();
         let file = site.state_dir.join("credentials").join(format!("{}.{name}.env", federation.namespace));
         let unreadable = |why: String| Fault::new(format!("{} cannot be read: {why}", file.display()));
         let bytes = tokio::fs::read(&file).await.map_err(|error| unreadable(error.to_string()))?;
-        Ok(variables(&text::decode(&bytes).map_err(|problem| unreadable(problem.to_string()))?))
+        Ok(Some(variables(&text::decode(&bytes).map_err(|problem| unreadable(problem.to_string()))?)))
     }
 
     async fn supervise(&self, wanted: &Supervised) -> Result<(), Fault> {
@@ -238,7 +240,8 @@ impl Runtime for ProcessRuntime {
         slot::prepared(&self.shared, wanted).await?;
         let channel = supervisors.connect(wanted, &slot::member_api(&self.shared, &wanted.slot)?)?;
         let drain = self.drain.child();
-        supervisors.enter(wanted, channel, drain.clone());
+        let files = Certificates::in_folder(&self.shared.volume(&wanted.slot).join(self.certificates()));
+        supervisors.enter(wanted, &files, channel, drain.clone());
         drain.spawn_until(slot::keep(Arc::clone(&self.shared), wanted.clone(), asked));
         Ok(())
     }
@@ -317,7 +320,7 @@ impl Runtime for ProcessRuntime {
 
     fn reach(&self, _: Others) {}
 
-    fn share(&self, sites: Vec<SiteName>) {
+    fn share(&self, _: Option<Uid>, sites: Vec<SiteName>) {
         let mut shares = self.shared.shares.lock();
         if sites.is_empty() || shares.as_ref() == Some(&sites) {
             return;

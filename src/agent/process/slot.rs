@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::{Address, Shared, child};
 use crate::ports::{Fault, Supervised};
+use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::Subject;
 
 /// Delays before a supervisor is started again: short at first, since it may have been killed by mistake.
@@ -55,7 +56,9 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         client_addresses: vec![address.bind],
         provided: None,
     };
-    shared.trusting(&subject.ensure(&files, &shared.pki, &shared.foreign, shared.shared().as_deref())?);
+    let sites = shared.shared();
+    let sources = Sources { pki: &shared.pki, foreign: &shared.foreign, shared: sites.as_deref() };
+    shared.trusting(&subject.ensure(&files, sources, &shared.supervisors)?);
     let Address { ordinal: _, bind, ports, peer_url, also: _ } = address;
     let site = &shared.site;
     let slot_name = wanted.slot.name(&shared.federation.name);

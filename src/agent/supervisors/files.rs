@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_core::id::{SiteName, Slot, Uid};
+use quorate_core::id::{Slot, Uid};
 use quorate_link::clock::Clock;
-use quorate_link::durable;
 use quorate_link::options::{Certificates, FILE, Options};
-use quorate_link::pki::{self, ForeignPeers, Leaf, Root, SitePki};
-use quorate_link::tls::provided::{Provided, joined, supersede};
+use quorate_link::pki::{self, Leaf, Root, Scope};
+use quorate_link::tls::provided::{Provided, supersede};
 
+use super::Supervisors;
+use super::bundles::Sources;
 use crate::ports::{Fault, Supervised};
 
 /// Interval of certificate checks for a slot: a large site has too many files to read them each time.
@@ -40,16 +41,15 @@ pub(crate) struct Subject {
 impl Subject {
     /// Creates missing certificates, renews those that are due, and writes the bundles; returns the sites whose peer
     /// roots these contain. etcd reads leaf certificates at each handshake, but roots only once, at its start.
-    /// Applications of the sites in `shared` are admitted; while these are unknown, the same ones as before.
     pub(crate) fn ensure(
         &self,
         files: &Certificates,
-        pki: &SitePki,
-        foreign: &ForeignPeers,
-        shared: Option<&[SiteName]>,
+        sources: Sources<'_>,
+        supervisors: &Supervisors,
     ) -> Result<Vec<String>, Fault> {
         let Subject { uid, slot, hosts, client_hosts, client_addresses, provided } = self.clone();
-        let uid = uid.to_string();
+        let scope = Scope::of(&supervisors.federation, uid);
+        let (pki, uid) = (sources.pki.scoped(scope), uid.to_string());
         let names = hosts.iter().cloned().chain(client_hosts).chain(["localhost".to_owned()]).collect();
         let leaves = [
             (Leaf::MemberApi { uid: uid.clone(), slot: slot.clone() }, files.api()),
@@ -61,13 +61,14 @@ impl Subject {
         supersede(files, further).map_err(|error| Fault::from_error(&error))?;
         if let Some(provided) = &provided {
             let own = pki.roots().map_err(fault)?.client.unwrap_or_default();
+            let own = scope.constrain(Root::Client, &own).map_err(fault)?;
             provided.write(files, &own).map_err(|error| Fault::from_error(&error))?;
         } else {
             let server = Leaf::EtcdServer { hosts: names, addresses: client_addresses };
             pki.ensure(&server, &files.client()).map_err(fault)?;
             Provided::remove(files).map_err(|error| Fault::from_error(&error))?;
         }
-        let adopted = foreign.active();
+        let adopted = sources.foreign.active();
         for (leaf, pair) in leaves {
             if adopted && leaf.root() == Root::Peer {
                 // Only the CA of the external etcd can issue and renew it.
@@ -79,23 +80,10 @@ impl Subject {
             }
             pki.ensure(&leaf, &pair).map_err(fault)?;
         }
-        let trust = pki.trust();
-        let sites = trust.sites().map_err(fault)?;
-        let clients = match (shared, fs::read_to_string(&files.client_roots)) {
-            (None, Ok(before)) => before,
-            (shared, _) => {
-                let shared: Vec<&str> = shared.iter().copied().flatten().map(SiteName::as_str).collect();
-                pki.client_bundle(&sites, &shared).map_err(fault)?
-            }
-        };
-        let bundles = [
-            (&files.agent_roots, trust.agent_bundle(&[pki.site()]).map_err(fault)?),
-            (&files.peer_roots, foreign.peer_bundle(&sites).map_err(fault)?),
-            (&files.client_roots, joined(&clients, further)),
-        ];
-        for (path, text) in bundles {
-            durable::write_file(path, text.as_bytes(), durable::PUBLIC)
-                .map_err(|error| Fault::from_error(&error))?;
+        let before = supervisors.bundles.written();
+        let sites = supervisors.bundles.write(files, scope, sources, further).map_err(fault)?;
+        if supervisors.bundles.written() != before {
+            supervisors.touched();
         }
         Ok(sites)
     }

@@ -1,11 +1,13 @@
 //! Communication with the supervisors of a federation's local slots, the same in every runtime: a connection and the
 //! last report of each, and the calls of the member API. The runtime starts and ends them.
 
+pub(crate) mod bundles;
 pub mod files;
 mod preflight;
 mod roots;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::identity::Identity;
+use quorate_link::options::Certificates;
+use quorate_link::pki::Scope;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, dial};
 use tokio::io::AsyncReadExt as _;
@@ -58,6 +62,8 @@ struct State {
     sample: Option<(Arc<Sample>, u64, Clock)>,
     /// The sites whose rotation waits for a restart of its etcd; none stands for provided roots.
     stale: BTreeMap<Option<SiteName>, Stale>,
+    /// The file that explains its CA bundles.
+    index: PathBuf,
     channel: Channel,
     /// Ends the tasks of this slot.
     drain: Drain,
@@ -67,6 +73,7 @@ struct State {
 pub struct Supervisors {
     federation: FederationKey,
     tls: TlsStore,
+    pub(crate) bundles: bundles::Bundles,
     slots: Mutex<BTreeMap<Slot, Box<State>>>,
     version: watch::Sender<Version>,
     /// Whether the supervisors are to send samples of their etcds.
@@ -92,6 +99,7 @@ impl Supervisors {
         Self {
             federation,
             tls,
+            bundles: bundles::Bundles::default(),
             slots: Mutex::default(),
             version: watch::Sender::default(),
             listens: watch::Sender::default(),
@@ -102,16 +110,17 @@ impl Supervisors {
     pub fn connect(&self, wanted: &Supervised, address: &str) -> Result<Channel, Fault> {
         let slot = wanted.slot.name(&self.federation.name).to_string();
         let member = Identity::member(wanted.uid.to_string(), wanted.slot.site.to_string(), slot);
-        dial::connect(address, &self.tls, member).map_err(|error| Fault::from_error(&error))
+        let tls = self.tls.scoped(Scope::of(&self.federation, wanted.uid));
+        dial::connect(address, &tls, member).map_err(|error| Fault::from_error(&error))
     }
 
     /// Adds a supervised slot; `drain` ends its tasks.
-    pub fn enter(&self, wanted: &Supervised, channel: Channel, drain: Drain) {
+    pub fn enter(&self, wanted: &Supervised, files: &Certificates, channel: Channel, drain: Drain) {
         let Supervised { uid, slot } = wanted.clone();
-        let report = MemberReport::unknown(slot.clone());
+        let (report, index) = (MemberReport::unknown(slot.clone()), bundles::index_path(files));
         self.slots.lock().insert(
             slot,
-            Box::new(State { uid, report, sample: None, stale: BTreeMap::new(), channel, drain }),
+            Box::new(State { uid, report, sample: None, stale: BTreeMap::new(), index, channel, drain }),
         );
         self.touched();
     }

@@ -10,7 +10,7 @@ use quorate_core::id::{SiteName, Slot};
 use quorate_core::reason::{Code, Reason};
 use quorate_core::rotation::{Demand, Held};
 
-use super::{Supervisors, refused};
+use super::{Supervisors, bundles, refused};
 use crate::ports::Fault;
 
 /// A supervisor answers from its files, unless it is restarting its etcd.
@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 impl Supervisors {
     /// Why the demand of a site does not hold here. Marks the members that need a restart for it.
     pub async fn survey(&self, from: &SiteName, demand: &Demand) -> Vec<Reason> {
-        self.judged(Some(from), demand.compromised, |_, held| demand.judge(held)).await
+        self.judged(Some(from), demand.compromised, |slot, held| demand.judge(&self.resolved(slot, held)))
+            .await
     }
 
     /// The same for provided roots. Their restarts wait for no window: the clients may have new certificates already.
@@ -41,7 +42,7 @@ impl Supervisors {
         for report in self.reports() {
             let slot = report.slot;
             let name = format!("member {}/{}", self.federation.namespace, slot.name(&self.federation.name));
-            let verdict = match self.held(&slot).await {
+            let verdict = match self.digests(&slot).await {
                 Ok(held) => judge(&slot, &held),
                 Err(fault) => {
                     waits.push(
@@ -59,6 +60,16 @@ impl Supervisors {
 
     /// The CA roots of the member of a slot.
     pub(crate) async fn held(&self, slot: &Slot) -> Result<Held, Fault> {
+        Ok(self.resolved(slot, &self.digests(slot).await?))
+    }
+
+    fn resolved(&self, slot: &Slot, digests: &Held) -> Held {
+        let path = self.slots.lock().get(slot).map(|state| state.index.clone());
+        path.as_deref().map(bundles::index).unwrap_or_default().resolve(digests)
+    }
+
+    /// The certificates in its bundles, as they are.
+    async fn digests(&self, slot: &Slot) -> Result<Held, Fault> {
         let answer = tokio::time::timeout(PATIENCE, self.client(slot)?.roots(RootsRequest {})).await;
         let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
         let Report { format: told, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();

@@ -63,6 +63,9 @@ pub struct Kubernetes {
     pub network_policy: bool,
     /// Whether clients can request backups at the Service of their etcd.
     pub backup_endpoints: bool,
+    /// The stores that federations may use with the agent's credentials or file system; none = any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_stores: Option<Vec<String>>,
     /// If present, the agent runs the `Etcd`s of Gardener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gardener: Option<Box<Gardener>>,
@@ -225,6 +228,9 @@ pub(super) struct KubernetesFile {
     /// Whether clients of an etcd can request backups at port 8080 of its Service, as with etcd-backup-restore.
     /// Default: no.
     backup_endpoints: Option<bool>,
+    /// The stores, with everything below them, that federations may use with the credentials or the file system of the
+    /// agent. `{namespace}` stands for the namespace of the federation. Default: any.
+    shared_stores: Option<Vec<String>>,
     /// If present, the agent runs the objects of kind `Etcd` that gardenlet creates, instead of etcd-druid.
     gardener: Option<Gardener>,
 }
@@ -330,6 +336,7 @@ impl KubernetesFile {
             roots,
             network_policy,
             backup_endpoints,
+            shared_stores,
             gardener,
         } = self;
         let mut named = |path: &str, text: Option<String>| match text.as_deref().map(ObjectName::new) {
@@ -391,6 +398,7 @@ impl KubernetesFile {
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),
             backup_endpoints: backup_endpoints.unwrap_or_default() || gardener.is_some(),
+            shared_stores,
             gardener: gardener.map(Box::new),
         })
     }

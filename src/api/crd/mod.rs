@@ -10,6 +10,7 @@ mod convert;
 mod rules;
 mod snapshot;
 mod status;
+pub mod user;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
@@ -247,6 +248,11 @@ pub fn definition() -> CustomResourceDefinition {
 /// The definition of `EtcdSnapshot`.
 pub fn snapshot_definition() -> CustomResourceDefinition {
     installed(EtcdSnapshot::crd(), &serde_json::Value::Null)
+}
+
+/// The definition of `EtcdUser`.
+pub fn user_definition() -> CustomResourceDefinition {
+    installed(user::EtcdUser::crd(), &serde_json::Value::Null)
 }
 
 fn installed(mut crd: CustomResourceDefinition, rules: &serde_json::Value) -> CustomResourceDefinition {

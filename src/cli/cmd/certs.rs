@@ -5,12 +5,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
+use futures::future::try_join_all;
 use quorate_core::reason::Code;
 use quorate_core::rotation::{Phase, Progress};
 use quorate_link::clock::Clock;
 
-use super::Outcome;
 use super::target::Target;
+use super::{Outcome, confirm};
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
@@ -56,6 +57,24 @@ Examples:
         #[command(flatten)]
         common: Common,
     },
+    /// Stop admitting the certificates that older agents have issued to other etcds
+    ///
+    /// It replaces the CA roots, and restarts every member twice without waiting for a window. Applications have to
+    /// read their new files in between. Name all clusters with --context, or run it on all machines at the same time.
+    #[command(after_help = "\
+Examples:
+  $ quorate certs isolate --context east --context west --context north
+  $ quorate certs isolate --grace 300    # without a question")]
+    Isolate {
+        /// Give applications this long to read their new files, instead of asking whether they have
+        #[arg(long, value_name = "SECONDS")]
+        grace: Option<u64>,
+        /// Time limit of each wait; the command can be repeated after it
+        #[arg(long, value_name = "SECONDS", default_value_t = 1_800)]
+        timeout: u64,
+        #[command(flatten)]
+        common: Common,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -71,6 +90,10 @@ pub(super) async fn run(args: Args) -> Outcome {
     let Args { command } = args;
     let (progress, output) = match command {
         Sub::Status(Common { output, target }) => (target.client()?.roots().await?, output),
+        Sub::Isolate { grace, timeout, common: Common { output, target } } => {
+            let all = isolate(&target.clients()?, grace, Duration::from_secs(timeout), output).await?;
+            return show(&all, all.iter().map(text).collect(), output);
+        }
         Sub::Rotate { compromised, confirm, timeout, common: Common { output, target } } => {
             let client = target.client()?;
             let (phase, timeout) = (client.roots().await?.phase, Duration::from_secs(timeout));
@@ -92,12 +115,65 @@ pub(super) async fn run(args: Args) -> Outcome {
             (rested(&client, timeout).await?, output)
         }
     };
+    show(&progress, text(&progress), output)
+}
+
+fn show(value: &impl serde::Serialize, text: String, output: Plain) -> Outcome {
     print(&match output {
-        Plain::Json => json::json(&progress)?,
-        Plain::Yaml => json::yaml(&progress)?,
-        Plain::Table => text(&progress),
+        Plain::Json => json::json(value)?,
+        Plain::Yaml => json::yaml(value)?,
+        Plain::Table => text,
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Takes these sites through a rotation that drops their old roots. Together they share the restarts.
+async fn isolate(
+    clients: &[Client],
+    grace: Option<u64>,
+    timeout: Duration,
+    output: Plain,
+) -> Result<Vec<Progress>, Failure> {
+    let ask = |question, refusal| {
+        confirm::ask(question, grace.is_some(), output, (refusal, "run it again, or with --grace SECONDS"))
+    };
+    for client in clients {
+        let older = Some(Code::UnscopedIssuer.name());
+        let mut isolations = client.all().await?.into_iter().filter_map(|status| status.isolation);
+        if let Some(found) = isolations.find(|isolation| isolation.reason.as_deref() == older) {
+            return Err(
+                Failure::message(Exit::Unsafe, found.message.unwrap_or_default()).hint("nothing was changed")
+            );
+        }
+    }
+    let before = try_join_all(clients.iter().map(Client::roots)).await?;
+    ask(
+        "Every member is restarted twice, and every application needs new files. Go on?",
+        "nothing was changed",
+    )?;
+    // A rotation that an earlier run has begun is continued.
+    let idle = clients.iter().zip(&before).filter(|(_, progress)| !progress.compromised);
+    try_join_all(idle.map(|(client, _)| client.rotate("compromised"))).await?;
+    loop {
+        let mut all = Vec::new();
+        for client in clients {
+            all.push(rested(client, timeout).await?);
+        }
+        if all.iter().all(|progress| progress.phase.is_none()) {
+            return Ok(all);
+        }
+        eprintln!(
+            "applications have to read their files again now; on machines `quorate user issue` renews them"
+        );
+        ask("Have applications at all sites done so?", "the old certificates are still admitted")?;
+        tokio::time::sleep(Duration::from_secs(grace.unwrap_or_default())).await;
+        let waiting: Vec<_> =
+            clients.iter().zip(&all).filter(|(_, progress)| progress.phase.is_some()).collect();
+        for (client, _) in waiting {
+            rested(client, timeout).await?;
+            client.rotate("continue").await?;
+        }
+    }
 }
 
 /// Waits until the rotation needs an operator, or has ended.

@@ -32,7 +32,7 @@ enum Form {
 
 pub(super) fn run(args: &Args) -> Outcome {
     let Args { output } = args;
-    let definitions = [crd::definition(), crd::snapshot_definition()];
+    let definitions = [crd::definition(), crd::snapshot_definition(), crd::user_definition()];
     print(&match output {
         Form::Yaml => definitions.each_ref().map(crd::yaml).join("---\n"),
         Form::Json => json::json(&json!({"apiVersion": "v1", "kind": "List", "items": definitions}))?,

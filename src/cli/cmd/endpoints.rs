@@ -1,6 +1,6 @@
 //! `quorate endpoints`.
 
-mod credentials;
+pub(super) mod credentials;
 mod listed;
 #[cfg(test)]
 mod tests;
@@ -79,7 +79,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     let credentials = match certs {
         Some(folder) => Some(Credentials::given(&folder)?),
-        None if here => Some(Credentials::of_root(state_dir)?),
+        None if here => Some(Credentials::of_root(state_dir)?.0),
         None => None,
     };
     if credentials.is_none() {

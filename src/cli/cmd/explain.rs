@@ -22,7 +22,7 @@ Examples:
   $ quorate explain I3                       # a rule, with its reasons
   $ quorate explain QuorumLost -o json")]
 pub(super) struct Args {
-    /// A reason from a condition, an event or a metric, or a rule (I1 to I21)
+    /// A reason from a condition, an event or a metric, or a rule (I1 to I22)
     reason: Option<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

@@ -29,6 +29,7 @@ mod space;
 pub mod status;
 mod target;
 mod upgrade;
+mod user;
 mod validate;
 mod version;
 
@@ -56,6 +57,7 @@ enum Sub {
     Status(status::Args),
     Members(members::Args),
     Endpoints(endpoints::Args),
+    User(user::Args),
     Plan(plan::Args),
     Apply(apply::Args),
     Diff(diff::Args),
@@ -125,6 +127,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Status(args) => wait(status::run(args)),
         Sub::Members(args) => wait(members::run(args)),
         Sub::Endpoints(args) => wait(endpoints::run(args)),
+        Sub::User(args) => wait(user::run(args)),
         Sub::Plan(args) => wait(plan::run(args)),
         Sub::Apply(args) => wait(apply::run(args)),
         Sub::Diff(args) => wait(diff::run(args)),

@@ -272,6 +272,9 @@ pub fn detail(status: &Status, wide: bool) -> String {
     let mut text = format!("{}: {}\n", full_name(status), headline(status));
     text.push_str(&tolerates(status));
     text.push_str(&backup(status));
+    if let Some(message) = status.isolation.as_ref().and_then(|isolation| isolation.message.as_ref()) {
+        text.push_str(&field("isolation", message));
+    }
     text.push_str(&next(status));
     text.push_str(&problems(status));
     if !status.members.is_empty() {

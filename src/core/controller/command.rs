@@ -69,6 +69,8 @@ pub enum Command {
     Inspect(SmolStr),
     /// Enables a downgrade to this minor, or cancels it: `Downgraded`.
     Downgrade(Slot, Option<u16>),
+    /// Enables or disables etcd's authentication: `AuthenticationSet`.
+    SetAuthentication(Slot, bool),
     /// Reads the status of a local member, then the linearizable list: `Role`.
     ProveRole(Slot),
     /// Asks local voters in turn for their leader's entry in the linearizable list, for at most so many ms: `Leader`.

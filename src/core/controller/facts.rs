@@ -10,6 +10,7 @@ use crate::federation::observed::{MemberEndpoint, Placed};
 use crate::federation::spec::WindowSpec;
 use crate::federation::view::Opening;
 use crate::id::{PeerUrl, SiteName, Slot, Uid};
+use crate::isolation::Issuers;
 use crate::membership::window;
 use crate::reason::Reason;
 use crate::trust::Roots;
@@ -47,6 +48,12 @@ pub struct Facts {
     pub stale: Vec<Stale>,
     /// The CA roots that this site trusts.
     pub roots: Arc<Roots>,
+    /// Counts the changes of the CA bundles that this agent has written for the local members.
+    pub bundles_written: u64,
+    /// The certificates without a scope that the sites of the mesh have issued.
+    pub issuers: Arc<Issuers>,
+    /// The CAs of the local users, PEM; none while they are not read.
+    pub user_roots: Option<String>,
     /// Agents of the mesh that answer with CA roots that this site does not trust.
     pub untrusted: Vec<Reason>,
     /// The host only starts an eviction that is permitted already.

@@ -98,6 +98,8 @@ pub enum Input {
     Inspected(SmolStr, Result<Version, Reason>),
     /// Of `Downgrade`, with etcd's refusal.
     Downgraded(Option<u16>, Result<(), String>),
+    /// Of `SetAuthentication`, with whether that was a change.
+    AuthenticationSet(Result<bool, Failure>),
     /// Of `ProveRole`, with the term of the list.
     Role(Option<Box<(Status, MemberList, Term)>>),
     /// Of `FindLeader`.

@@ -7,6 +7,7 @@
 //!
 //! A promise enters the record in memory only after its write, so that it cannot be published too early.
 
+mod admission;
 mod adopt;
 mod answer;
 mod backups;
@@ -76,7 +77,7 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 33] = [
+const STEPS: [Step; 34] = [
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
     Step::Always(Controller::end_rounds),
@@ -106,6 +107,7 @@ const STEPS: [Step; 33] = [
     Step::Always(Controller::decide),
     Step::Recorded(Controller::keep_served),
     Step::Recorded(Controller::follow_sponsor),
+    Step::Recorded(Controller::set_authentication),
     Step::Always(Controller::assign_backups),
     Step::Always(Controller::restart),
     Step::Always(Controller::answer),
@@ -197,6 +199,7 @@ pub struct Controller {
     local: local::Doing,
     starts: Vec<crashes::Starts>,
     trusting: trust::Trusting,
+    authenticating: Option<admission::Authenticating>,
     vouching: vouch::Vouching,
     drains: drain::Drains,
     updating: update::Updating,
@@ -251,6 +254,7 @@ impl Controller {
             local: local::Doing::default(),
             starts: Vec::new(),
             trusting: trust::Trusting::default(),
+            authenticating: None,
             vouching: vouch::Vouching::default(),
             drains: drain::Drains::default(),
             updating: update::Updating::default(),
@@ -303,6 +307,7 @@ impl Controller {
             Input::Reclaim => self.reclaim_requested(),
             Input::Inspected(version, found) => self.inspected(version, found),
             Input::Downgraded(minor, result) => self.downgraded(minor, result),
+            Input::AuthenticationSet(result) => self.authentication_set(result),
             Input::Role(read) => self.proved(read),
             Input::Called(result) => self.run.answer(crate::executor::Answer::Sent(result)),
             Input::SteppedAside(result) => self.stepped_aside(&result),

@@ -215,6 +215,7 @@ impl Controller {
             rejected: self.rejected().cloned().map(Box::new),
             sponsoring: !self.facts.roots.peers.is_empty(),
             sponsor: self.sponsor().cloned(),
+            admission: self.admission(),
         }
     }
 

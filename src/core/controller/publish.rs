@@ -12,7 +12,7 @@ use crate::federation::spec::Spec;
 use crate::federation::view::{View, Wish};
 use crate::id::{Digest, MemberId, SiteName};
 use crate::reason::{Code, Reason};
-use crate::{recovery, remedy};
+use crate::{isolation, recovery, remedy};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
 const STATUS_BUSY_MS: u64 = 1_000;
@@ -194,8 +194,17 @@ impl Controller {
             (Some(view), Some(wish)) => endpoints(view, wish, clients),
             _ => Vec::new(),
         };
+        let running = self.view().filter(|_| !self.at_rest() && self.hibernation().is_none());
+        let isolation = running.and_then(isolation::status).map(Box::new);
+        let authentication = running.and_then(isolation::authentication);
         Snapshot {
-            status: Status { endpoints, remedies: remedy::of_status(&status), ..status },
+            status: Status {
+                endpoints,
+                isolation,
+                authentication,
+                remedies: remedy::of_status(&status),
+                ..status
+            },
             view: self.last.view.clone(),
             wish,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Command, Controller, Failure, Note, Sponsorship};
 use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
 use crate::id::{Digest, PeerUrl, SiteName, Slot};
+use crate::isolation::Delivery;
 use crate::rotation::Held;
 use crate::trust::{self, Roots};
 
@@ -36,6 +37,7 @@ struct Reading {
     start: Option<(u64, Option<u32>)>,
     /// What the agent trusted then.
     roots: Arc<Roots>,
+    bundles_written: u64,
     answer: Answer,
     asking: bool,
     asked_at: u64,
@@ -69,7 +71,7 @@ impl Controller {
     }
 
     /// The roots of the member of a slot, as its supervisor has reported them since the last start.
-    fn held(&self, slot: &Slot) -> Option<&Held> {
+    pub(super) fn held(&self, slot: &Slot) -> Option<&Held> {
         match &self.reading(slot)?.answer {
             Answer::Held(held) => Some(held),
             Answer::Pending | Answer::Failed => None,
@@ -93,7 +95,11 @@ impl Controller {
         let sponsored = self.trusting.sponsored.as_deref();
         let sponsor =
             sponsored.filter(|all| all.slots.iter().any(|(own, _)| own == slot)).map(|all| &all.sponsor);
-        self.held(slot).is_some_and(|held| !self.facts.roots.delivered(held) || self.signer(slot) != sponsor)
+        self.held(slot).is_some_and(|held| {
+            !self.facts.roots.delivered(held)
+                || self.signer(slot) != sponsor
+                || [held.bundles.constraints, held.bundles.users].contains(&Delivery::Undelivered)
+        })
     }
 
     /// Whether this agent waits for files or certificates.
@@ -114,8 +120,9 @@ impl Controller {
                         Answer::Held(_) => age_ms >= AGAIN_MS && self.undelivered(&report.slot),
                         Answer::Pending | Answer::Failed => age_ms >= UNANSWERED_MS,
                     };
-                    !last.asking
-                        && (again || last.start != start_of(report) || last.roots != self.facts.roots)
+                    let changed =
+                        last.roots != self.facts.roots || last.bundles_written != self.facts.bundles_written;
+                    !last.asking && (again || changed || last.start != start_of(report))
                 })
         };
         let due: Vec<_> =
@@ -124,9 +131,17 @@ impl Controller {
             let readings = &mut self.trusting.readings;
             let last = readings.iter().position(|reading| reading.slot == slot).map(|at| readings.remove(at));
             let answer = last.filter(|last| last.start == start).map_or(Answer::Pending, |last| last.answer);
-            let roots = Arc::clone(&self.facts.roots);
+            let (roots, bundles_written) = (Arc::clone(&self.facts.roots), self.facts.bundles_written);
             readings.reserve_exact(1);
-            readings.push(Reading { slot: slot.clone(), start, roots, answer, asking: true, asked_at: now });
+            readings.push(Reading {
+                slot: slot.clone(),
+                start,
+                roots,
+                bundles_written,
+                answer,
+                asking: true,
+                asked_at: now,
+            });
             self.commands.push(Command::ReadRoots(slot));
         }
     }
@@ -155,8 +170,8 @@ impl Controller {
         EtcdOptions { trusts, ..options.clone() }
     }
 
-    /// Whether the etcd of a slot is to be restarted for roots that it has not read: those of a site of the spec, or those
-    /// of a site that has replaced another one.
+    /// Whether the etcd of a slot is to be restarted for roots that it has not read: those of a site of the spec, of a
+    /// site that has replaced another one, of a user, or those with name constraints.
     pub(super) fn lacks_roots(&self, slot: &Slot, options: &EtcdOptions) -> bool {
         let Some((view, effective)) = self.view().zip(self.record.effective.as_ref()) else { return false };
         let (roots, alone) = (&self.facts.roots, view.voters().count() == 1);
@@ -167,7 +182,12 @@ impl Controller {
         match self.reading(slot).map(|reading| &reading.answer) {
             Some(Answer::Held(held)) => {
                 let permitted = self.last.closed.is_none() && (!alone || self.opening.is_some());
-                roots.unread(held).any(needed) || (permitted && roots.trusts_replaced(held))
+                // Two voters are on their way to one or three, and a restart would stop writes.
+                let unconstrained =
+                    held.bundles.constraints == Delivery::Unread && view.voters().count() != 2;
+                roots.unread(held).any(needed)
+                    || held.bundles.users == Delivery::Unread
+                    || (permitted && (unconstrained || roots.trusts_replaced(held)))
             }
             Some(Answer::Failed) => {
                 let available = self.facts.serving(slot).into_iter().flat_map(|serving| &serving.trusts);

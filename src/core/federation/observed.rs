@@ -15,6 +15,7 @@ use crate::id::{
     Slot, Term, Uid,
 };
 use crate::intent::{HeldIntent, LastChange};
+use crate::isolation::Admission;
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
@@ -503,6 +504,9 @@ pub struct SiteObservation {
     /// The site that signs the peer certificates of its members for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sponsor: Option<SiteName>,
+    /// The clients that its members admit; none from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admission: Option<Box<Admission>>,
 }
 
 /// The exit of a member with the options of a spec.
@@ -633,6 +637,7 @@ impl SiteObservation {
             hibernation: None,
             rejected: None,
             sponsoring: false,
+            admission: None,
             sponsor: None,
         }
     }

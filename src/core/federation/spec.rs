@@ -197,6 +197,10 @@ pub struct EtcdSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_000, max = 10_000_000), extend("format" = "int32"))]
     pub snapshot_count: Option<u32>,
+    /// Enables or disables etcd's authentication, which an `EtcdUser` needs. quorate and the Secret `<name>-client-tls`
+    /// keep all rights; every other client needs a user. Absent: it stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authentication: Option<bool>,
     /// Additional flags of etcd, without `--`, with their names in 3.6 and later: auth-token, auth-token-ttl,
     /// backend-batch-interval, backend-batch-limit, backend-bbolt-freelist-type, bcrypt-cost,
     /// bootstrap-defrag-threshold-megabytes, compaction-batch-limit, compaction-sleep-interval, cors,
@@ -377,6 +381,11 @@ pub struct SpecError {
 }
 
 impl Spec {
+    /// Whether etcd's authentication is to be enabled; none if it stays as it is.
+    pub fn authentication(&self) -> Option<bool> {
+        self.etcd.as_ref()?.authentication
+    }
+
     /// Checks everything that can be checked without other sites, and returns the layout that the spec asks for.
     ///
     /// # Errors

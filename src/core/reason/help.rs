@@ -231,6 +231,11 @@ impl Code {
             | Self::ApplicationsUnconfirmed => {
                 "the rotation stays in its phase, in which all certificates are trusted; nothing else waits for it"
             }
+            Self::UnscopedIssuer
+            | Self::RootsUnconstrained
+            | Self::UnscopedCertificates
+            | Self::IsolationUnknown => "etcd serves as usual, and no change waits for this",
+            Self::StoreForbidden => "no backup there is read or written; the sites keep their own copies",
             Self::SlowFailover => "nothing: the timers depend on the distance of the sites",
             Self::NameTaken => "nothing is bootstrapped, and the existing federation keeps running",
             Self::VolumesWithoutRecord => {
@@ -397,8 +402,13 @@ impl Code {
             | Self::RootsUnread
             | Self::RootsUnknown
             | Self::ApplicationsUnconfirmed
+            | Self::RootsUnconstrained
             | Self::PeerRootsUnread => Topic::Member,
-            Self::WaitingForClusters
+            Self::UnscopedIssuer
+            | Self::UnscopedCertificates
+            | Self::IsolationUnknown
+            | Self::StoreForbidden
+            | Self::WaitingForClusters
             | Self::BallotConflict
             | Self::VoteRefused
             | Self::NotExecutor

@@ -20,6 +20,7 @@ impl Mesh {
             files: first.clone(),
             loaded: Some(first.clone()),
             issuers: if own { first.clone() } else { Vec::new() },
+            ..Held::default()
         };
         let members = [true, true, false, false, false].map(member);
         Self { rotation: Rotation::of(set(0)), members, restarts: 0, made: 0 }

@@ -335,7 +335,9 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
             }
             remove(learner.id)
         }
-        Rule::I5 | Rule::I7 | Rule::I14 | Rule::I18 | Rule::I19 | Rule::I20 | Rule::I21 => return None,
+        Rule::I5 | Rule::I7 | Rule::I14 | Rule::I18 | Rule::I19 | Rule::I20 | Rule::I21 | Rule::I22 => {
+            return None;
+        }
     };
     complete_rows(&mut v);
     complete_checks(&mut v);

@@ -49,6 +49,7 @@ impl World {
             }
             Command::Inspect(version) => Input::Inspected(version.clone(), self.inspect(s, &version)),
             Command::Downgrade(slot, to) => Input::Downgraded(to, self.downgrade(s, &slot, to)),
+            Command::SetAuthentication(..) => Input::AuthenticationSet(Ok(false)),
             Command::ProveRole(slot) => {
                 let read = |(c, at)| {
                     let (term, list) = self.clusters.get::<usize>(c)?.linearizable_list(at)?;

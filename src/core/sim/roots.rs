@@ -133,7 +133,7 @@ impl World {
         let loaded = self.node(s, v).filter(|node| node.running).map(|node| digests(node.trusts));
         let files = site.trust.files(self.now);
         let issuers = digests(site.volumes[v].issuer.unwrap_or(site.trust.own) & files);
-        Some(Held { files: digests(files), loaded, issuers })
+        Some(Held { files: digests(files), loaded, issuers, ..Held::default() })
     }
 
     /// Changes the issuer of the peer certificates. A sponsor decides as its agent would, by its own view.

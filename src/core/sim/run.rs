@@ -80,10 +80,12 @@ impl Summary {
         }
     }
 
-    /// Rules that never refused anything: these histories would not reveal if they were missing.
+    /// Rules that never refused anything: these histories would not reveal if they were missing. I22 is about several
+    /// federations, and a history has one.
     pub fn silent_rules(&self) -> Vec<String> {
         Rule::ALL
             .iter()
+            .filter(|rule| **rule != Rule::I22)
             .map(ToString::to_string)
             .filter(|rule| self.refusals.get(rule).is_none_or(|n| *n == 0))
             .collect()

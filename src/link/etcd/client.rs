@@ -221,6 +221,26 @@ impl EtcdClient {
         self.as_it_is
     }
 
+    pub(super) fn users(&self) -> AuthClient {
+        self.services.auth.clone()
+    }
+
+    /// Whether a user has this password; false while authentication is disabled, because etcd does not tell then.
+    pub async fn has_password(&self, user: &str, password: &str) -> Result<bool, Error> {
+        let call = wire::authenticate(self.services.channel.clone(), user, password);
+        match tokio::time::timeout(self.deadline, call).await.map_err(|_| Error::deadline(self.deadline))? {
+            Ok(_) => Ok(true),
+            Err(status)
+                if ["authentication failed", "is not enabled"]
+                    .iter()
+                    .any(|text| status.message().contains(text)) =>
+            {
+                Ok(false)
+            }
+            Err(status) => Err(classify(&status)),
+        }
+    }
+
     pub(super) fn data(&self) -> Option<&Path> {
         self.data.as_deref()
     }

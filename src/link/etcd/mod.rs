@@ -13,6 +13,7 @@ pub mod peer_port;
 pub mod program;
 pub mod remembered;
 pub mod sampler;
+mod users;
 mod wire;
 pub mod words;
 

@@ -41,12 +41,13 @@ impl Root {
         }
     }
 
-    fn word(self) -> &'static str {
-        match self {
+    fn common_name(self, site: &str) -> String {
+        let word = match self {
             Self::Agent => "agent",
             Self::Peer => "peer",
             Self::Client => "client",
-        }
+        };
+        format!("quorate {word} root of {site}")
     }
 }
 
@@ -104,23 +105,32 @@ pub(super) fn create_if_missing(pair: &Pair, root: Root, site: &str, now: System
         write_file(&pair.key, key.serialize_pem().as_bytes(), PRIVATE)?;
         key
     };
-    write_file(&pair.cert, certificate(&key, root, site, now).map_err(make)?.as_bytes(), PUBLIC)?;
+    write_file(
+        &pair.cert,
+        certificate(&key, &root.common_name(site), now).map_err(make)?.as_bytes(),
+        PUBLIC,
+    )?;
     Ok(())
 }
 
 /// Another root and its key, PEM.
 pub(super) fn fresh(root: Root, site: &str, now: SystemTime) -> Result<(String, String), Error> {
-    let made = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-        .and_then(|key| Ok((certificate(&key, root, site, now)?, key.serialize_pem())));
-    made.map_err(|source| Error::Make { path: root.file_name().into(), source })
+    self_signed(&root.common_name(site), now)
 }
 
-fn certificate(key: &KeyPair, root: Root, site: &str, now: SystemTime) -> Result<String, rcgen::Error> {
+/// A new CA and its key, PEM.
+pub(super) fn self_signed(name: &str, now: SystemTime) -> Result<(String, String), Error> {
+    let made = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .and_then(|key| Ok((certificate(&key, name, now)?, key.serialize_pem())));
+    made.map_err(|source| Error::Make { path: name.into(), source })
+}
+
+fn certificate(key: &KeyPair, name: &str, now: SystemTime) -> Result<String, rcgen::Error> {
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
     params.not_after = (now + LIFE).into();
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("quorate {} root of {site}", root.word()));
+    params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params.self_signed(key)?.pem())

@@ -59,18 +59,15 @@ impl ForeignPeers {
         }
     }
 
-    /// All that the local peer ports trust: the peer roots of `sites`, and the external ones while they are trusted.
-    pub fn peer_bundle<S: AsRef<str>>(&self, sites: &[S]) -> Result<String, Error> {
-        let mut bundle = self.pki.trust().peer_bundle(sites)?;
-        if self.active() {
-            bundle.push_str(&String::from_utf8_lossy(&pem::read(&self.root_path())?));
-        }
-        Ok(bundle)
+    /// The external roots while they are trusted, else nothing.
+    pub fn bundle(&self) -> Result<String, Error> {
+        let text = if self.active() { pem::read(&self.root_path())? } else { Vec::new() };
+        Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     /// A file with all roots for the peer ports of one site: its own root and the external ones.
     pub fn site_roots(&self, site: &str) -> Result<PathBuf, Error> {
-        let bundle = self.peer_bundle(&[site])?;
+        let bundle = self.pki.trust().peer_bundle(&[site])? + &self.bundle()?;
         let path = self.folder.join(format!("roots-{site}.crt"));
         write_file(&path, bundle.as_bytes(), PUBLIC)?;
         Ok(path)

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use quorate_core::users::{self, Login, UserName, layout};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose,
     PublicKeyData as _, SanType,
@@ -11,16 +12,16 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use super::authority::{Authority, BACKDATE, load_key};
-use super::{Error, Pair, Root, SitePki};
+use super::{Error, Pair, Root, Scope, SitePki};
 use crate::durable::{PRIVATE, PUBLIC, write_file};
 use crate::identity::{self, Identity, Validity};
 use crate::tls::pem;
 
 /// How long a leaf is valid; it is renewed at two thirds.
-const LIFE: Duration = Duration::from_hours(90 * 24);
+pub(super) const LIFE: Duration = Duration::from_hours(90 * 24);
 
 /// The superuser of etcd. etcd needs it before authentication can be enabled, and does not delete it afterwards.
-pub const ETCD_ROOT: &str = "root";
+pub const ETCD_ROOT: &str = users::ROOT;
 
 /// A certificate that a site needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,10 +70,17 @@ pub enum Leaf {
         /// The common name.
         name: String,
     },
+    /// A user that quorate manages. With a password it has no common name, since etcd's JSON gateway refuses one.
+    Application {
+        /// The user.
+        user: UserName,
+        /// How long it is valid.
+        validity: Duration,
+    },
 }
 
 struct Content {
-    common_name: String,
+    common_name: Option<String>,
     names: Vec<String>,
     sans: Vec<SanType>,
     server: bool,
@@ -85,8 +93,12 @@ impl Leaf {
         match self {
             Self::Agent | Self::AgentEtcdClient | Self::MemberApi { .. } => Root::Agent,
             Self::PeerServer { .. } | Self::PeerClient { .. } | Self::Probe { .. } => Root::Peer,
-            Self::EtcdServer { .. } | Self::User { .. } => Root::Client,
+            Self::EtcdServer { .. } | Self::User { .. } | Self::Application { .. } => Root::Client,
         }
+    }
+
+    fn life(&self) -> Duration {
+        if let Self::Application { validity, .. } = self { *validity } else { LIFE }
     }
 
     fn content(&self, pki: &SitePki) -> Result<Content, Error> {
@@ -105,7 +117,10 @@ impl Leaf {
             // Client as well: etcd's JSON gateway dials its own port with this certificate.
             Self::EtcdServer { hosts, .. } => (hosts.first().cloned().unwrap_or_default(), None, true, true),
             Self::User { name } => (name.clone(), None, false, true),
+            Self::Application { user, .. } => (user.to_string(), None, false, true),
         };
+        let anonymous = matches!(self, Self::Application { user, .. } if user.login == Login::Password);
+        let common_name = (!anonymous).then_some(common_name);
         let mut names = Vec::new();
         let mut sans = Vec::new();
         if let Some(identity) = identity {
@@ -124,10 +139,22 @@ impl Leaf {
             names.push(host.clone());
         }
         if let Self::EtcdServer { addresses, .. } = self {
-            for address in addresses {
+            // A spec could name the scope of another federation.
+            for address in addresses.iter().filter(|address| Scope::is_host(address)) {
                 sans.push(SanType::IpAddress(*address));
                 names.push(address.to_string());
             }
+        }
+        match pki.scope {
+            Some(scope) if self.root() == Root::Peer => {
+                sans.push(SanType::Rfc822Name(ia5(&scope.mailbox(), pki)?));
+                names.push(scope.mailbox());
+            }
+            Some(scope) => {
+                sans.push(SanType::IpAddress(scope.address()));
+                names.push(scope.address().to_string());
+            }
+            None => {}
         }
         names.sort();
         Ok(Content { common_name, names, sans, server, client })
@@ -148,9 +175,12 @@ pub(super) fn params(leaf: &Leaf, pki: &SitePki, now: SystemTime) -> Result<Cert
     let content = leaf.content(pki)?;
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
-    params.not_after = (now + LIFE).into();
+    params.not_after = (now + leaf.life()).into();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, content.common_name);
+    match content.common_name {
+        Some(name) => params.distinguished_name.push(DnType::CommonName, name),
+        None => params.distinguished_name.push(DnType::OrganizationName, "quorate"),
+    }
     params.subject_alt_names = content.sans;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     if content.server {
@@ -170,34 +200,47 @@ pub(super) fn issue(
     pki: &SitePki,
     now: SystemTime,
 ) -> Result<(), Error> {
-    let make = |source| Error::Make { path: pair.cert.clone(), source };
-    let mut params = params(leaf, pki, now)?;
-    params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;
-    let certificate = params.signed_by(&key, &authority.issuer).map_err(make)?;
-    write_file(&pair.key, key.serialize_pem().as_bytes(), PRIVATE)?;
-    write_file(&pair.cert, certificate.pem().as_bytes(), PUBLIC)?;
+    let layout::KeyPair { cert, key } = sign(leaf, authority, pki, now)?;
+    write_file(&pair.key, key.as_bytes(), PRIVATE)?;
+    write_file(&pair.cert, cert.as_bytes(), PUBLIC)?;
     Ok(())
 }
 
-/// Whether the pair on disk is the requested leaf, signed by the current root, and not due for renewal.
+/// A leaf with a new key.
+pub(super) fn sign(
+    leaf: &Leaf,
+    authority: &Authority,
+    pki: &SitePki,
+    now: SystemTime,
+) -> Result<layout::KeyPair, Error> {
+    let make = |source| Error::Make { path: pki.root_path(leaf.root()), source };
+    let mut params = params(leaf, pki, now)?;
+    params.use_authority_key_identifier_extension = true;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;
+    let cert = params.signed_by(&key, &authority.issuer).map_err(make)?.pem();
+    Ok(layout::KeyPair { cert, key: key.serialize_pem() })
+}
+
+/// Whether a pair is the requested leaf, signed by the current root, and not due for renewal.
 pub(super) fn is_current(
     leaf: &Leaf,
-    pair: &Pair,
+    pair: &layout::KeyPair,
     authority: &Authority,
     pki: &SitePki,
     now: SystemTime,
 ) -> bool {
     let read = || -> Result<bool, Error> {
-        let chain = pem::certificates(&pair.cert, &pem::read(&pair.cert)?)?;
+        let chain = pem::certificates(pki.folder(), pair.cert.as_bytes())?;
         let der = chain.first().ok_or(identity::Error::Certificate)?;
         let found = identity::parse(der)?;
         let root = identity::parse(&authority.certificate)?;
         let validity = Validity::of(der)?;
-        Ok(found.public_key().raw == load_key(pair)?.subject_public_key_info()
+        Ok(KeyPair::from_pem(&pair.key)
+            .is_ok_and(|key| found.public_key().raw == key.subject_public_key_info())
             && found.verify_signature(Some(root.public_key())).is_ok()
             && validity.not_before <= now
             && now < validity.renewal()
+            && validity.not_after == validity.not_before + BACKDATE + leaf.life()
             && same_content(&found, &leaf.content(pki)?))
     };
     // An unreadable pair is issued again.
@@ -231,14 +274,16 @@ fn same_content(found: &X509Certificate<'_>, wanted: &Content) -> bool {
         Ok(Some(usages)) => (usages.value.server_auth, usages.value.client_auth),
         _ => return false,
     };
-    common_name == Some(wanted.common_name.as_str())
+    common_name == wanted.common_name.as_deref()
         && names == wanted.names
         && usages == (wanted.server, wanted.client)
 }
 
 fn name_text(name: &GeneralName<'_>) -> String {
     match name {
-        GeneralName::DNSName(text) | GeneralName::URI(text) => (*text).to_owned(),
+        GeneralName::DNSName(text) | GeneralName::URI(text) | GeneralName::RFC822Name(text) => {
+            (*text).to_owned()
+        }
         GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(*bytes)
             .map(IpAddr::from)
             .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))

@@ -4,21 +4,28 @@
 //! existing root is replaced only by a rotation.
 
 mod authority;
+mod credentials;
 mod foreign;
 pub mod invite;
 mod leaf;
 mod ring;
+mod scope;
 mod trust;
+mod unscoped;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use authority::Authority;
 pub use authority::Root;
+pub use credentials::expiry;
 pub use foreign::ForeignPeers;
 pub use leaf::{ETCD_ROOT, Leaf, peer_common_name};
+use quorate_core::users::layout::KeyPair;
 pub use ring::{RING, Ring, digests, held, trusted};
+pub use scope::Scope;
 pub use trust::{Announced, SiteRoots, TrustFolder};
+pub use unscoped::UNSCOPED;
 
 use crate::clock::Clock;
 use crate::identity::{self, Validity};
@@ -114,6 +121,13 @@ impl Pair {
     pub fn at(folder: &Path, name: &str) -> Self {
         Self { cert: folder.join(format!("{name}.crt")), key: folder.join(format!("{name}.key")) }
     }
+
+    /// The texts of both files; empty if one cannot be read.
+    fn read(&self) -> KeyPair {
+        let [cert, key] =
+            [&self.cert, &self.key].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+        KeyPair { cert, key }
+    }
 }
 
 /// What a site needs to issue certificates.
@@ -122,6 +136,8 @@ pub struct SitePki {
     folder: PathBuf,
     site: String,
     trust_domain: String,
+    /// The federation for which it issues; none for the certificates of agents and operators.
+    scope: Option<Scope>,
 }
 
 impl SitePki {
@@ -130,6 +146,9 @@ impl SitePki {
     pub fn init(state_dir: &Path, site: &str, trust_domain: &str) -> Result<Self, Error> {
         let pki = Self::new(state_dir, site, trust_domain)?;
         pki.repair()?;
+        if Root::ALL.iter().all(|root| !pki.root_path(*root).exists()) {
+            unscoped::none(&pki.folder)?;
+        }
         for root in Root::ALL {
             authority::create_if_missing(&pki.root_pair(root), root, site, Clock::wall())?;
         }
@@ -159,7 +178,7 @@ impl SitePki {
             durable::write_file(&own.key, &pem::read(&given.key)?, durable::PRIVATE)?;
             durable::write_file(&own.cert, format!("{first}\n").as_bytes(), durable::PUBLIC)?;
         }
-        Ok(())
+        unscoped::none(&state_dir.join("pki"))
     }
 
     /// Opens the roots that `init` created.
@@ -178,7 +197,18 @@ impl SitePki {
     fn new(state_dir: &Path, site: &str, trust_domain: &str) -> Result<Self, Error> {
         identity::check_site(site)?;
         identity::check_trust_domain(trust_domain)?;
-        Ok(Self { folder: state_dir.join("pki"), site: site.into(), trust_domain: trust_domain.into() })
+        Ok(Self {
+            folder: state_dir.join("pki"),
+            site: site.into(),
+            trust_domain: trust_domain.into(),
+            scope: None,
+        })
+    }
+
+    /// The same site, which issues certificates that only one federation accepts.
+    #[must_use]
+    pub fn scoped(&self, scope: Scope) -> Self {
+        Self { scope: Some(scope), ..self.clone() }
     }
 
     /// The same mesh with the name of another site: only for names, never for keys.
@@ -210,9 +240,9 @@ impl SitePki {
         Pair::at(&self.folder, root.file_name())
     }
 
-    /// Whether a file in the folder is a root or the key of one, which cannot be created again.
+    /// Whether a file in the folder is a root, its key or its history, which cannot be created again.
     pub fn is_root(file: &str) -> bool {
-        file == RING
+        [RING, UNSCOPED].contains(&file)
             || Root::ALL.iter().any(|root| {
                 file.strip_prefix(root.file_name()).is_some_and(|ending| matches!(ending, ".crt" | ".key"))
             })
@@ -250,25 +280,19 @@ impl SitePki {
         Ok(SiteRoots { agent: text(Root::Agent)?, peer: text(Root::Peer)?, client })
     }
 
-    /// Everything that etcd's client port trusts: the applications of this site and of `shared`, which are only the
-    /// sites of the federation, and the agents of `sites`.
-    pub fn client_bundle<S: AsRef<str>, T: AsRef<str>>(
-        &self,
-        sites: &[S],
-        shared: &[T],
-    ) -> Result<String, Error> {
-        Ok(self.client_roots(shared)? + &self.trust().agent_bundle(sites)?)
-    }
-
     /// The roots with which applications of this site verify members: their `ca.crt`. The local root comes first, then
     /// those of all sites of the mesh: an application reads this file once, and has to trust the members of a site that
     /// joins later.
     pub fn server_bundle(&self) -> Result<String, Error> {
-        self.client_roots(&self.trust().sites()?)
+        let roots = self.client_roots(&self.trust().sites()?)?;
+        match self.scope {
+            Some(scope) => scope.constrain(Root::Client, &roots),
+            None => Ok(roots),
+        }
     }
 
     /// The client roots of the local site and of other sites.
-    fn client_roots<S: AsRef<str>>(&self, sites: &[S]) -> Result<String, Error> {
+    pub fn client_roots<S: AsRef<str>>(&self, sites: &[S]) -> Result<String, Error> {
         let own = pem::read(&self.root_path(Root::Client))?;
         let others: Vec<&str> = sites.iter().map(AsRef::as_ref).filter(|site| *site != self.site).collect();
         Ok(format!("{}\n{}", String::from_utf8_lossy(&own).trim_end(), self.trust().client_bundle(&others)?))
@@ -284,8 +308,13 @@ impl SitePki {
         let authority = self.authority(leaf.root(), Some(leaf))?;
         let member = matches!(leaf, Leaf::PeerServer { .. } | Leaf::PeerClient { .. });
         let _whole = member.then(|| REPLACING.read());
-        if leaf::is_current(leaf, pair, &authority, self, now) || (member && self.is_sponsored(pair)?) {
+        if leaf::is_current(leaf, &pair.read(), &authority, self, now)
+            || (member && self.is_sponsored(pair)?)
+        {
             return Ok(false);
+        }
+        if self.scope.is_some() {
+            self.note_unscoped(pair, &authority);
         }
         leaf::issue(leaf, pair, &authority, self, now)?;
         Ok(true)

@@ -145,7 +145,10 @@ impl SitePki {
     /// The root of a kind that signs now.
     pub(super) fn authority(&self, root: Root, leaf: Option<&Leaf>) -> Result<Authority, Error> {
         let Some(ring) = self.ring()? else { return Authority::load(&self.root_pair(root)) };
-        let (cert, key) = ring.pair(ring.rotation.signing(matches!(leaf, Some(Leaf::User { .. }))), root)?;
+        let (cert, key) = ring.pair(
+            ring.rotation.signing(matches!(leaf, Some(Leaf::User { .. } | Leaf::Application { .. }))),
+            root,
+        )?;
         Authority::of(&self.folder.join(RING), cert.as_bytes(), key)
     }
 }

@@ -186,8 +186,8 @@ fn trust_in_another_root_is_not_replaced_silently() {
     fs::create_dir(trust.path().join("..data")).unwrap();
     assert_eq!(trust.sites().unwrap(), ["east", "west"]);
     let count = |bundle: String| pem::certificates(trust.path(), bundle.as_bytes()).unwrap().len();
-    assert_eq!(count(east.client_bundle(&["east", "west"], &[] as &[&str]).unwrap()), 3);
-    assert_eq!(count(east.client_bundle(&["east", "west"], &["east", "west"]).unwrap()), 4);
+    assert_eq!(count(east.client_roots(&[] as &[&str]).unwrap()), 1);
+    assert_eq!(count(east.client_roots(&["east", "west"]).unwrap()), 2);
     assert_eq!(count(east.server_bundle().unwrap()), 2);
     assert_eq!(
         pem::certificates(trust.path(), trust.peer_bundle(&["east", "west"]).unwrap().as_bytes())
@@ -210,7 +210,7 @@ fn a_client_root_comes_later_and_stays() {
     assert!(!trust.add_client("west", &client).unwrap(), "nobody is trusted by this alone");
     assert!(trust.add("west", &old).unwrap());
     assert_eq!(trust.read("west").unwrap().as_ref(), Some(&old));
-    assert_eq!(east.server_bundle().unwrap(), east.client_bundle(&[] as &[&str], &["west"]).unwrap());
+    assert_eq!(east.server_bundle().unwrap(), east.client_roots(&["west"]).unwrap());
     assert!(trust.add_client("west", &client).unwrap() && !trust.add_client("west", &client).unwrap());
     assert!(east.server_bundle().unwrap().ends_with(&client));
     assert!(!trust.add("west", &old).unwrap(), "what is not named is not taken away");
@@ -235,7 +235,7 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
     for foreign in [&of_west, &of_east] {
         assert!(foreign.trust(Some(&roots)).unwrap() && !foreign.trust(Some(&roots)).unwrap());
     }
-    assert!(of_west.peer_bundle(&["west"]).unwrap().ends_with(&roots));
+    assert!(of_west.bundle().unwrap().ends_with(&roots));
 
     let host = "main-west-0.west.quorate.test";
     let server = Leaf::PeerServer { uid: UID.into(), hosts: vec![host.into()] };

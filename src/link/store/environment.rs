@@ -13,6 +13,47 @@ pub fn is_meant(name: &OsStr) -> bool {
     MEANT.iter().any(|begin| name.starts_with(begin))
 }
 
+/// Parts of the names of options that read a file of this host, or that choose an identity of this host.
+const OF_THIS_HOST: [&str; 6] =
+    ["_file", "_path", "application_credentials", "azure_cli", "credential_type", "azure_fabric_"];
+
+/// For each scheme the usual variable with a key, and all sets of options that are one.
+const KEYS: [(&str, &str, &[&[&str]]); 3] = [
+    ("s3:", "AWS_ACCESS_KEY_ID", &[&["aws_access_key_id"]]),
+    ("gs:", "GOOGLE_SERVICE_ACCOUNT_KEY", &[&["google_service_account_key"]]),
+    (
+        "az:",
+        "AZURE_STORAGE_ACCOUNT_KEY",
+        &[
+            &["azure_storage_account_key"],
+            &["azure_storage_access_key"],
+            &["azure_storage_master_key"],
+            &["azure_storage_sas_key"],
+            &["azure_storage_sas_token"],
+            &["azure_storage_token"],
+            &["azure_client_id", "azure_client_secret", "azure_tenant_id"],
+            &["azure_storage_client_id", "azure_storage_client_secret", "azure_storage_tenant_id"],
+        ],
+    ),
+];
+
+/// Checks that these variables open a store without a file or an identity of this host. Without a key `object_store`
+/// would ask the cloud for the identity of the machine, and send it to the endpoint that the variables name.
+pub fn self_contained(url: &str, variables: &[(OsString, OsString)]) -> Result<(), String> {
+    let names: Vec<String> = options(variables.iter().cloned()).into_iter().map(|(name, _)| name).collect();
+    let borrows = |name: &&String| {
+        *name == "google_service_account" || OF_THIS_HOST.iter().any(|part| name.contains(part))
+    };
+    if let Some(name) = names.iter().find(borrows) {
+        return Err(format!("{} would use a file or an identity of the agent", name.to_ascii_uppercase()));
+    }
+    let complete = |key: &&[&str]| key.iter().all(|part| names.iter().any(|name| name == part));
+    match KEYS.iter().find(|(scheme, _, keys)| url.starts_with(scheme) && !keys.iter().any(complete)) {
+        Some((_, usual, _)) => Err(format!("without {usual} the identity of the agent would be used")),
+        None => Ok(()),
+    }
+}
+
 /// The options for `object_store`.
 pub(super) fn options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<(String, String)> {
     let text = |(name, value): (OsString, OsString)| {

@@ -43,8 +43,11 @@ impl Site {
     fn new(minor: Minor) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let pki = SitePki::init(folder.path(), "east", "quorate.test").unwrap();
-        std::fs::write(folder.path().join("clients.crt"), pki.client_bundle(&["east"], &["east"]).unwrap())
-            .unwrap();
+        std::fs::write(
+            folder.path().join("clients.crt"),
+            pki.server_bundle().unwrap() + &pki.roots().unwrap().agent,
+        )
+        .unwrap();
         Self { folder, pki, minor, program: programs(&minor.to_string()).join("etcd") }
     }
 

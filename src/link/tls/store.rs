@@ -21,7 +21,7 @@ use super::{crypto, pem};
 use crate::causes::chain;
 use crate::drain::Drain;
 use crate::identity::{self, Identity, Validity};
-use crate::pki::{Pair, TrustFolder};
+use crate::pki::{Pair, Scope, TrustFolder};
 
 /// Why the certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -84,6 +84,7 @@ pub struct Source {
 #[derive(Clone)]
 pub struct TlsStore {
     shared: Arc<Shared>,
+    pub(super) scope: Option<Scope>,
 }
 
 struct Shared {
@@ -129,7 +130,13 @@ impl TlsStore {
         let leaf = Arc::new(load_leaf(&source)?);
         let (sites, problems) = load_sites(&source.trust, &BTreeMap::new())?;
         let loaded = Loaded { leaf, sites, problems, generation: 1 };
-        Ok(Self { shared: Arc::new(Shared { source, loaded: ArcSwap::from_pointee(loaded) }) })
+        Ok(Self { shared: Arc::new(Shared { source, loaded: ArcSwap::from_pointee(loaded) }), scope: None })
+    }
+
+    /// The same store, whose clients refuse a server with the scope of another federation.
+    #[must_use]
+    pub fn scoped(&self, scope: Scope) -> Self {
+        Self { scope: Some(scope), ..self.clone() }
     }
 
     /// Checks the files now; true if something in use changed.

@@ -17,6 +17,7 @@ use super::crypto;
 use super::store::{Error as StoreError, TlsStore};
 use crate::clock::Clock;
 use crate::identity::{self, Identity};
+use crate::pki::Scope;
 
 /// Why a certificate is refused; the text appears in the log of the side that refuses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +51,9 @@ pub enum Refusal {
         /// The identity in the certificate.
         found: String,
     },
+    /// A federation in another namespace may have the same uid and the same names of members.
+    #[error("the {0} belongs to another federation (rule I22); check where its Service leads")]
+    OtherScope(String),
     /// The certificate was issued for another usage.
     #[error("the certificate of the {found} is not made for a TLS {side}")]
     Usage {
@@ -225,6 +229,10 @@ impl ServerCertVerifier for ServerVerifier {
         )
         .map_err(|error| Refusal::not_good(&found, &error))?;
         require_usage(end_entity, &found, Side::Server)?;
+        let scope = Scope::within(&identity::parse(end_entity).map_err(Refusal::from)?);
+        if scope.zip(self.store.scope).is_some_and(|(found, expected)| found != expected) {
+            return Err(Refusal::OtherScope(found.to_string()).into());
+        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -223,7 +223,7 @@ mod tests {
             ("", "B", "q", Some("qB"), Err(Code::RootsUnread)),
             ("A", "", "rA", Some("qA"), Ok(())),
         ] {
-            let held = Held { files: roots(files), loaded: loaded.map(roots), issuers: Vec::new() };
+            let held = Held { files: roots(files), loaded: loaded.map(roots), ..Held::default() };
             assert_eq!(judge(&roots(given), &roots(gone), &held), verdict, "{given} {files} {loaded:?}");
         }
     }

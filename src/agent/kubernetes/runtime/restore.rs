@@ -104,8 +104,8 @@ impl Shared {
             (Some(Origin::Backup(place)), _) => Some(packed(program, Path::new(place), grant.uid).await?),
             (None, Some(initial)) => {
                 let place = Vault::of(&self.site.config, federation, program.clone()).place();
-                let credentials = self.store().await?.and_then(|(_, credentials)| credentials);
-                Some(fetched(program, Path::new(&place), &initial, credentials.as_ref()).await?)
+                let credentials = self.own_credentials(&initial.store).await?;
+                Some(fetched(program, Path::new(&place), &initial, &credentials).await?)
             }
             _ => None,
         };

@@ -3,15 +3,14 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use futures::future::OptionFuture;
-
 use super::Shared;
+use crate::backup::access::{self, Policy};
 use crate::http::snapshots::Place;
 use crate::ports::{Fault, Variables};
 
 impl Shared {
     /// The content of a Secret, as environment variables.
-    pub(super) async fn variables(&self, name: &str) -> Result<Variables, Fault> {
+    async fn variables(&self, name: &str) -> Result<Variables, Fault> {
         let Self { cluster, federation, .. } = self;
         let secret = cluster.secret(federation, name).await?;
         let missing =
@@ -20,11 +19,37 @@ impl Shared {
         Ok(data.into_iter().map(|(name, value)| (name.into(), OsString::from_vec(value.0))).collect())
     }
 
+    /// The credentials of a name, if the federation may use a store with them.
+    pub(super) async fn credentials(
+        &self,
+        url: &str,
+        name: Option<&str>,
+    ) -> Result<Option<Variables>, Fault> {
+        let variables = match name {
+            Some(name) => Some(self.variables(name).await?),
+            None => None,
+        };
+        let (config, shared) = (&self.site.config, self.section.shared_stores.as_deref());
+        let policy =
+            Policy { namespace: self.federation.namespace.as_str(), state_dir: &config.state_dir, shared };
+        policy.check(url, variables.as_ref()).map_err(|why| access::forbidden(&config.site, url, &why))?;
+        Ok(variables)
+    }
+
     /// The store of the federation, if it has one.
     pub(super) async fn store(&self) -> Result<Option<Place>, Fault> {
         let backup = self.cluster.described(&self.federation).await?.backup.unwrap_or_default();
         let Some(url) = backup.store else { return Ok(None) };
-        let credentials = OptionFuture::from(backup.credentials.as_deref().map(|name| self.variables(name)));
-        Ok(Some((url, credentials.await.transpose()?)))
+        let credentials = self.credentials(&url, backup.credentials.as_deref()).await?;
+        Ok(Some((url, credentials)))
+    }
+
+    /// The federation's own credentials, for a store with the backups of another etcd.
+    pub(super) async fn own_credentials(&self, url: &str) -> Result<Variables, Fault> {
+        let backup = self.cluster.described(&self.federation).await?.backup.unwrap_or_default();
+        let credentials = self.credentials(url, backup.credentials.as_deref()).await?;
+        let why = "initial data are read only from a bucket, with spec.backup.credentials";
+        let own = credentials.filter(|own| !access::is_shared(url, Some(own)));
+        own.ok_or_else(|| access::forbidden(&self.site.config.site, url, why))
     }
 }

@@ -18,11 +18,11 @@ const USER: &str = "root";
 
 /// The files of a client.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Credentials {
+pub(crate) struct Credentials {
     /// Trusted roots for the members' certificates.
-    pub(super) root: PathBuf,
+    pub(crate) root: PathBuf,
     /// The certificate of the user.
-    pub(super) pair: Pair,
+    pub(crate) pair: Pair,
 }
 
 impl Credentials {
@@ -49,8 +49,8 @@ impl Credentials {
         Ok(found)
     }
 
-    /// Those of the operator of this site; they are created if missing, and renewed if due.
-    pub(super) fn of_root(state_dir: &Path) -> Result<Self, Failure> {
+    /// Those of the operator of this site, with their issuer; they are created if missing, and renewed if due.
+    pub(crate) fn of_root(state_dir: &Path) -> Result<(Self, SitePki), Failure> {
         let unmade = |error: anyhow::Error| {
             let error = error.context("cannot create a certificate for etcd's user root");
             Failure::new(Exit::Usage, error)
@@ -67,6 +67,6 @@ impl Credentials {
         let roots = pki.server_bundle().map_err(|error| unmade(error.into()))?;
         durable::write_file(&made.root, roots.as_bytes(), durable::PUBLIC)
             .map_err(|error| unmade(error.into()))?;
-        Ok(made)
+        Ok((made, pki))
     }
 }

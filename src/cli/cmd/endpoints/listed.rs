@@ -26,7 +26,7 @@ pub(super) async fn listed(state_dir: &Path, wanted: Option<&str>) -> Option<Kno
         }
     }
     let (federation, members) = members.pop_first().filter(|_| members.is_empty())?;
-    let Credentials { root, pair } = Credentials::of_root(state_dir).ok()?;
+    let Credentials { root, pair } = Credentials::of_root(state_dir).ok()?.0;
     let tls = EtcdTls::load(root, pair).ok()?;
     for url in members.iter().filter_map(|member| member.client_urls.first()) {
         let Ok(client) = EtcdClient::connect(url, &tls).await else { continue };

@@ -55,7 +55,7 @@ fn state(folder: &Path, name: &str) -> Credentials {
     let (site, trust_domain) = ("east".parse().unwrap(), "quorate.test".to_owned());
     StateFolder::open(&state, &Fixed { site, mesh: String::new(), trust_domain }).unwrap();
     SitePki::init(&state, "east", "quorate.test").unwrap();
-    Credentials::of_root(&state).unwrap()
+    Credentials::of_root(&state).unwrap().0
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn the_certificate_of_the_operator_is_made_once_and_can_be_named() {
     let folder = tempfile::tempdir().unwrap();
     let made = state(folder.path(), "state");
     let first = std::fs::read(&made.pair.cert).unwrap();
-    assert_eq!(Credentials::of_root(&folder.path().join("state")).unwrap(), made);
+    assert_eq!(Credentials::of_root(&folder.path().join("state")).unwrap().0, made);
     assert_eq!(std::fs::read(&made.pair.cert).unwrap(), first);
     assert_eq!(Credentials::given(&folder.path().join("state/operator")).unwrap(), made);
 

@@ -115,7 +115,11 @@ impl Member {
         let own = [site.pki.site()];
         fs::write(&certificates.agent_roots, site.pki.roots().unwrap().agent).unwrap();
         fs::write(&certificates.peer_roots, site.pki.trust().peer_bundle(&own).unwrap()).unwrap();
-        fs::write(&certificates.client_roots, site.pki.client_bundle(&own, &own).unwrap()).unwrap();
+        fs::write(
+            &certificates.client_roots,
+            site.pki.server_bundle().unwrap() + &site.pki.roots().unwrap().agent,
+        )
+        .unwrap();
         let agent_leaf = Pair::at(&volume.join("pki"), "agent-etcd");
         site.pki.ensure(&Leaf::AgentEtcdClient, &agent_leaf).unwrap();
         let etcd_tls = EtcdTls::load(site.pki.root_path(Root::Client), agent_leaf).unwrap();

@@ -1,0 +1,98 @@
+//! Reconciles the `EtcdUser`s of a federation whenever they, or what they depend on, have changed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_link::clock::Clock;
+
+use super::KubernetesRuntime;
+use crate::federation::Handle;
+use crate::kubernetes::clients;
+use crate::kubernetes::users::reconcile::{Pass, Reconciler, Situation};
+
+/// An election, or the start of this agent, is over before that and changes the status of no user.
+const LEADERLESS: Duration = Duration::from_secs(15);
+
+/// What the rest of the runtime needs to know of the users.
+#[derive(Default)]
+pub(super) struct Published {
+    /// Their CAs, PEM; none while they are not read.
+    pub(super) roots: Option<String>,
+    /// The count of changes of roots with which their Secrets are up to date.
+    pub(super) written: Option<u64>,
+}
+
+impl KubernetesRuntime {
+    /// Runs until dropped.
+    pub(in super::super) async fn follow_users(self: Arc<Self>, handle: Handle) {
+        let (shared, federation) = (&self.shared, &self.shared.federation);
+        let (mut snapshots, mut changes) = (handle.watch(), shared.sight.users.changes.of(federation));
+        let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
+        // Most of a thousand federations have no users, and need no memory for them.
+        let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
+        loop {
+            changes.mark_unchanged();
+            let (objects, snapshot) =
+                (shared.sight.users.of(federation), Arc::clone(&snapshots.borrow_and_update()));
+            let (requests, written) = (*renewals.borrow_and_update(), *secret.borrow_and_update());
+            let desired = snapshot.effective.as_ref().and_then(|spec| spec.authentication());
+            let has_leader = snapshot.status.leader.is_some();
+            leaderless = (!has_leader).then(|| leaderless.unwrap_or_else(Clock::start));
+            let patience = leaderless.and_then(|since| LEADERLESS.checked_sub(since.elapsed()));
+            let mut pause = Duration::MAX;
+            match objects {
+                None => shared.users.lock().written = written,
+                Some(objects) if objects.is_empty() && desired.is_none() && reconciler.is_none() => {
+                    self.publish_users(Published { roots: Some(String::new()), written });
+                }
+                Some(_) if let Some(patience) = patience => pause = patience,
+                Some(objects) => {
+                    let reconciler = reconciler.get_or_insert_default();
+                    let work = async {
+                        let situation = Situation {
+                            etcd: shared
+                                .scope
+                                .borrow()
+                                .filter(|_| !snapshot.gone)
+                                .map(|scope| (scope, snapshot.status.epoch)),
+                            connection: clients::connection(&shared.folder),
+                            has_leader,
+                            authentication: (desired, snapshot.status.authentication),
+                            renewals: (requests, written),
+                        };
+                        // The Secret of the federation is about to be written.
+                        if situation.connection.is_none() && has_leader {
+                            return Duration::MAX;
+                        }
+                        let (site, cluster, view) = (&shared.site, &shared.cluster, snapshot.view.as_deref());
+                        let pause = reconciler
+                            .run(&Pass { site, cluster, federation, objects: &objects, view, situation })
+                            .await;
+                        let written = written.filter(|_| reconciler.is_current());
+                        self.publish_users(Published { roots: reconciler.roots(), written });
+                        pause
+                    };
+                    pause = Box::pin(work).await;
+                }
+            }
+            drop(snapshot);
+            tokio::select! {
+                next = snapshots.changed() => if next.is_err() { return },
+                // None of these fails: `self` holds the senders.
+                _ = changes.changed() => {}
+                _ = renewals.changed() => {}
+                _ = secret.changed() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    fn publish_users(&self, Published { roots, written }: Published) {
+        let mut published = self.shared.users.lock();
+        published.written = written;
+        if roots.is_some() && published.roots != roots {
+            published.roots = roots;
+            self.shared.supervisors.touched();
+        }
+    }
+}
