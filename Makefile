@@ -94,7 +94,7 @@ reports: ## Problems that users of etcd have reported, on every minor
 bad-input: ## Trust and bad input against running binaries
 	@e2e/stack/test.sh bad-input $(ARGS)
 
-hostile: ## An attacker with the certificate of one site
+hostile: ## An attacker with the certificate of one site, another tenant, and users with limited rights
 	@e2e/stack/test.sh hostile $(ARGS)
 
 test-snapshot: ## Backups on every minor and with every kind of store

@@ -22,6 +22,7 @@
     - {figure: lost_site_s, at_most: 90, what: from the first command for a machine that replaces a lost one to three voters}
     - {figure: lost_site_gap_ms, at_most: 500, what: "longest time without a write meanwhile, and during the restarts that follow"}
     - {figure: flood_growth_kib, at_most: 65535, what: "growth of an agent that receives 20,000 messages about 5,000 unknown federations"}
+    - {figure: snapshots_for_300_users, at_most: 10, what: full snapshots while 300 users are created one after the other}
     - {figure: snapshot_memory_mib, at_most: 64, what: "memory of `quorate snapshot` for a database of 4 GiB"}
 
 - name: operations
@@ -47,6 +48,7 @@
   limits:
     - {figure: gaps_ms, at_most: 5000, what: "longest time without a write in any case, also when a member or a cluster is lost"}
     - {figure: quorate_s, at_most: 60, what: from the manifest in three clusters to three settled voters}
+    - {figure: new_user_ms, at_most: 5000, what: from the creation of an EtcdUser to its first write}
 
 - name: applications
   suite: kubernetes

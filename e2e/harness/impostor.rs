@@ -44,13 +44,17 @@ pub async fn handshake(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyServer(verifier.build()?)))
         .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let stream = TcpStream::connect(address).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let exchange = async {
         let mut stream = connector.connect(ServerName::try_from("quorate.test")?, stream).await?;
         // With TLS 1.3 the client completes the handshake before the server rejects its certificate.
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+        let request: &[u8] = match stream.get_ref().1.alpn_protocol() {
+            Some(b"http/1.1") => b"GET / HTTP/1.1\r\nHost: quorate.test\r\n\r\n",
+            _ => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
+        };
+        stream.write_all(request).await?;
         let mut answer = vec![0; 64];
         let count = stream.read(&mut answer).await?;
         answer.truncate(count);

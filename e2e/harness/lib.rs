@@ -4,6 +4,7 @@
 //! [`federation::TestFederation`] there. An [`observer::Observer`] watches the processes from outside, and every case
 //! is held to the same rules at its end.
 
+pub mod admission;
 pub mod bare;
 pub mod case;
 pub mod external;

@@ -195,6 +195,13 @@ impl Cluster {
         Ok(secret.data.map(|data| data.into_iter().map(|(name, content)| (name, content.0)).collect()))
     }
 
+    /// Writes the files of a Secret to a folder.
+    pub(crate) async fn save_secret(&self, namespace: &str, name: &str, folder: &Path) -> Result<()> {
+        std::fs::create_dir_all(folder)?;
+        let files = self.secret(namespace, name).await?.with_context(|| format!("no Secret {name}"))?;
+        Ok(files.into_iter().try_for_each(|(file, content)| std::fs::write(folder.join(file), content))?)
+    }
+
     /// Applies objects as JSON or YAML.
     pub(crate) async fn apply(&self, text: &str) -> Result<()> {
         self.kubectl_with(&["apply", "--server-side", "--force-conflicts", "-f", "-"], text).await.map(drop)
@@ -225,7 +232,7 @@ impl Cluster {
             "job" => ("batch", "v1", kind),
             "lease" => ("coordination.k8s.io", "v1", kind),
             "poddisruptionbudget" => ("policy", "v1", kind),
-            "federatedetcd" | "etcdsnapshot" => ("quorate.dev", "v1alpha1", kind),
+            "federatedetcd" | "etcdsnapshot" | "etcduser" => ("quorate.dev", "v1alpha1", kind),
             _ => ("", "v1", kind),
         };
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));

@@ -10,6 +10,7 @@ mod issuer;
 mod mesh;
 mod namespaces;
 mod ports;
+mod users;
 mod writer;
 mod writes;
 

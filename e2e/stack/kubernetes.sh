@@ -29,6 +29,7 @@ names=$(cargo nextest list "${tests[@]}" --message-format oneline "$@")
 missing=$(unmatched "$names" "$@")
 [[ -n $names && -z $missing ]] || die "kubernetes: no case matches: ${missing:-$*}"
 partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
+! grep -q '::patroni_' <<<"$names" || "$stack/patroni.sh" --install
 
 started=
 finish_all() {
@@ -38,8 +39,10 @@ finish_all() {
 trap finish_all EXIT
 trap 'exit 130' INT TERM
 
+needs_release() { grep -q '::of_the_last_release' <<<"$names"; }
 clusters() {
   local cluster images=$target/images
+  ! needs_release || "$here/images.sh" released >/dev/null
   "$here/images.sh" >/dev/null
   if [[ -n ${QUORATE_DIST:-} ]]; then
     rm -rf "$QUORATE_DIST.images" && mkdir "$QUORATE_DIST.images"
@@ -58,7 +61,8 @@ clusters() {
       die "kubernetes: other clusters than east, west:2 and north:3 are up; make kubernetes-down stops them"
     say "kubernetes: using the clusters that are up"
     for cluster in east west north; do
-      [[ $(cat "$run/east/build" 2>/dev/null) != "$QUORATE_BUILD" ]] || break
+      ! needs_release || "$here/cluster.sh" load "$cluster" "$images/released.tar"
+      [[ $(cat "$run/east/build" 2>/dev/null) != "$QUORATE_BUILD" ]] || continue
       "$here/cluster.sh" repair "$cluster"
       "$here/cluster.sh" load "$cluster" "$images/quorate.tar"
     done

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# released.sh: builds the program of the released commit into the cache, once, and prints its path.
+# released.sh: builds the program of the released commit into the cache, once, and prints its path. It is static, so that
+# it also runs in a pod.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
@@ -17,14 +18,21 @@ compile() { # FOLDER
   for crate in quorate{,-core,-api,-snapshot,-link,-member,-agent}; do
     profile+=(--config "profile.dev.package.$crate.opt-level=1" --config "profile.dev.package.$crate.debug=false")
   done
+  # Only the last step decides whether a program is static, and cargo has no option for it in a whole workspace.
+  cat >"$1/source/rustc" <<'END'
+#!/bin/sh
+[ "${CARGO_BIN_NAME:-}" != quorate ] || set -- "$@" -C target-feature=+crt-static -C strip=debuginfo
+exec "$@"
+END
+  chmod +x "$1/source/rustc"
   # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
   target=$(target_dir)
-  (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit \
+  (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit RUSTC_WORKSPACE_WRAPPER=$1/source/rustc \
     cargo build "${profile[@]}" --locked --workspace --all-features --bin quorate >&2)
   cp "$target/debug/quorate" "$1/quorate"
   rm -rf "$1/source" "$target/debug/quorate"
 }
 
 "$stack/setup.sh" build >&2
-keep "quorate-$commit" compile
-printf '%s\n' "$(cache_dir)/quorate-$commit/quorate"
+keep "quorate-$commit-static" compile
+printf '%s\n' "$(cache_dir)/quorate-$commit-static/quorate"

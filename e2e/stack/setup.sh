@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# setup.sh [build] [network] [nextest] [deny] [cluster] [mutants]: ensures that this machine has what building, testing
-# or linting needs (default: all of it but cluster, which is for real Kubernetes, and mutants), and prints the folder of
+# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [mutants]: ensures that this machine has what building, testing
+# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, and mutants), and prints the folder of
 # each cargo tool, for PATH. Existing programs are left alone; to check them takes a moment. System packages come from
 # apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
 # shellcheck source=e2e/stack/lib.sh
@@ -54,6 +54,8 @@ missing_for_cluster() {
     [[ -x /usr/lib/cni/$program ]] || echo "/usr/lib/cni/$program"
   done
 }
+
+missing_for_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo "PostgreSQL (initdb)"; }
 
 install() { # WHAT_IS_MISSING PACKAGES...: WHAT_IS_MISSING is a function that names it
   local missing apt
@@ -143,9 +145,10 @@ for part in "$@"; do
     build) build_needs ;;
     network) install missing_for_network "${network_packages[@]}" ;;
     cluster) cluster_needs ;;
+    postgres) install missing_for_postgres postgresql ;;
     nextest) nextest ;;
     deny) deny ;;
     mutants) mutants ;;
-    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [mutants]" ;;
+    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [mutants]" ;;
   esac
 done

@@ -60,8 +60,8 @@ fi
 
 # What the selected tests start has to exist beforehand: their networks reach no registry.
 needs() { grep -qE "$1" <<<"$names"; }
-! needs ' compat::mixed_versions::' || "$stack/released.sh" >/dev/null
-! needs ' cli::demo::| compat::mixed_versions::' || build quorate quorate-demo
+! needs ' compat::(isolation|mixed_versions)::' || "$stack/released.sh" >/dev/null
+! needs ' cli::demo::| compat::(isolation|mixed_versions)::' || build quorate quorate-demo
 ! needs ' maintenance::upgrade::(patch|ladder|lost_disk|checks)::' || "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
 ! needs ' (snapshot|backup)::|^quorate-(snapshot|link)' || "$stack/build.sh" gofakes3 bbolt >/dev/null
 ! needs 'moto|azurite| snapshot::buckets::' || "$stack/store-server.sh" --install moto azurite >/dev/null

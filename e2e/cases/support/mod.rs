@@ -6,4 +6,5 @@ pub(crate) mod operator;
 pub(crate) mod plain_cluster;
 pub(crate) mod planned;
 pub(crate) mod remedy;
+pub(crate) mod tenants;
 pub(crate) mod versions;

@@ -2,6 +2,8 @@
 //! control planes do. Its only endpoint is the Service for clients of its own cluster.
 
 mod healing;
+mod patroni;
+mod prefixes;
 mod server;
 mod user;
 
@@ -31,6 +33,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::alone("applications::go_on_when_their_member_is_killed", killed),
     Case::alone("applications::go_on_without_the_cluster_of_the_leader", leader),
     Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
+    Case::alone("applications::two_api_servers_cannot_read_each_other", prefixes::case),
+    Case::alone("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),
 ];
 
 /// The name of a figure in the last line, and in `e2e/limits.yaml`.
@@ -60,7 +64,10 @@ struct Field<'a> {
 impl<'a> Field<'a> {
     async fn start(clusters: &'a [Cluster], figure: Figure) -> Result<Self> {
         mesh::main(clusters).await?;
-        futures::future::try_join_all(clusters.iter().map(server::start)).await?;
+        futures::future::try_join_all(
+            clusters.iter().map(|cluster| server::start(cluster, "main-client-tls")),
+        )
+        .await?;
         let users = futures::future::try_join_all(clusters.iter().map(User::start)).await?;
         Ok(Self { clusters, users, figure, gaps: Gaps::new() })
     }

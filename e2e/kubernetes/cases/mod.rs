@@ -16,6 +16,8 @@ mod maintenance;
 mod objects;
 mod platform;
 mod rights;
+mod tenants;
+mod users;
 
 use anyhow::{Result, ensure};
 
@@ -40,6 +42,8 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         objects::CASES,
         platform::CASES,
         rights::CASES,
+        tenants::CASES,
+        users::CASES,
     ];
     files.into_iter().flatten()
 }

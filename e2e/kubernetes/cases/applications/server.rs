@@ -65,10 +65,15 @@ const ADMISSION: [&str; 19] = [
     "ValidatingAdmissionWebhook",
 ];
 
-/// Starts it.
-pub(super) async fn start(cluster: &Cluster) -> Result<()> {
+/// The prefix of its keys.
+pub(super) fn prefix(cluster: &Cluster) -> String {
+    format!("/{NAME}/{}", cluster.name)
+}
+
+/// Starts it with the credentials in a Secret.
+pub(super) async fn start(cluster: &Cluster, secret: &str) -> Result<()> {
     cluster.apply(&keys(cluster)?.to_string()).await?;
-    cluster.apply(&pod(cluster).to_string()).await
+    cluster.apply(&pod(cluster, secret).to_string()).await
 }
 
 /// Its serving certificate, the keys of its service accounts, and the token of its only user.
@@ -85,13 +90,13 @@ fn keys(cluster: &Cluster) -> Result<Value> {
     }))
 }
 
-fn pod(cluster: &Cluster) -> Value {
+fn pod(cluster: &Cluster, secret: &str) -> Value {
     let mut args = vec![
         format!("--etcd-servers=https://{MAIN}-client.{}.svc:2379", namespace()),
         "--etcd-cafile=/etcd/ca.crt".to_owned(),
         "--etcd-certfile=/etcd/tls.crt".to_owned(),
         "--etcd-keyfile=/etcd/tls.key".to_owned(),
-        format!("--etcd-prefix=/{NAME}/{}", cluster.name),
+        format!("--etcd-prefix={}", prefix(cluster)),
         "--tls-cert-file=/keys/tls.crt".to_owned(),
         "--tls-private-key-file=/keys/tls.key".to_owned(),
         "--token-auth-file=/keys/tokens.csv".to_owned(),
@@ -120,7 +125,7 @@ fn pod(cluster: &Cluster) -> Value {
                 ],
             }],
             "volumes": [
-                {"name": "etcd", "secret": {"secretName": format!("{MAIN}-client-tls")}},
+                {"name": "etcd", "secret": {"secretName": secret}},
                 {"name": "keys", "secret": {"secretName": NAME}},
             ],
         },
