@@ -196,6 +196,7 @@ data:
       nodes: true
       autoscaling: true
       trust: /etc/quorate-trust
+      sharedStores: ["s3://backups/{namespace}"]
       gardener:
         namespaceLabel: "example.com/quorate"
 ---
@@ -1032,10 +1033,10 @@ rules:
     resources: [federatedetcds/status]
     verbs: [patch]
   - apiGroups: [quorate.dev]
-    resources: [etcdsnapshots]
+    resources: [etcdsnapshots, etcdusers]
     verbs: [list, watch]
   - apiGroups: [quorate.dev]
-    resources: [etcdsnapshots/status]
+    resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
   # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
   - apiGroups: [quorate.dev]
@@ -1352,7 +1353,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 0681f3277b5dcec3fc7ac2296e80b0fab2d6e2eaf0de5aded129eb5ed6ef28a9
+        checksum/config: 24c0671486d93df5ef251f99397af65035f284f59a7cdb4eb4aa2b9f4d86bd2d
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.1.0

@@ -101,6 +101,7 @@ backups:
   storage: {class: cold, size: 50Gi}
   credentials: bucket
   authorities: company
+  sharedStores: ["s3://backups/{namespace}"]
 extraEnv:
   - name: HTTPS_PROXY
     value: http://proxy.example.com:3128
