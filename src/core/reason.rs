@@ -625,7 +625,7 @@ codes! {
         "upgrade quorate there";
     /// A member trusts the CA roots of the sites without the name constraint of its federation.
     RootsUnconstrained, Some(Rule::I22), "member {member} at site {site} admits certificates of other etcds until it has read constrained CA roots",
-        "members are restarted in turn, a single voter only in a maintenance window or by you; if it stays after a restart, remove the root of the site from clientService.tls.clientCA";
+        "members are restarted in turn, a single voter only in a maintenance window or by `quorate certs isolate`; if it stays after a restart, remove the root of the site from clientService.tls.clientCA";
     /// Certificates that an older agent has issued name no federation, and are admitted by all until they expire.
     UnscopedCertificates, Some(Rule::I22), "certificates that site {site} has issued to other etcds before its upgrade are admitted until {place}",
         "wait, or end that now with `quorate certs isolate` at every site";

@@ -80,12 +80,21 @@ impl Rights {
         if prefixes.is_empty() {
             return Err("at least one prefix is needed, such as /orders/".to_owned());
         }
-        for (at, Prefix { path, .. }) in prefixes.iter().enumerate() {
+        for (at, Prefix { path, access }) in prefixes.iter().enumerate() {
             if path.is_empty() {
                 return Err("a prefix is empty; name the beginning of the keys, such as /orders/".to_owned());
             }
             if prefixes.iter().take(at).any(|earlier| earlier.path == *path) {
                 return Err(format!("the prefix {path:?} is listed twice"));
+            }
+            let covers = |wider: &&Prefix| {
+                wider.access != Some(Access::Read) && wider.path != *path && path.starts_with(&wider.path)
+            };
+            if let Some(wider) = prefixes.iter().find(covers).filter(|_| *access == Some(Access::Read)) {
+                return Err(format!(
+                    "{path:?} cannot be read-only, because {:?} permits writing there; narrow that prefix",
+                    wider.path
+                ));
             }
         }
         Ok(Self::Keys(prefixes.iter().map(Prefix::permission).collect()))

@@ -52,6 +52,7 @@ fn upgraded(minor: Minor) -> Result<Outcome> {
         start_second(&federation, "").await?;
         let (old, members) = (key_pairs(&federation, SECOND)?, federation.members());
         ensure!(admitted(&federation, &old).await?[0] == 9, "the released program has not got the fault");
+        ensure!(quorate(&federation, "north", ISOLATE, 3).await?.contains("UnscopedIssuer"), "no cause");
 
         upgrade(&federation, "north").await?;
         federation
@@ -75,6 +76,10 @@ fn upgraded(minor: Minor) -> Result<Outcome> {
             "a new one is admitted"
         );
         ensure!(admitted(&federation, &old).await?[0] == 9, "the status is not true");
+        ensure!(
+            quorate(&federation, "east", "status", 0).await?.contains("admitted by 2"),
+            "not in the overview"
+        );
 
         try_join_all(THREE.map(|site| isolate(&federation, site))).await?;
         isolation(&federation, None).await?;

@@ -83,6 +83,8 @@ fn prefixes(minor: Minor) -> Result<Outcome> {
         run(second, 0).await?;
         assert_eq!([of("a").await?, of("b").await?], ["rw r- --", "-- rw --"]);
 
+        fs::create_dir(federation.folder().join("used"))?;
+        fs::write(federation.folder().join("used/password"), "of something else")?;
         let before = federation.client("east").await?.auth().await?;
         for (line, code) in [
             (first, 0),
@@ -92,6 +94,10 @@ fn prefixes(minor: Minor) -> Result<Outcome> {
             ("user issue c --prefix /a/ --to a", 2),
             ("user issue c --prefix /a/ --to /proc/none", 2),
             ("user issue c --prefix /a/ --validity 5m --to c", 2),
+            ("user issue c --prefix /a/ --to used", 2),
+            ("user issue c --prefix /a/ --read-prefix /a/b/ --to c", 2),
+            ("user issue a --prefix /b/ --to elsewhere", 2),
+            ("user issue a --prefix /a/ --read-prefix /b/ --to copy", 0),
             ("user delete a --site west", 2),
         ] {
             run(line, code).await?;
@@ -105,7 +111,12 @@ fn prefixes(minor: Minor) -> Result<Outcome> {
         assert_eq!(of("a").await?, "r- -- --");
         ensure!(quorate(&federation, "west", "user list", 0).await?.contains("/a/ (read)"), "not listed");
         run("user delete a", 0).await?;
-        run("user issue a --prefix /a/ --to namesake", 0).await?;
+        tokio::try_join!(
+            run("user issue a --prefix /a/ --to namesake", 0),
+            run("user issue a --prefix /a/ --to twin", 0)
+        )?;
+        assert_eq!(run("user list", 0).await?.matches("a_east_").count(), 1);
+        ensure!(run("user issue a --prefix /a/ --to a", 2).await?.contains("restore"), "no cause");
         assert_eq!([of("a").await?, of("namesake").await?], ["-- -- --", "rw -- --"]);
         federation.save_now("east").await?;
         set_authentication(&federation, false).await?;

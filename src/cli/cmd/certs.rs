@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures::future::try_join_all;
-use quorate_core::reason::Code;
+use quorate_core::condition::Status;
+use quorate_core::reason::{Code, Reason};
 use quorate_core::rotation::{Phase, Progress};
 use quorate_link::clock::Clock;
 
@@ -138,12 +139,8 @@ async fn isolate(
         confirm::ask(question, grace.is_some(), output, (refusal, "run it again, or with --grace SECONDS"))
     };
     for client in clients {
-        let older = Some(Code::UnscopedIssuer.name());
-        let mut isolations = client.all().await?.into_iter().filter_map(|status| status.isolation);
-        if let Some(found) = isolations.find(|isolation| isolation.reason.as_deref() == older) {
-            return Err(
-                Failure::message(Exit::Unsafe, found.message.unwrap_or_default()).hint("nothing was changed")
-            );
+        if let Some(cause) = older_agent(&client.all().await?) {
+            return Err(Failure::message(Exit::Unsafe, cause).hint("nothing was changed"));
         }
     }
     let before = try_join_all(clients.iter().map(Client::roots)).await?;
@@ -160,6 +157,9 @@ async fn isolate(
             all.push(rested(client, timeout).await?);
         }
         if all.iter().all(|progress| progress.phase.is_none()) {
+            eprintln!(
+                "the old roots are gone; `quorate status` shows whether other sites still need this command"
+            );
             return Ok(all);
         }
         eprintln!(
@@ -174,6 +174,18 @@ async fn isolate(
             client.rotate("continue").await?;
         }
     }
+}
+
+/// Why new roots would sign certificates without a scope again. An older agent reports no isolation of its running members.
+fn older_agent(all: &[Status]) -> Option<String> {
+    let older = Code::UnscopedIssuer;
+    let mut reported = all.iter().filter_map(|status| status.isolation.as_ref()).peekable();
+    if reported.peek().is_some() {
+        return reported.find(|found| found.reason.as_deref() == Some(older.name()))?.message.clone();
+    }
+    let runs = |status: &&Status| status.members.iter().any(|member| member.state == "alive");
+    let site = all.iter().find(runs)?.observed_from.parse().ok()?;
+    Some(format!("{}; {}", Reason::new(older).site(&site), older.remedy()))
 }
 
 /// Waits until the rotation needs an operator, or has ended.

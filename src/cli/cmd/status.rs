@@ -84,7 +84,7 @@ fn render(all: &[Status], one: bool, output: Format) -> Result<String, Failure> 
             Ok("no federations; put a FederatedEtcd file into the agent's manifest folder\n".to_owned())
         }
         (Format::Table | Format::Wide, [status]) => Ok(detail(status, wide)),
-        (Format::Table | Format::Wide, all) => Ok(overview(all, wide)),
+        (Format::Table | Format::Wide, all) => Ok(overview(all, wide) + &not_isolated(all)),
     }
 }
 
@@ -252,6 +252,20 @@ fn overview(all: &[Status], wide: bool) -> String {
         row
     };
     table(0, &headings, all.iter().map(row).collect())
+}
+
+/// A line below the overview about the federations that are known to admit others.
+fn not_isolated(all: &[Status]) -> String {
+    let exposed = |status: &&Status| {
+        let reason = status.isolation.as_ref().and_then(|isolation| isolation.reason.as_deref());
+        reason.is_some_and(|reason| reason != Code::IsolationUnknown.name())
+    };
+    all.iter().find(exposed).map_or_else(String::new, |first| {
+        let (number, name) = (all.iter().filter(exposed).count(), full_name(first));
+        format!(
+            "\nCertificates of other etcds are admitted by {number} of these; see `quorate status {name}`.\n"
+        )
+    })
 }
 
 fn reason_word(status: &Status) -> String {

@@ -1,5 +1,6 @@
 //! `quorate user`: the users of applications on machines. On Kubernetes an `EtcdUser` does the same.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -128,6 +129,8 @@ struct Etcd {
     site: SiteName,
     /// With the scope of the federation.
     pki: SitePki,
+    /// Two commands at once would create two users of one name.
+    _lock: File,
 }
 
 impl Etcd {
@@ -148,6 +151,8 @@ impl Etcd {
         };
         let (operator, pki) =
             endpoints::credentials::Credentials::of_root(target.state_dir(config.as_ref()))?;
+        let lock = File::create(operator.root.with_file_name("users.lock")).map_err(usage)?;
+        lock.lock().map_err(usage)?;
         let tls = EtcdTls::load(operator.root, operator.pair).map_err(usage)?;
         let ask = async |url: &String| {
             let client = EtcdClient::connect(url, &tls).await?;
@@ -156,7 +161,7 @@ impl Etcd {
         let first = futures::future::select_ok(status.endpoints.iter().map(|url| Box::pin(ask(url))));
         let (client, authenticates) = first.await.map_err(unanswered)?.0;
         let site = pki.site().parse().map_err(usage)?;
-        Ok(Self { client, authenticates, status, site, pki: pki.scoped(Scope::of(&key, uid)) })
+        Ok(Self { client, authenticates, status, site, pki: pki.scoped(Scope::of(&key, uid)), _lock: lock })
     }
 
     async fn named(&self, name: &ObjectName, site: &SiteName) -> Result<Vec<UserName>, Failure> {
@@ -226,19 +231,29 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
         prefix.iter().map(with(Access::ReadWrite)).chain(read_prefix.iter().map(with(Access::Read)));
     let rights =
         Rights::on(&prefixes.collect::<Vec<_>>()).map_err(|why| Failure::message(Exit::Usage, why))?;
-    if !users::may_issue(etcd.authenticates, etcd.status.authentication) {
+    let present = Layout::Standard.read(|file| std::fs::read_to_string(to.join(file)).ok());
+    let existing = etcd.named(name, &etcd.site).await?.pop();
+    let renews = existing.as_ref().is_some_and(|user| user.to_string() == present.username);
+    if !renews && !users::may_issue(etcd.authenticates, etcd.status.authentication) {
         return Err(Failure::message(
             Exit::Unsafe,
             "etcd's authentication is off, so the user would have all rights",
         )
         .hint(
-            "set spec.etcd.authentication to true at every site, or to false to hand out credentials first",
+            "set spec.etcd.authentication to true at every site, or to false to hand out credentials first; `etcdctl auth disable` is undone within five minutes",
         ));
     }
     let login = if *password { Login::Password } else { Login::Certificate };
-    let present = Layout::Standard.read(|file| std::fs::read_to_string(to.join(file)).ok());
-    let existing = etcd.named(name, &etcd.site).await?.pop();
-    check_replacement(asked, existing.as_ref(), &present, &etcd.pki)?;
+    check_folder(asked, &present, &etcd.pki)?;
+    if let Some(user) = &existing {
+        let stored = etcd.client.stored_user(&user.to_string()).await.map_err(unanswered)?;
+        check_existing(
+            asked,
+            user,
+            &present,
+            users::changes(&user.to_string(), &rights, &stored).is_empty(),
+        )?;
+    }
     let unique = Clock::unix_millis().to_be_bytes();
     let user = existing.unwrap_or_else(|| UserName::new(name.clone(), etcd.site.clone(), login, &unique));
     let credentials = etcd.pki.credentials(&user, *validity, false, present).map_err(usage)?;
@@ -264,19 +279,16 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
     Ok(Listed { expires, ..etcd.describe(&user).await? })
 }
 
-/// Refuses what would lock out a running application.
-fn check_replacement(
-    asked: &Issue,
-    existing: Option<&UserName>,
-    present: &Credentials,
-    pki: &SitePki,
-) -> Result<(), Failure> {
+/// Refuses to replace the files of anything else.
+fn check_folder(asked: &Issue, present: &Credentials, pki: &SitePki) -> Result<(), Failure> {
     let (name, folder) = (&asked.name, asked.to.display());
     let own = UserName::parse(&present.username).is_some_and(|user| user.name == *name)
         && !pki.is_of_other_scope(&present.client.cert);
     if !own
         && (!present.username.is_empty()
-            || ["tls.key", "tls.crt", "ca.crt"].iter().any(|file| asked.to.join(file).exists()))
+            || ["tls.key", "tls.crt", "ca.crt", "password", "endpoints"]
+                .iter()
+                .any(|file| asked.to.join(file).exists()))
     {
         return Err(Failure::message(
             Exit::Usage,
@@ -284,14 +296,33 @@ fn check_replacement(
         )
         .hint("name another folder, or empty this one"));
     }
-    let Some(user) = existing else { return Ok(()) };
+    Ok(())
+}
+
+/// Refuses what would lock out a running application, or share a user with revoked credentials.
+fn check_existing(
+    asked: &Issue,
+    user: &UserName,
+    present: &Credentials,
+    same_rights: bool,
+) -> Result<(), Failure> {
+    let (name, folder, renews) = (&asked.name, asked.to.display(), present.username == user.to_string());
+    if !renews && !present.username.is_empty() {
+        let message =
+            format!("{folder} has credentials of {}, but etcd has the user {user}", present.username);
+        return Err(Failure::message(Exit::Usage, message).hint(format!(
+            "if a restore has brought back a deleted user, run `quorate user delete {name}`; else empty the folder"
+        )));
+    }
     let message = if asked.password != (user.login == Login::Password) {
         format!(
             "the user {name} exists, and was issued {} --password",
             if asked.password { "without" } else { "with" }
         )
-    } else if asked.password && (present.username != user.to_string() || present.password.is_none()) {
+    } else if asked.password && (!renews || present.password.is_none()) {
         format!("the user {name} exists, and its password is not in {folder}")
+    } else if !renews && !same_rights {
+        format!("the user {name} exists with other prefixes, and its credentials are not in {folder}")
     } else {
         return Ok(());
     };
