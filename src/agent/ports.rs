@@ -38,6 +38,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn resume(&self) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Sends a grant. A running etcd is restarted if the grant has other settings.
     fn grant(&self, grant: &Grant) -> impl Future<Output = Result<(), Fault>> + Send;
+    /// Replaces a supervisor of another version, which restarts its etcd too. False if it stays.
+    fn replace_supervisor(&self, _slot: &Slot) -> impl Future<Output = Result<bool, Fault>> + Send {
+        std::future::ready(Ok(false))
+    }
     /// Runs the program that a member of this version would be started with, and returns the version that it reports.
     fn inspect(&self, version: &str) -> impl Future<Output = Result<Version, Reason>> + Send;
     /// Stops the supervisor of a slot; its address stays.
@@ -53,8 +57,8 @@ pub trait Runtime: Send + Sync + 'static {
         url: &str,
         name: Option<&str>,
     ) -> impl Future<Output = Result<Option<Variables>, Fault>> + Send;
-    /// Whether specs may come from others than the operator of this site.
-    fn has_tenants(&self) -> bool {
+    /// Whether the uid is not enough to claim backups without a label, because specs may come from tenants.
+    fn needs_proof_of_ownership(&self) -> bool {
         false
     }
     /// The CAs of the local users, PEM; none while they are not read.

@@ -62,7 +62,7 @@ impl<R: Runtime> Backups<R> {
         let name = Label::name(&self.names.federation);
         let refuse =
             |store: &Store, why: String| Owner::Other(access::forbidden(&self.names.site, store.url(), &why));
-        let mut proven = false;
+        let mut proven = !self.runtime.needs_proof_of_ownership();
         for (store, owner) in all.iter_mut() {
             let labels = labels(store, uid).await?;
             if labels.contains(&name) {
@@ -71,12 +71,14 @@ impl<R: Runtime> Backups<R> {
             if labels.iter().any(|label| matches!(label, Label::Name(_))) {
                 let why = "belong to another federation; name another store, or a bucket with spec.backup.credentials";
                 *owner = refuse(store, format!("the backups of {uid} {why}"));
-            } else if self.runtime.has_tenants() {
+            } else {
                 let files = Listing::of(store, uid, Some(Vec::new())).await?.files;
                 if !files.is_empty() {
-                    // The ids of files are random, and known only to the federation that has made them.
-                    let local = self.vault.sets()?;
-                    proven |= files.keys().any(|id| local.file(*id).is_some());
+                    if !proven {
+                        // The ids of files are random, and known only to the federation that has made them.
+                        let local = self.vault.sets()?;
+                        proven = files.keys().any(|id| local.file(*id).is_some());
+                    }
                     *owner = Owner::Unlabelled;
                 }
             }

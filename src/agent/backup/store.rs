@@ -63,7 +63,7 @@ impl<R: Runtime> Backups<R> {
         let folders = self.folders(assignment, url, assignment.spec.credentials.as_deref()).await?;
         folders.permit(url)?;
         let credentials = folders.credentials.clone();
-        // While the local backups still prove whose they are.
+        // Now, because it may be impossible to prove later whose they are.
         for (store, _) in folders.all.iter().filter(|(_, owner)| matches!(owner, Owner::Unlabelled)) {
             Repository::new(store.clone(), uid, self.names.site.clone())
                 .label(Label::name(&self.names.federation))

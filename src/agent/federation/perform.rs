@@ -196,6 +196,9 @@ async fn act(runtime: &impl Runtime, vault: Option<Vault>, action: Action) -> Re
             runtime.grant(&grant).await
         }
         Action::Restart { slot, id, defragment } => {
+            if !defragment && Box::pin(runtime.replace_supervisor(&slot)).await? {
+                return Ok(());
+            }
             runtime.supervisors().restart(&slot, id, defragment).await
         }
         Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use super::check::Found;
 use super::cluster::{Cluster, Workload};
 use super::front::{Front, Known};
-use super::objects::port;
+use super::objects::{has_other_supervisor, port};
 use super::reach::{Reach, Sight};
 use super::records::MARK_KEY;
 use super::{folder, names, paths};
@@ -586,6 +586,20 @@ impl Runtime for KubernetesRuntime {
         described.is_ok_and(|described| described.initial.is_some_and(|initial| initial != names::SPENT))
     }
 
+    /// Older supervisors move their clients to other members only when their pod ends. A single member has no other one.
+    async fn replace_supervisor(&self, slot: &Slot) -> Result<bool, Fault> {
+        let Shared { cluster, federation, section, all, .. } = self.shared.as_ref();
+        if all.borrow().as_ref().is_some_and(|slots| slots.len() == 1) {
+            return Ok(false);
+        }
+        match cluster.pod(federation, &self.shared.slot_name(slot)).await? {
+            Some(pod) if has_other_supervisor(&pod, section) => {
+                cluster.replace(federation, &pod).await.map(|()| true)
+            }
+            _ => Ok(false),
+        }
+    }
+
     async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);
@@ -612,8 +626,8 @@ impl Runtime for KubernetesRuntime {
         self.shared.credentials(url, name).await
     }
 
-    fn has_tenants(&self) -> bool {
-        true
+    fn needs_proof_of_ownership(&self) -> bool {
+        !self.shared.awaits_isolation()
     }
 
     fn user_roots(&self) -> Option<String> {

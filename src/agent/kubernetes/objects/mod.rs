@@ -16,7 +16,7 @@ pub(super) use job::{check as check_job, restore as restore_job};
 pub(super) use policy::members as members_policy;
 pub(super) use secret::{client as client_secret, member as member_secret};
 pub(super) use service::{clients, handed_over, member as member_service};
-pub(super) use set::{ETCD, member as member_set};
+pub(super) use set::{ETCD, has_other_supervisor, member as member_set};
 
 use std::collections::BTreeMap;
 

@@ -7,9 +7,9 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdate
 use k8s_openapi::api::core::v1::{
     Affinity, Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction,
     LocalObjectReference, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim,
-    PersistentVolumeClaimSpec, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements,
-    SeccompProfile, SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
-    VolumeResourceRequirements,
+    PersistentVolumeClaimSpec, Pod, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
+    ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, TopologySpreadConstraint,
+    Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -112,6 +112,14 @@ fn bring(section: &Kubernetes) -> Container {
         security_context: Some(restricted()),
         ..Container::default()
     }
+}
+
+/// Whether the supervisor of a pod is from another image than that of a new pod. A webhook may have changed the registry.
+pub(in super::super) fn has_other_supervisor(pod: &Pod, section: &Kubernetes) -> bool {
+    let mut all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let image =
+        all.find(|container| container.name == BRING).and_then(|container| container.image.as_deref());
+    image.is_some_and(|image| image.rsplit('/').next() != section.image.rsplit('/').next())
 }
 
 fn etcd(section: &Kubernetes, slot: &Slot, image: &str) -> Container {

@@ -3,12 +3,23 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
+use quorate_link::clock::Clock;
+use quorate_link::pki::digests;
+
 use super::Shared;
 use crate::backup::access::{self, Policy};
 use crate::http::snapshots::Place;
 use crate::ports::{Fault, Variables};
 
 impl Shared {
+    /// Whether certificates that older agents of this site have issued still open every etcd. Federations claim their
+    /// backups during that time: the upgrade activates another replica, whose volume may have none of them as proof.
+    pub(super) fn awaits_isolation(&self) -> bool {
+        let (unscoped, own) = (self.site.pki.unscoped(), self.site.pki.roots());
+        Clock::unix_seconds() < unscoped.until_s
+            && own.is_ok_and(|own| digests(&own.peer).iter().any(|root| unscoped.roots.contains(root)))
+    }
+
     /// The content of a Secret, as environment variables.
     async fn variables(&self, name: &str) -> Result<Variables, Fault> {
         let Self { cluster, federation, .. } = self;
