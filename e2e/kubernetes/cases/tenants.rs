@@ -209,9 +209,9 @@ fn hostile(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// Runs the command of the manual, and gives the writers their new Secrets when it asks for that. Returns the requests
-/// that etcd has dropped until then.
-async fn isolate(clusters: &[Cluster], writes: &mut Writes) -> Result<usize> {
+/// Runs the command of the manual, and gives the writers their new Secrets when it asks for that. Returns the verdict
+/// on their writes until then.
+async fn isolate(clusters: &[Cluster], writes: &mut Writes) -> Result<Result<usize>> {
     let (east, folder) = (&clusters[0], tempfile::tempdir()?);
     east.prepare_shell(folder.path()).await?;
     let command = page::commands("isolate.md", Runner::Kubernetes)?.remove(0).command + " --grace 20";
@@ -234,7 +234,7 @@ async fn isolate(clusters: &[Cluster], writes: &mut Writes) -> Result<usize> {
             Ok(leaves().await?.iter().all(|leaf| !before.contains(leaf)).then_some(()))
         })
         .await?;
-        let dropped = writes.none_failed_but_dropped().context("while the new roots were added")?;
+        let dropped = writes.none_failed_but_dropped().context("while the new roots were added");
         writes.go_to(clusters, MAIN).await.map(|()| dropped)
     };
     Ok(tokio::try_join!(east.shell(folder.path(), &command), applications)?.1)
@@ -275,12 +275,14 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         for tenant in [namespace(), other] {
             reported(&clusters, tenant, "an end", |status| status["isolation"]["until"].is_string()).await?;
         }
-        let mut dropped = writes.none_failed_but_dropped().context("during the upgrade")?;
+        // Judged last, so that a failed write does not hide an admitted key.
+        let mut verdicts = vec![writes.none_failed_but_dropped().context("during the upgrade")];
         writes.go_to(&clusters, MAIN).await?;
-        dropped += isolate(&clusters, &mut writes).await?;
+        verdicts.push(isolate(&clusters, &mut writes).await?);
         reported(&clusters, namespace(), "isolation", |status| status["isolation"]["isolated"] == true)
             .await?;
-        dropped += writes.none_failed_but_dropped().context("while the old roots were dropped")?;
+        verdicts.push(writes.none_failed_but_dropped().context("while the old roots were dropped"));
+        eprintln!("dropped requests in each phase: {verdicts:?}");
         let done = writes.done().await?;
         bucket.stored(PLACE, done.revision).await.context("the unlabelled backups are not continued")?;
         let (measured, new) = (done.kept().await?, key_pairs(&clusters, other).await?);
@@ -291,6 +293,7 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
             none_admitted(&clusters, &old).await?;
             none_admitted(&clusters, &new).await?;
         }
+        let dropped = verdicts.into_iter().sum::<Result<usize>>()?;
         Ok(Measured { figures: json!({"dropped_requests": dropped}), ..measured })
     }
     .boxed_local()
