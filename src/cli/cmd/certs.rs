@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use quorate_core::condition::Status;
 use quorate_core::reason::{Code, Reason};
 use quorate_core::rotation::{Phase, Progress};
@@ -102,17 +102,12 @@ pub(super) async fn run(args: Args) -> Outcome {
                 eprintln!("the keys of the rotation that is under way exist already: another one follows it");
             }
             if confirm && phase == Some(Phase::Applications) {
-                rested(&client, timeout).await?;
+                continue_rotation(&client, timeout).await?;
+            } else if confirm {
+                client.rotate("continue").await?;
+            } else {
+                client.rotate(if compromised { "compromised" } else { "rotate" }).await?;
             }
-            client
-                .rotate(if confirm {
-                    "continue"
-                } else if compromised {
-                    "compromised"
-                } else {
-                    "rotate"
-                })
-                .await?;
             (rested(&client, timeout).await?, output)
         }
     };
@@ -169,9 +164,12 @@ async fn isolate(
         tokio::time::sleep(Duration::from_secs(grace.unwrap_or_default())).await;
         let waiting: Vec<_> =
             clients.iter().zip(&all).filter(|(_, progress)| progress.phase.is_some()).collect();
-        for (client, _) in waiting {
-            rested(client, timeout).await?;
-            client.rotate("continue").await?;
+        // Together, so that one restart of a member drops the old roots of all sites.
+        let answers = join_all(waiting.iter().map(|(client, _)| client.rotate("continue"))).await;
+        for ((client, _), answer) in waiting.into_iter().zip(answers) {
+            if answer.is_err() {
+                continue_rotation(client, timeout).await?;
+            }
         }
     }
 }
@@ -186,6 +184,21 @@ fn older_agent(all: &[Status]) -> Option<String> {
     let runs = |status: &&Status| status.members.iter().any(|member| member.state == "alive");
     let site = all.iter().find(runs)?.observed_from.parse().ok()?;
     Some(format!("{}; {}", Reason::new(older).site(&site), older.remedy()))
+}
+
+/// Confirms that applications have their new files. The agent refuses that while a member restarts, which the rotation of
+/// another site can cause at any moment.
+async fn continue_rotation(client: &Client, timeout: Duration) -> Result<(), Failure> {
+    let clock = Clock::start();
+    while rested(client, timeout).await?.phase.is_some() {
+        match client.rotate("continue").await {
+            Err(refusal) if refusal.exit == Exit::Unsafe && clock.elapsed() < timeout => {
+                tokio::time::sleep(LOOK).await
+            }
+            answer => return answer,
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the rotation needs an operator, or has ended.
