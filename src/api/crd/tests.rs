@@ -24,6 +24,7 @@ fn full() -> Value {
         "etcd": {
             "quotaBytes": 1, "heartbeatMs": 100, "electionMs": 1000, "autoCompactionMode": "periodic",
             "autoCompactionRetention": "1h", "maxRequestBytes": 1, "maxTxnOps": 1, "snapshotCount": 1000, "flags": {},
+            "authentication": true,
         },
         "allowSingleVoter": false,
         "bootstrap": {"skipClusters": ["west"], "abandon": ["01234567-89ab-cdef-0123-456789abcdef"]},

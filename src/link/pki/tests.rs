@@ -76,8 +76,8 @@ fn init_twice_changes_nothing() {
             let path = entry.unwrap().path();
             if path.is_file() {
                 let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
-                let is_key = path.extension().is_some_and(|e| e == "key");
-                assert_eq!(mode, if is_key { 0o600 } else { 0o644 }, "{}", path.display());
+                let is_public = path.extension().is_some_and(|e| e == "crt");
+                assert_eq!(mode, if is_public { 0o644 } else { 0o600 }, "{}", path.display());
                 files.push((path.clone(), fs::read(&path).unwrap()));
             }
         }
@@ -85,7 +85,7 @@ fn init_twice_changes_nothing() {
         files
     };
     let before = read();
-    assert_eq!(before.len(), 8, "three roots and the agent's leaf, each with its key");
+    assert_eq!(before.len(), 9, "three roots and the agent's leaf, each with its key, and {UNSCOPED}");
     SitePki::init(state.path(), "east", "quorate.test").unwrap();
     SitePki::open(state.path(), "east", "quorate.test").unwrap();
     assert_eq!(read(), before);
