@@ -193,7 +193,7 @@ async fn continue_rotation(client: &Client, timeout: Duration) -> Result<(), Fai
     while rested(client, timeout).await?.phase.is_some() {
         match client.rotate("continue").await {
             Err(refusal) if refusal.exit == Exit::Unsafe && clock.elapsed() < timeout => {
-                tokio::time::sleep(LOOK).await
+                tokio::time::sleep(LOOK).await;
             }
             answer => return answer,
         }
