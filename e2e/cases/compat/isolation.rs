@@ -52,7 +52,10 @@ fn upgraded(minor: Minor) -> Result<Outcome> {
         start_second(&federation, "").await?;
         let (old, members) = (key_pairs(&federation, SECOND)?, federation.members());
         ensure!(admitted(&federation, &old).await?[0] == 9, "the released program has not got the fault");
+        // The new program is installed, but its agent is not restarted yet.
+        std::fs::remove_file(federation.site("north")?.program())?;
         ensure!(quorate(&federation, "north", ISOLATE, 3).await?.contains("UnscopedIssuer"), "no cause");
+        std::os::unix::fs::symlink(released()?, federation.site("north")?.program())?;
 
         upgrade(&federation, "north").await?;
         federation
