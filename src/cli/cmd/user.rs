@@ -1,7 +1,9 @@
 //! `quorate user`: the users of applications on machines. On Kubernetes an `EtcdUser` does the same.
 
+mod folder;
+
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,10 +11,9 @@ use clap::Subcommand;
 use quorate_api::crd::user::{DEFAULT_VALIDITY, validity};
 use quorate_core::condition::Status;
 use quorate_core::id::{FederationKey, ObjectName, SiteName};
-use quorate_core::users::layout::{Connection, Credentials, Files, Layout};
+use quorate_core::users::layout::{Connection, Credentials, Layout};
 use quorate_core::users::{self, Access, Login, Permission, Prefix, Rights, UserName};
 use quorate_link::clock::Clock;
-use quorate_link::durable;
 use quorate_link::etcd::{self, EtcdClient};
 use quorate_link::pki::{self, Scope, SitePki};
 use quorate_link::tls::EtcdTls;
@@ -231,7 +232,8 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
         prefix.iter().map(with(Access::ReadWrite)).chain(read_prefix.iter().map(with(Access::Read)));
     let rights =
         Rights::on(&prefixes.collect::<Vec<_>>()).map_err(|why| Failure::message(Exit::Usage, why))?;
-    let present = Layout::Standard.read(|file| std::fs::read_to_string(to.join(file)).ok());
+    let present =
+        folder::read(to).map_err(|error| usage(error).hint("name another folder, or empty this one"))?;
     let existing = etcd.named(name, &etcd.site).await?.pop();
     let renews = existing.as_ref().is_some_and(|user| user.to_string() == present.username);
     if !renews && !users::may_issue(etcd.authenticates, etcd.status.authentication) {
@@ -263,7 +265,8 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
     };
     // First, so that etcd never has a password that is stored nowhere.
     for files in Layout::Standard.write(&credentials, &connection) {
-        write(to, &files).map_err(|error| usage(error).hint("--to needs a folder that can be written"))?;
+        folder::write(to, &files)
+            .map_err(|error| usage(error).hint("--to needs a folder that can be written"))?;
     }
     let (username, password) = (&credentials.username, credentials.password.as_deref());
     let created = etcd.client.apply_user(username, &rights, password).await.map_err(unanswered)?;
@@ -328,24 +331,6 @@ fn check_existing(
     };
     Err(Failure::message(Exit::Usage, message)
         .hint(format!("repeat its first command, or end its access with `quorate user delete {name}`")))
-}
-
-/// Writes the files with the owner of their folder, so that the application can still read them after a renewal.
-fn write(folder: &Path, files: &Files) -> anyhow::Result<()> {
-    use std::os::unix::fs::{MetadataExt as _, chown};
-    // `username` is first: it tells whose files these are if the command is interrupted.
-    for (name, text) in files.iter().rev() {
-        let (path, secret) = (folder.join(name), matches!(name.as_str(), "tls.key" | "password"));
-        durable::write_file(&path, text.as_bytes(), if secret { durable::PRIVATE } else { durable::PUBLIC })?;
-        let owner = folder.metadata()?;
-        if path.metadata()?.uid() == 0 {
-            chown(&path, Some(owner.uid()), Some(owner.gid()))?;
-        }
-    }
-    if !files.contains_key("password") && folder.join("password").exists() {
-        std::fs::remove_file(folder.join("password"))?;
-    }
-    Ok(())
 }
 
 fn text(all: &[Listed]) -> String {
