@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, future};
+use kube::api::ListParams;
 use kube::runtime::watcher;
 use kube::{Api, Client, ResourceExt as _};
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use super::index::{Changes, PAGE};
 use super::watch::events_of;
 use crate::registry::Registry;
 
-/// Interval of checks for users without a federation.
+/// Interval of checks for users without a federation, and for the CRD.
 const CHECK: Duration = Duration::from_secs(2);
 
 /// The objects by namespace and federation, and then by name.
@@ -32,6 +33,8 @@ struct Cache {
     objects: Objects,
     /// The namespaces that were listed; none stands for all.
     listed: BTreeSet<Option<String>>,
+    /// The CRD, or the permission for it, was missing when the agent started.
+    unserved: bool,
 }
 
 /// The `EtcdUser`s of this Kubernetes cluster; cheap to clone.
@@ -56,6 +59,18 @@ fn insert(objects: &mut Objects, mut object: EtcdUser) {
     }
 }
 
+/// Asks until the API server gives a definite answer.
+async fn is_served(api: &Api<EtcdUser>) -> bool {
+    loop {
+        match api.list(&ListParams::default().limit(1)).await {
+            Ok(_) | Err(kube::Error::SerdeError(_)) => return true,
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
+            Err(error) => tracing::debug!(%error, "cannot list EtcdUsers"),
+        }
+        tokio::time::sleep(CHECK).await;
+    }
+}
+
 impl Users {
     /// Those of a federation. None before the first complete list, since a missing object deletes its user.
     pub(super) fn of(&self, federation: &FederationKey) -> Option<Vec<Arc<EtcdUser>>> {
@@ -63,6 +78,11 @@ impl Users {
         let listed = cache.listed.contains(&None) || cache.listed.contains(&Some(namespace.clone()));
         let found = cache.objects.get(&(namespace, federation.name.to_string()));
         listed.then(|| found.into_iter().flat_map(BTreeMap::values).cloned().collect())
+    }
+
+    /// Whether the first list may never come, so that nothing should wait for it.
+    pub(super) fn is_unserved(&self) -> bool {
+        self.cache.lock().unserved
     }
 
     /// Watches the configured namespaces until dropped.
@@ -73,6 +93,10 @@ impl Users {
     }
 
     async fn watch(&self, namespace: Option<String>, api: Api<EtcdUser>) {
+        if !is_served(&api).await {
+            self.cache.lock().unserved = true;
+            self.changes.tell(None);
+        }
         let config = watcher::Config::default().page_size(PAGE);
         let (mut events, mut list) =
             (events_of(api, config, "is the chart quorate-crds up to date?"), Objects::new());
@@ -110,6 +134,10 @@ impl Users {
         };
         loop {
             tokio::time::sleep(CHECK).await;
+            // An agent that is starting does not know all its federations yet.
+            if !registry.awaited().is_empty() {
+                continue;
+            }
             let orphans: Vec<_> = {
                 let cache = self.cache.lock();
                 cache
@@ -123,6 +151,28 @@ impl Users {
                 let api = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
                 status::write(&api, &object, None, Some(&Problem::NoFederation)).await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::{Request, Response};
+    use kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_api_server_is_not_taken_for_a_missing_crd() {
+        for (last, served) in [(200, true), (404, false), (403, false)] {
+            let mut codes = [500, 500, last].into_iter();
+            let server = tower::service_fn(move |_: Request<Body>| {
+                let code: u16 = codes.next().unwrap();
+                let body = json!({"code": code, "metadata": {}, "items": []}).to_string();
+                future::ready(Response::builder().status(code).body(Body::from(body.into_bytes())))
+            });
+            assert_eq!(is_served(&Api::all(Client::new(server, "default"))).await, served, "{last}");
         }
     }
 }
