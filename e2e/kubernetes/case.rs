@@ -41,7 +41,7 @@ enum Needs {
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     needs: Needs,
-    gate: bool,
+    pub(crate) gate: bool,
     body: Body,
 }
 

@@ -27,8 +27,12 @@ fn main() -> Result<ExitCode> {
     let mut trials = vec![Trial::test("kubernetes::tools::every_listed_case_exists", listed)];
     if let Some(all) = Clusters::of_environment() {
         let slice = std::env::var("QUORATE_SLICE").ok().filter(|text| !text.is_empty());
-        let slice = slice.map(|text| text.parse()).transpose().context("QUORATE_SLICE")?;
-        let wanted = cases::all().enumerate().filter(|(number, case)| case.is_in(*number, slice));
+        let only_gate = slice.as_deref() == Some("gate");
+        let slice =
+            slice.filter(|_| !only_gate).map(|text| text.parse()).transpose().context("QUORATE_SLICE")?;
+        let wanted = cases::all()
+            .enumerate()
+            .filter(|(number, case)| if only_gate { case.gate } else { case.is_in(*number, slice) });
         trials.extend(wanted.map(|(_, case)| {
             let all = all.clone();
             Trial::test(case.test_name(), move || case.run(&all).map_err(|error| causes(&error).into()))

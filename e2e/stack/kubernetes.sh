@@ -3,8 +3,8 @@
 # code is 0 only if its figures keep the limits of e2e/limits.yaml.
 #
 # NAME selects the cases whose names contain it, and the options are those with which nextest selects tests.
-# QUORATE_SLICE selects a few quick cases and an eighth of the others, and judges no times. Clusters that are up already
-# are used and stay; others are started, and stopped at the end unless QUORATE_KEEP is set.
+# QUORATE_SLICE selects a few quick cases and an eighth of the others (`gate`: none of them), and judges no times. Clusters
+# that are up already are used and stay; others are started, and stopped at the end unless QUORATE_KEEP is set.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
 # shellcheck source=e2e/kubernetes/bare.sh
