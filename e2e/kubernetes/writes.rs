@@ -28,6 +28,9 @@ const SOON: Duration = Duration::from_mins(1);
 const SAMPLE: Duration = Duration::from_millis(100);
 const ANSWER: Duration = Duration::from_secs(2);
 
+/// What h2 says of a request after the last one that a server has accepted in its graceful shutdown.
+const GOAWAY: &str = "connection error received: not a result of an error";
+
 /// Acknowledged writes that are not there any more.
 #[derive(Debug)]
 pub(crate) struct Lost {
@@ -69,6 +72,11 @@ pub(crate) struct Writes {
 struct Written {
     acknowledged: Vec<(Keys, usize)>,
     gaps_ms: BTreeMap<String, u64>,
+}
+
+/// Whether this is how a request fails that etcd drops when leadership moves.
+fn is_dropped(error: &str) -> bool {
+    error.contains(Unknown::Deadline.reason()) || error.contains("raft proposal dropped")
 }
 
 /// Asks all voters at once, ten times a second.
@@ -192,12 +200,29 @@ impl Writes {
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
         let dropped = |writer: &&Writer| {
             writer.progress.failures() == 1
-                && writer.progress.last_error().is_some_and(|error| {
-                    error.contains(Unknown::Deadline.reason()) || error.contains("raft proposal dropped")
-                })
+                && writer.progress.last_error().is_some_and(|error| is_dropped(&error))
         };
         self.writers.iter().filter(|writer| !dropped(writer)).try_for_each(Writer::none_failed)?;
         Ok(self.writers.iter().filter(dropped).count())
+    }
+
+    /// The same across one rolling restart; prints every failed attempt. A request that crosses the GOAWAY of a stopping
+    /// member was not processed: grpc-go sends it again without telling the application, but tonic reports it.
+    pub(crate) fn none_failed_in_a_restart(&self) -> Result<usize> {
+        let all: Vec<_> =
+            self.writers.iter().map(|writer| (writer.cluster(), writer.errors.lock().clone())).collect();
+        eprintln!("failed attempts: {all:?}");
+        let mut sum = 0;
+        for (cluster, errors) in all {
+            let dropped = errors.iter().filter(|error| is_dropped(error)).count();
+            let unsent = errors.iter().filter(|error| error.ends_with(GOAWAY)).count();
+            anyhow::ensure!(
+                dropped <= 1 && unsent <= 1 && dropped + unsent == errors.len(),
+                "writes have failed in {cluster}: {errors:?}"
+            );
+            sum += dropped;
+        }
+        Ok(sum)
     }
 
     /// The fewest voters that answered at one time, and knew a leader.

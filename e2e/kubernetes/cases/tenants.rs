@@ -234,7 +234,7 @@ async fn isolate(clusters: &[Cluster], writes: &mut Writes) -> Result<Result<usi
             Ok(leaves().await?.iter().all(|leaf| !before.contains(leaf)).then_some(()))
         })
         .await?;
-        let dropped = writes.none_failed_but_dropped().context("while the new roots were added");
+        let dropped = writes.none_failed_in_a_restart().context("while the new roots were added");
         writes.go_to(clusters, MAIN).await.map(|()| dropped)
     };
     Ok(tokio::try_join!(east.shell(folder.path(), &command), applications)?.1)
@@ -276,12 +276,12 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
             reported(&clusters, tenant, "an end", |status| status["isolation"]["until"].is_string()).await?;
         }
         // Judged last, so that a failed write does not hide an admitted key.
-        let mut verdicts = vec![writes.none_failed_but_dropped().context("during the upgrade")];
+        let mut verdicts = vec![writes.none_failed_in_a_restart().context("during the upgrade")];
         writes.go_to(&clusters, MAIN).await?;
         verdicts.push(isolate(&clusters, &mut writes).await?);
         reported(&clusters, namespace(), "isolation", |status| status["isolation"]["isolated"] == true)
             .await?;
-        verdicts.push(writes.none_failed_but_dropped().context("while the old roots were dropped"));
+        verdicts.push(writes.none_failed_in_a_restart().context("while the old roots were dropped"));
         eprintln!("dropped requests in each phase: {verdicts:?}");
         let done = writes.done().await?;
         bucket.stored(PLACE, done.revision).await.context("the unlabelled backups are not continued")?;
