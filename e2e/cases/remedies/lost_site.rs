@@ -115,6 +115,25 @@ async fn connect(sites: &Sites, new: &str, remedy: Option<&str>) -> Result<()> {
     Ok(())
 }
 
+/// Until the third voter is promoted, no write fails and no voter is restarted. The first restart follows within
+/// milliseconds, so the order of the events decides, not the moment at which they are read.
+async fn undisturbed_until_promoted(federation: &TestFederation) -> Result<()> {
+    let before = federation.writer.failures();
+    let promoted = || {
+        let (failures, events) = (federation.writer.failures(), federation.events());
+        let first = |event| events.iter().position(|logged| logged.event == event);
+        let promotion = first("LearnerPromoted");
+        match (promotion, first("Restarting")) {
+            (Some(promotion), Some(restart)) => {
+                ensure!(promotion < restart, "one of two voters was restarted: {events:#?}");
+            }
+            _ => ensure!(failures == before, "a write has failed: {:?}", federation.writer.last_error()),
+        }
+        Ok(promotion.map(drop))
+    };
+    federation.wait_for("the promotion", promoted).await
+}
+
 /// Does the rest of the page. The two old voters are restarted only once there is a third, and writes go on.
 async fn bring_back(
     federation: &TestFederation,
@@ -124,21 +143,10 @@ async fn bring_back(
 ) -> Result<Outcome> {
     let (begun, voters) = (federation.now(), ["east", "west", new]);
     federation.mark();
-    let failures = federation.writer.failures();
-    rest.await?;
+    tokio::try_join!(rest, undisturbed_until_promoted(federation))?;
     let three = |status: &Status| status.arithmetic.alive == 3 && status.members.iter().all(|m| m.id != old);
     federation.until_executor("three voters", three).await?;
     let took_s = federation.now().saturating_sub(begun).as_secs();
-    ensure!(
-        federation.writer.failures() == failures,
-        "a write has failed: {:?}",
-        federation.writer.last_error()
-    );
-    ensure!(
-        federation.count("Restarting") == 0,
-        "one of two voters was restarted: {:#?}",
-        federation.events()
-    );
     federation
         .wait_for("certificates of its own", || Ok((federation.count("SponsorshipEnded") > 0).then_some(())))
         .await?;
