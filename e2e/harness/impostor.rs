@@ -45,22 +45,33 @@ pub async fn handshake(
         .with_custom_certificate_verifier(Arc::new(AnyServer(verifier.build()?)))
         .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    let mut answer = exchange(address, config.clone()).await?;
+    // The peer port of etcd 3.5 agrees to HTTP/2, but answers only HTTP/1.1.
+    if answer.is_empty() {
+        config.alpn_protocols.clear();
+        answer = exchange(address, config).await.unwrap_or_default();
+    }
+    if answer.is_empty() {
+        bail!("closed");
+    }
+    Ok(answer)
+}
+
+/// The beginning of the answer to a request in the negotiated protocol; empty if the server closes the connection.
+async fn exchange(address: &str, config: ClientConfig) -> Result<Vec<u8>> {
     let stream = TcpStream::connect(address).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let exchange = async {
         let mut stream = connector.connect(ServerName::try_from("quorate.test")?, stream).await?;
         // With TLS 1.3 the client completes the handshake before the server rejects its certificate.
         let request: &[u8] = match stream.get_ref().1.alpn_protocol() {
-            Some(b"http/1.1") => b"GET / HTTP/1.1\r\nHost: quorate.test\r\n\r\n",
-            _ => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
+            Some(b"h2") => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
+            _ => b"GET / HTTP/1.1\r\nHost: quorate.test\r\n\r\n",
         };
         stream.write_all(request).await?;
         let mut answer = vec![0; 64];
         let count = stream.read(&mut answer).await?;
         answer.truncate(count);
-        if answer.is_empty() {
-            bail!("closed");
-        }
         Ok(answer)
     };
     tokio::time::timeout(PATIENCE, exchange).await.context("no answer")?
