@@ -9,8 +9,7 @@ use quorate_link::clock::Clock;
 struct Log {
     /// When write i was acknowledged.
     acknowledged: Vec<Duration>,
-    failed: usize,
-    last_error: Option<String>,
+    errors: Vec<String>,
 }
 
 /// The log of one client. Clones share it.
@@ -43,13 +42,12 @@ impl Progress {
 
     /// Records a failed attempt.
     pub fn failed(&self, error: String) {
-        let mut log = self.log();
-        (log.failed, log.last_error) = (log.failed + 1, Some(error));
+        self.log().errors.push(error);
     }
 
     /// Number of failed attempts.
     pub fn failures(&self) -> usize {
-        self.log().failed
+        self.log().errors.len()
     }
 
     /// Number of acknowledged writes.
@@ -57,9 +55,14 @@ impl Progress {
         self.log().acknowledged.len()
     }
 
+    /// The errors of all failed attempts.
+    pub fn errors(&self) -> Vec<String> {
+        self.log().errors.clone()
+    }
+
     /// The error of the last failed attempt.
     pub fn last_error(&self) -> Option<String> {
-        self.log().last_error.clone()
+        self.log().errors.last().cloned()
     }
 
     /// The longest gap that ended after `since`. The current gap counts up to now.

@@ -2,11 +2,9 @@
 //! cluster, from the network of a node, where Services are known.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use parking_lot::Mutex;
 use quorate_harness::net;
 use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
@@ -59,8 +57,6 @@ impl Keys {
 pub(crate) struct Writer {
     pub(crate) keys: Keys,
     pub(crate) progress: Progress,
-    /// Why each failed attempt has failed.
-    pub(crate) errors: Arc<Mutex<Vec<String>>>,
     drain: Drain,
     ended: oneshot::Receiver<Result<()>>,
 }
@@ -73,7 +69,6 @@ struct Task {
     tls: EtcdTls,
     keys: Keys,
     progress: Progress,
-    errors: Arc<Mutex<Vec<String>>>,
     drain: Drain,
 }
 
@@ -86,14 +81,13 @@ impl Writer {
                 .await?;
         let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
         let keys = Keys { cluster: cluster.name.clone(), value: Clock::unix_millis().to_string() };
-        let (progress, errors, drain) = (Progress::start(), Arc::default(), Drain::new());
+        let (progress, drain) = (Progress::start(), Drain::new());
         let task = Task {
             node: cluster.network(),
             service: (format!("https://{name}.{}.svc:2379", namespace()), format!("{address}:2379")),
             tls: tls.clone(),
             keys: keys.clone(),
             progress: progress.clone(),
-            errors: Arc::clone(&errors),
             drain: drain.clone(),
         };
         let (end, ended) = oneshot::channel();
@@ -104,7 +98,7 @@ impl Writer {
             // After a case that failed there is no receiver.
             let _ = end.send(result);
         })?;
-        Ok(Self { keys, progress, errors, drain, ended })
+        Ok(Self { keys, progress, drain, ended })
     }
 
     /// The cluster that it writes in.
@@ -150,7 +144,7 @@ pub(crate) async fn go_on(cluster: &str, progress: &Progress) -> Result<()> {
 }
 
 async fn write(task: &Task) -> Result<()> {
-    let Task { node, service: (name, address), tls, keys, progress, errors, drain } = task;
+    let Task { node, service: (name, address), tls, keys, progress, drain } = task;
     net::enter(node)?;
     let client = EtcdClient::connect_at(name, Some(address), tls).await?.with_deadline(DEADLINE);
     let mut pace = tokio::time::interval(PACE);
@@ -158,7 +152,6 @@ async fn write(task: &Task) -> Result<()> {
     for number in 0.. {
         while let Err(error) = client.put(&keys.key(number), keys.value.as_str()).await {
             progress.failed(error.to_string());
-            errors.lock().push(error.to_string());
             if drain.started() {
                 return Ok(());
             }

@@ -198,26 +198,25 @@ impl Writes {
     /// The same across one move of leadership, at which etcd drops the request that is under way: silently if a follower
     /// has forwarded it, otherwise with an error. Returns how many it has dropped.
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
-        let dropped = |writer: &&Writer| {
-            writer.progress.failures() == 1
-                && writer.progress.last_error().is_some_and(|error| is_dropped(&error))
-        };
-        self.writers.iter().filter(|writer| !dropped(writer)).try_for_each(Writer::none_failed)?;
-        Ok(self.writers.iter().filter(dropped).count())
+        self.dropped_apart_from(0)
     }
 
     /// The same across one rolling restart; prints every failed attempt. A request that crosses the GOAWAY of a stopping
     /// member was not processed: grpc-go sends it again without telling the application, but tonic reports it.
     pub(crate) fn none_failed_in_a_restart(&self) -> Result<usize> {
+        self.dropped_apart_from(1)
+    }
+
+    fn dropped_apart_from(&self, goaways: usize) -> Result<usize> {
         let all: Vec<_> =
-            self.writers.iter().map(|writer| (writer.cluster(), writer.errors.lock().clone())).collect();
+            self.writers.iter().map(|writer| (writer.cluster(), writer.progress.errors())).collect();
         eprintln!("failed attempts: {all:?}");
         let mut sum = 0;
         for (cluster, errors) in all {
             let dropped = errors.iter().filter(|error| is_dropped(error)).count();
             let unsent = errors.iter().filter(|error| error.ends_with(GOAWAY)).count();
             anyhow::ensure!(
-                dropped <= 1 && unsent <= 1 && dropped + unsent == errors.len(),
+                dropped <= 1 && unsent <= goaways && dropped + unsent == errors.len(),
                 "writes have failed in {cluster}: {errors:?}"
             );
             sum += dropped;
