@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, watch};
 use super::cluster::{Cluster, orphans, resource};
 use super::events::Events;
 use super::index::PAGE;
-use super::watch::events_of;
+use super::watch::{Namespaces, events_of};
 use super::{names, status};
 use crate::manifests::misfit;
 use crate::registry::Registry;
@@ -51,6 +51,7 @@ struct Known {
     reporting: BTreeMap<FederationKey, watch::Sender<Option<String>>>,
     /// The last value of the annotation that requests a full reconcile.
     asked: BTreeMap<FederationKey, Option<String>>,
+    listed: Namespaces,
 }
 
 /// The objects of a watch, and whether each may be deleted without its members. A new list reports no deletions:
@@ -146,10 +147,15 @@ impl Declared {
         futures::future::join_all(apis.into_iter().map(|api| self.follow(api))).await;
     }
 
+    /// Whether each valid object of the first list of a namespace has its task.
+    pub(super) async fn has_listed(&self, namespace: &str) -> bool {
+        self.known.lock().await.listed.contains(namespace)
+    }
+
     async fn follow(&self, api: Api<DynamicObject>) {
         let config = watcher::Config::default().page_size(PAGE);
         let (mut events, mut listed) =
-            (events_of(api, config, "changes of specs are not seen"), Listed::default());
+            (events_of(api.clone(), config, "changes of specs are not seen"), Listed::default());
         while let Some(event) = events.next().await {
             match event {
                 watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
@@ -166,6 +172,7 @@ impl Declared {
                     for (key, orphan) in std::mem::take(&mut listed.before) {
                         self.gone(&key, orphan).await;
                     }
+                    self.known.lock().await.listed.insert(api.namespace());
                     self.registry.done("manifests are read");
                 }
             }

@@ -164,7 +164,7 @@ impl Active {
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.ledger.follow(&self.client, &self.section, &self.healing);
             let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config));
-            let users = self.sight.users.follow(&self.client, &self.section, &registry);
+            let users = self.sight.users.follow(&self.client, &self.section, &registry, &declared);
             let made = futures::future::join5(healing, records, led, etcds, Box::pin(users));
             futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
         };

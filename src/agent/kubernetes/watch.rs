@@ -1,5 +1,6 @@
 //! Watches objects without end, and logs each interruption once.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use futures::stream::BoxStream;
@@ -11,6 +12,20 @@ use serde::de::DeserializeOwned;
 
 /// The API server has compacted the position of a watch. That is normal for objects that rarely change: a list follows.
 const EXPIRED: u16 = 410;
+
+/// The namespaces of some watches; none stands for all.
+#[derive(Default)]
+pub(super) struct Namespaces(BTreeSet<Option<String>>);
+
+impl Namespaces {
+    pub(super) fn insert(&mut self, watched: Option<&str>) {
+        self.0.insert(watched.map(str::to_owned));
+    }
+
+    pub(super) fn contains(&self, namespace: &str) -> bool {
+        self.0.contains(&None) || self.0.contains(&Some(namespace.to_owned()))
+    }
+}
 
 /// The events of these objects. `meanwhile` tells the operator what an interruption means.
 pub(super) fn events_of<K>(

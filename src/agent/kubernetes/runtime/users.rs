@@ -41,7 +41,10 @@ impl KubernetesRuntime {
             let patience = leaderless.and_then(|since| LEADERLESS.checked_sub(since.elapsed()));
             let mut pause = Duration::MAX;
             match objects {
-                None => shared.users.lock().written = written.filter(|_| shared.sight.users.is_unserved()),
+                None => {
+                    shared.users.lock().written =
+                        written.filter(|_| shared.sight.users.is_unserved(federation));
+                }
                 Some(objects) if objects.is_empty() && desired.is_none() && reconciler.is_none() => {
                     self.publish_users(Published { roots: Some(String::new()), written });
                 }

@@ -4,7 +4,7 @@ pub(super) mod reconcile;
 mod secrets;
 mod status;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,9 @@ use quorate_api::crd::user::EtcdUser;
 use quorate_core::id::FederationKey;
 
 use self::status::Problem;
+use super::declared::Declared;
 use super::index::{Changes, PAGE};
-use super::watch::events_of;
+use super::watch::{Namespaces, events_of};
 use crate::registry::Registry;
 
 /// Interval of checks for users without a federation, and for the CRD.
@@ -31,10 +32,9 @@ type Objects = BTreeMap<(String, String), BTreeMap<String, Arc<EtcdUser>>>;
 #[derive(Default)]
 struct Cache {
     objects: Objects,
-    /// The namespaces that were listed; none stands for all.
-    listed: BTreeSet<Option<String>>,
-    /// The CRD, or the permission for it, was missing when the agent started.
-    unserved: bool,
+    listed: Namespaces,
+    /// Where the CRD, or the permission for it, was missing when the agent started.
+    unserved: Namespaces,
 }
 
 /// The `EtcdUser`s of this Kubernetes cluster; cheap to clone.
@@ -59,44 +59,48 @@ fn insert(objects: &mut Objects, mut object: EtcdUser) {
     }
 }
 
-/// Asks until the API server gives a definite answer.
-async fn is_served(api: &Api<EtcdUser>) -> bool {
-    loop {
-        match api.list(&ListParams::default().limit(1)).await {
-            Ok(_) | Err(kube::Error::SerdeError(_)) => return true,
-            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
-            Err(error) => tracing::debug!(%error, "cannot list EtcdUsers"),
-        }
-        tokio::time::sleep(CHECK).await;
-    }
-}
-
 impl Users {
     /// Those of a federation. None before the first complete list, since a missing object deletes its user.
     pub(super) fn of(&self, federation: &FederationKey) -> Option<Vec<Arc<EtcdUser>>> {
         let (cache, namespace) = (self.cache.lock(), federation.namespace.to_string());
-        let listed = cache.listed.contains(&None) || cache.listed.contains(&Some(namespace.clone()));
+        let listed = cache.listed.contains(&namespace);
         let found = cache.objects.get(&(namespace, federation.name.to_string()));
         listed.then(|| found.into_iter().flat_map(BTreeMap::values).cloned().collect())
     }
 
     /// Whether the first list may never come, so that nothing should wait for it.
-    pub(super) fn is_unserved(&self) -> bool {
-        self.cache.lock().unserved
+    pub(super) fn is_unserved(&self, federation: &FederationKey) -> bool {
+        self.cache.lock().unserved.contains(federation.namespace.as_str())
     }
 
     /// Watches the configured namespaces until dropped.
-    pub(super) async fn follow(&self, client: &Client, section: &Kubernetes, registry: &Registry) {
-        let watches =
-            super::apis(client, section).into_iter().map(|(namespace, api)| self.watch(namespace, api));
-        future::join(future::join_all(watches), self.report_orphans(client, registry)).await;
+    pub(super) async fn follow(
+        &self,
+        client: &Client,
+        section: &Kubernetes,
+        registry: &Registry,
+        declared: &Declared,
+    ) {
+        let watches = super::apis(client, section)
+            .into_iter()
+            .map(|(namespace, api)| future::join(self.probe(api.clone()), self.watch(namespace, api)));
+        future::join(future::join_all(watches), self.report_orphans(client, registry, declared)).await;
+    }
+
+    /// Asks whether the objects are served, until the answer is definite. The watch logs the failures.
+    async fn probe(&self, api: Api<EtcdUser>) {
+        loop {
+            match api.list(&ListParams::default().limit(1)).await {
+                Ok(_) | Err(kube::Error::SerdeError(_)) => return,
+                Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => break,
+                Err(_) => tokio::time::sleep(CHECK).await,
+            }
+        }
+        self.cache.lock().unserved.insert(api.namespace());
+        self.changes.tell(None);
     }
 
     async fn watch(&self, namespace: Option<String>, api: Api<EtcdUser>) {
-        if !is_served(&api).await {
-            self.cache.lock().unserved = true;
-            self.changes.tell(None);
-        }
         let config = watcher::Config::default().page_size(PAGE);
         let (mut events, mut list) =
             (events_of(api, config, "is the chart quorate-crds up to date?"), Objects::new());
@@ -108,7 +112,7 @@ impl Users {
                 watcher::Event::InitDone => {
                     cache.objects.retain(|(of, _), _| namespace.as_ref().is_some_and(|listed| listed != of));
                     cache.objects.append(&mut list);
-                    cache.listed.insert(namespace.clone());
+                    cache.listed.insert(namespace.as_deref());
                     self.changes.tell(None);
                 }
                 watcher::Event::Apply(object) => {
@@ -125,7 +129,7 @@ impl Users {
     }
 
     /// Writes the status of the users that no federation reconciles. Never ends.
-    async fn report_orphans(&self, client: &Client, registry: &Registry) {
+    async fn report_orphans(&self, client: &Client, registry: &Registry, declared: &Declared) {
         let runs = |(namespace, name): &(String, String)| {
             let key = namespace.parse().ok().zip(name.parse().ok());
             key.is_some_and(|(namespace, name)| {
@@ -134,10 +138,6 @@ impl Users {
         };
         loop {
             tokio::time::sleep(CHECK).await;
-            // An agent that is starting does not know all its federations yet.
-            if !registry.awaited().is_empty() {
-                continue;
-            }
             let orphans: Vec<_> = {
                 let cache = self.cache.lock();
                 cache
@@ -148,8 +148,12 @@ impl Users {
                     .collect()
             };
             for object in orphans {
-                let api = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
-                status::write(&api, &object, None, Some(&Problem::NoFederation)).await;
+                // An agent that is starting does not know all its federations yet.
+                let of = federation(&object);
+                if declared.has_listed(&of.0).await && !runs(&of) {
+                    let api = Api::namespaced(client.clone(), &of.0);
+                    status::write(&api, &object, None, Some(&Problem::NoFederation)).await;
+                }
             }
         }
     }
@@ -172,7 +176,11 @@ mod tests {
                 let body = json!({"code": code, "metadata": {}, "items": []}).to_string();
                 future::ready(Response::builder().status(code).body(Body::from(body.into_bytes())))
             });
-            assert_eq!(is_served(&Api::all(Client::new(server, "default"))).await, served, "{last}");
+            let users = Users::default();
+            users.probe(Api::namespaced(Client::new(server, "default"), "asked")).await;
+            let unserved =
+                ["asked", "other"].map(|namespace| users.cache.lock().unserved.contains(namespace));
+            assert_eq!(unserved, [!served, false], "{last}");
         }
     }
 }
