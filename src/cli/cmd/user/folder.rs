@@ -1,4 +1,4 @@
-//! The folder with the credentials of an application. The application owns it and root renews it, so no link is followed.
+//! The folder with the credentials of an application. The application owns it and root renews it, so no link in it is followed.
 
 use std::cell::RefCell;
 use std::fs::File;
