@@ -71,7 +71,7 @@ pub(crate) struct Local<T> {
 impl<T: Runtime> Members for Local<T> {
     fn renew(&self) {
         self.runtime.renew();
-        self.runtime.supervisors().touched();
+        self.runtime.supervisors().facts_changed();
         self.renew_probe();
     }
 

@@ -81,6 +81,11 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         if before.reports != self.seen.reports {
             return Some(Input::Reported);
         }
+        if before.facts != self.seen.facts {
+            // A sample that has arrived at the same time is taken by the next call.
+            self.seen.samples = before.samples;
+            return Some(Input::Backups);
+        }
         let told = |slot: Slot| supervisors.sample(&slot).map(|(sample, age)| (slot, sample, age));
         let samples: Vec<_> = self.controller.listens_to()?.into_iter().map(told).collect::<Option<_>>()?;
         let true_at = self.ports.clock.now_ms().saturating_sub(samples.iter().map(|(.., age)| *age).max()?);

@@ -224,7 +224,7 @@ impl KubernetesRuntime {
         async move {
             let noticed = async {
                 while said.changed().await.is_ok() {
-                    shared.supervisors.touched();
+                    shared.supervisors.facts_changed();
                 }
             };
             let drained = async {

@@ -83,7 +83,7 @@ impl Subject {
         let before = supervisors.bundles.written();
         let sites = supervisors.bundles.write(files, scope, sources, further).map_err(fault)?;
         if supervisors.bundles.written() != before {
-            supervisors.touched();
+            supervisors.facts_changed();
         }
         Ok(sites)
     }

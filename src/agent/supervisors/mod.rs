@@ -52,6 +52,8 @@ pub struct Version {
     pub reports: u64,
     /// New results of [`Supervisors::sample`].
     pub samples: u64,
+    /// Changes of anything else that the controller reads from the runtime.
+    pub facts: u64,
 }
 
 /// One supervised slot.
@@ -158,7 +160,13 @@ impl Supervisors {
         self.listens.send_if_modified(|listens| std::mem::replace(listens, wanted) != wanted);
     }
 
-    /// Notifies the federation's task of a change.
+    /// Has the federation reconciled without a poll of its etcds. A change that concerns all federations of the site
+    /// would otherwise open a connection to each of their etcds at the same moment.
+    pub fn facts_changed(&self) {
+        self.version.send_modify(|version| version.facts += 1);
+    }
+
+    /// Has the federation poll its etcds, and reconciled.
     pub fn touched(&self) {
         self.version.send_modify(|version| version.reports += 1);
     }

@@ -50,6 +50,8 @@ impl KubernetesRuntime {
                 }
                 Some(_) if let Some(patience) = patience => pause = patience,
                 Some(objects) => {
+                    // After a start all federations get here at the same moment.
+                    let _turn = if reconciler.is_none() { shared.sight.turn().await } else { None };
                     let reconciler = reconciler.get_or_insert_default();
                     let work = async {
                         let situation = Situation {
@@ -95,7 +97,7 @@ impl KubernetesRuntime {
         published.written = written;
         if roots.is_some() && published.roots != roots {
             published.roots = roots;
-            self.shared.supervisors.touched();
+            self.shared.supervisors.facts_changed();
         }
     }
 }
