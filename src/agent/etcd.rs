@@ -319,9 +319,12 @@ impl EtcdPorts {
     /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
     pub fn told(&self, slot: &Slot, sample: &Sample) {
         self.endpoints.lock().learn(&sample.clients, true);
-        self.own
-            .lock()
-            .retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);
+        let mut clients = self.own.lock();
+        clients.retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);
+        if clients.is_empty() {
+            // An emptied map keeps its first node.
+            clients.clear();
+        }
     }
 
     /// One membership call to a local member, with a deadline in milliseconds.

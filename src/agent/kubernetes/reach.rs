@@ -138,7 +138,8 @@ impl Reach {
     /// Keeps local and remote addresses current until dropped.
     pub(super) async fn keep(mut self) {
         let mut seen = self.sight.changes.of(&self.federation);
-        let mut led: BTreeMap<Slot, MemberEndpoint> = BTreeMap::new();
+        // The sequence number of the addresses to which each remote member is routed.
+        let mut led: BTreeMap<Slot, u64> = BTreeMap::new();
         let mut exposed: Option<Vec<Slot>> = None;
         let mut known: Option<Vec<Slot>> = None;
         let (clock, mut left, mut renewed) = (Clock::start(), None, 0);
@@ -177,12 +178,12 @@ impl Reach {
             let all = [self.said.borrow().as_slice(), &told].concat();
             for endpoint in told {
                 let known = led.get(&endpoint.slot);
-                if known.is_some_and(|known| known.seq >= endpoint.seq) {
+                if known.is_some_and(|known| *known >= endpoint.seq) {
                     continue;
                 }
                 let result = Box::pin(self.lead(&endpoint, &all)).await;
                 if result.is_ok() {
-                    led.insert(endpoint.slot.clone(), endpoint);
+                    led.insert(endpoint.slot, endpoint.seq);
                 }
                 again |= self.tried("lead", &result);
             }

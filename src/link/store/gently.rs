@@ -45,7 +45,7 @@ impl Gently {
             let path = staged(&place);
             Ok(Staged { file: File::create(&path)?, path })
         });
-        Ok(Self { staged: made.await?, buffer: Vec::with_capacity(AT_ONCE) })
+        Ok(Self { staged: made.await?, buffer: Vec::new() })
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -12,6 +12,7 @@ use quorate_core::rotation::Held;
 use quorate_link::options::Certificates;
 use quorate_link::pki;
 use quorate_link::tls::provided::{Provided, former_roots};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AGAIN, Shared, replace};
 use crate::kubernetes::cluster::Described;
@@ -124,7 +125,8 @@ impl Shared {
         let mut asked = self.renewals.subscribe();
         loop {
             asked.mark_unchanged();
-            let wait = Box::pin(self.followed()).await.unwrap_or_else(|error| {
+            let turn = self.sight.turn().await;
+            let wait = Box::pin(self.followed(turn)).await.unwrap_or_else(|error| {
                 tracing::debug!(federation = %self.federation, %error, "cannot check provided certificates");
                 AGAIN
             });
@@ -144,8 +146,7 @@ impl Shared {
     }
 
     /// Returns the time until the next check.
-    async fn followed(&self) -> Result<Duration, Fault> {
-        let turn = self.sight.turn().await;
+    async fn followed(&self, turn: Option<OwnedSemaphorePermit>) -> Result<Duration, Fault> {
         let described = self.cluster.described(&self.federation).await?;
         let service = described.section(&self.site.config.site, &self.section).client_service;
         let problem = self.provide(&described, &service).await?;
