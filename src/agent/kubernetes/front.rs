@@ -10,17 +10,16 @@ use std::time::Duration;
 
 use quorate_api::config::Kubernetes;
 use quorate_core::federation::observed::MemberEndpoint;
-use quorate_core::id::{FederationKey, SiteName, Slot};
+use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
-use quorate_link::pki::Scope;
 use quorate_link::repeats::Repeats;
 use tokio::sync::watch;
 
 use super::cluster::Cluster;
 use super::objects::port;
 use super::reach::{self, Sight};
-use super::runtime::Certificate;
+use super::topology::{Certificate, Topology};
 use super::{clients, exposure, names};
 use crate::host::Site;
 use crate::ports::Fault;
@@ -46,77 +45,18 @@ pub(super) struct Front {
     pub(super) folder: PathBuf,
     /// Counts the requests to check all objects.
     pub(super) renewals: watch::Receiver<u64>,
-    pub(super) known: Known,
+    pub(super) topology: watch::Receiver<Topology>,
     /// Counts the requests to move applications of other sites back to their own members.
     pub(super) releases: watch::Sender<u64>,
     /// The count of changes of roots with which the Secret of applications is up to date.
     pub(super) written: watch::Sender<Option<u64>>,
 }
 
-/// The state that the federation's task publishes.
-pub(super) struct Known {
-    /// The sites whose applications use this etcd; none while it does not exist or is about to be deleted.
-    pub(super) sites: watch::Receiver<Option<Vec<SiteName>>>,
-    /// The local slots.
-    pub(super) slots: watch::Receiver<Vec<Slot>>,
-    /// The slots of all sites, once they are known.
-    pub(super) all: watch::Receiver<Option<Vec<Slot>>>,
-    /// The addresses that other sites publish for their members.
-    pub(super) told: watch::Receiver<Vec<MemberEndpoint>>,
-    /// The slots of the remote members that applications here may use, once that is known.
-    pub(super) fallbacks: watch::Receiver<Option<Vec<Slot>>>,
-    /// The local slots whose members are about to be removed.
-    pub(super) leaves: watch::Receiver<Vec<Slot>>,
-    /// The certificate of the client ports.
-    pub(super) certificate: watch::Receiver<Certificate>,
-    /// The scope of the certificates, once the federation has a uid.
-    pub(super) scope: watch::Receiver<Option<Scope>>,
-}
-
-impl Known {
-    async fn changed(&mut self) -> Result<(), watch::error::RecvError> {
-        tokio::select! {
-            changed = self.sites.changed() => changed,
-            changed = self.slots.changed() => changed,
-            changed = self.all.changed() => changed,
-            changed = self.told.changed() => changed,
-            changed = self.fallbacks.changed() => changed,
-            changed = self.leaves.changed() => changed,
-            changed = self.certificate.changed() => changed,
-            changed = self.scope.changed() => changed,
-        }
-    }
-
-    fn see(&mut self) -> Now {
-        Now {
-            slots: self.slots.borrow_and_update().clone(),
-            all: self.all.borrow_and_update().clone(),
-            told: self.told.borrow_and_update().clone(),
-            fallbacks: self.fallbacks.borrow_and_update().clone(),
-            leaves: self.leaves.borrow_and_update().clone(),
-            certificate: self.certificate.borrow_and_update().clone(),
-            scope: *self.scope.borrow_and_update(),
-        }
-    }
-}
-
-/// The values of [`Known`] at one moment.
-#[derive(Clone, Default, PartialEq, Eq)]
-struct Now {
-    slots: Vec<Slot>,
-    all: Option<Vec<Slot>>,
-    told: Vec<MemberEndpoint>,
-    fallbacks: Option<Vec<Slot>>,
-    leaves: Vec<Slot>,
-    certificate: Certificate,
-    scope: Option<Scope>,
-}
-
-impl Now {
+impl Topology {
     /// The remote members that can be fallbacks: they admit applications of other sites, and are not known to be down.
     fn stand_by(&self) -> impl Iterator<Item = &MemberEndpoint> {
         let usable = |slot: &Slot| self.fallbacks.as_ref().is_none_or(|all| all.contains(slot));
-        self.told.iter().filter(move |told| !told.clients.is_empty() && usable(&told.slot))
+        self.remote.iter().filter(move |told| !told.clients.is_empty() && usable(&told.slot))
     }
 
     /// The URL of a member for clients. A provided certificate need not have the names of single members.
@@ -132,7 +72,7 @@ impl Now {
     /// clients skip it by themselves, and rarely read the list again.
     fn names(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
         let url = |slot: &Slot| self.url(federation, slot);
-        let remote = self.told.iter().filter(|told| !told.clients.is_empty()).map(|told| &told.slot);
+        let remote = self.remote.iter().filter(|told| !told.clients.is_empty()).map(|told| &told.slot);
         let now = self.slots.iter().chain(remote).map(url);
         let all: BTreeSet<String> = before.iter().cloned().chain(now).collect();
         match &self.all {
@@ -168,7 +108,7 @@ impl Front {
         let (clock, mut home, mut renewed) = (Clock::start(), None, (0, 0));
         loop {
             let here =
-                self.known.sites.borrow_and_update().iter().flatten().any(|s| *s == self.site.config.site);
+                self.topology.borrow_and_update().sites.iter().flatten().any(|s| *s == self.site.config.site);
             let mut failed = false;
             seen.mark_unchanged();
             // Compares the numbers, because the wait below has already consumed the notification.
@@ -178,8 +118,9 @@ impl Front {
             }
             if here {
                 let turn = self.sight.turn().await;
-                let now = self.known.see();
-                let served = now.told.iter().filter(|told| !told.clients.is_empty());
+                // Stays marked as changed: the sites may have changed during the wait.
+                let now = self.topology.borrow().clone();
+                let served = now.remote.iter().filter(|told| !told.clients.is_empty());
                 let served: BTreeSet<Slot> = served.map(|told| told.slot.clone()).collect();
                 if !served.is_subset(&done.served) {
                     home = Some(clock.elapsed() + HOME);
@@ -194,7 +135,7 @@ impl Front {
                 }
                 drop(turn);
             }
-            let needed = here && self.known.scope.borrow().is_some();
+            let needed = here && self.topology.borrow().scope.is_some();
             self.written.send_replace((!needed || done.secret.is_some()).then_some(renewed.1));
             if home.is_some_and(|at| at <= clock.elapsed()) {
                 home = None;
@@ -204,7 +145,7 @@ impl Front {
             let next = if failed { wait } else { RENEW };
             let next = home.map_or(next, |at| at.saturating_sub(clock.elapsed()).min(next));
             tokio::select! {
-                changed = self.known.changed() => if changed.is_err() { return },
+                changed = self.topology.changed() => if changed.is_err() { return },
                 changed = self.renewals.changed() => if changed.is_err() { return },
                 changed = roots.changed() => if changed.is_err() { return },
                 // A pod that replaces another one may need its label changed again.
@@ -214,7 +155,7 @@ impl Front {
         }
     }
 
-    async fn serve(&self, now: &Now, done: &mut Done) -> Result<(), Fault> {
+    async fn serve(&self, now: &Topology, done: &mut Done) -> Result<(), Fault> {
         // First, because the removal of the member does not wait for this.
         for slot in &now.slots {
             let pod = names::pod(&slot.name(&self.federation.name));
@@ -254,7 +195,7 @@ impl Front {
     }
 
     /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
-    async fn offer(&self, now: &Now, done: &mut Done) -> Result<(), Fault> {
+    async fn offer(&self, now: &Topology, done: &mut Done) -> Result<(), Fault> {
         let wanted: BTreeMap<&Slot, &MemberEndpoint> =
             now.stand_by().map(|told| (&told.slot, told)).collect();
         if now.fallbacks.is_some()
@@ -314,7 +255,7 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use quorate_core::federation::layout::default_zone;
-    use quorate_core::id::ObjectName;
+    use quorate_core::id::{ObjectName, SiteName};
 
     use super::*;
 
@@ -330,11 +271,12 @@ mod tests {
     #[test]
     fn a_remote_member_stands_by_while_it_serves_and_is_alive() {
         let told = vec![told("west", &["10.0.0.2:2379"]), told("north", &[])];
-        let now = Now { told, ..Now::default() };
-        let sites = |now: &Now| now.stand_by().map(|told| told.slot.site.to_string()).collect::<Vec<_>>();
+        let now = Topology { remote: told, ..Topology::default() };
+        let sites =
+            |now: &Topology| now.stand_by().map(|told| told.slot.site.to_string()).collect::<Vec<_>>();
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
-        assert_eq!(sites(&Now { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
-        assert!(sites(&Now { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
+        assert_eq!(sites(&Topology { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
+        assert!(sites(&Topology { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
     }
 
     #[test]
@@ -344,11 +286,14 @@ mod tests {
             name: ObjectName::new("main").unwrap(),
         };
         let url = |site: &str| format!("https://main-{site}-0.etcd.svc:2379");
-        let mut now =
-            Now { slots: vec![slot("east")], told: vec![told("west", &["10.0.0.2:2379"])], ..Now::default() };
+        let mut now = Topology {
+            slots: vec![slot("east")],
+            remote: vec![told("west", &["10.0.0.2:2379"])],
+            ..Topology::default()
+        };
         let first = now.names(&key, &BTreeSet::new());
         assert_eq!(first, BTreeSet::from([url("east"), url("west")]));
-        now.told = vec![told("west", &[])];
+        now.remote = vec![told("west", &[])];
         assert_eq!(now.names(&key, &first), first);
         now.all = Some(vec![slot("east")]);
         assert_eq!(now.names(&key, &first), BTreeSet::from([url("east")]));

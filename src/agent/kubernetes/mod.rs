@@ -32,6 +32,7 @@ mod rotated;
 mod runtime;
 mod site;
 mod status;
+mod topology;
 mod trouble;
 mod users;
 mod volume;

@@ -18,6 +18,7 @@ use super::exposure::{self, Seen};
 use super::index::{Changes, Index};
 use super::objects::Port;
 use super::refusals::Refusals;
+use super::topology::{Topology, update};
 use super::{names, objects};
 use crate::peers::leads_out;
 use crate::ports::Fault;
@@ -124,19 +125,13 @@ pub(super) struct Reach {
     pub(super) sight: Sight,
     /// Counts the requests to check all objects.
     pub(super) renewals: watch::Receiver<u64>,
-    /// The local slots.
-    pub(super) slots: watch::Receiver<Vec<Slot>>,
-    /// The addresses that other sites publish for their members.
-    pub(super) told: watch::Receiver<Vec<MemberEndpoint>>,
-    /// The slots of all sites, once they are known.
-    pub(super) all: watch::Receiver<Option<Vec<Slot>>>,
-    /// The published addresses of the local members.
-    pub(super) said: watch::Sender<Vec<MemberEndpoint>>,
+    pub(super) topology: watch::Sender<Topology>,
 }
 
 impl Reach {
     /// Keeps local and remote addresses current until dropped.
     pub(super) async fn keep(mut self) {
+        let mut topology = self.topology.subscribe();
         let mut seen = self.sight.changes.of(&self.federation);
         // The sequence number of the addresses to which each remote member is routed.
         let mut led: BTreeMap<Slot, u64> = BTreeMap::new();
@@ -145,9 +140,7 @@ impl Reach {
         let (clock, mut left, mut renewed) = (Clock::start(), None, 0);
         loop {
             let turn = self.sight.turn().await;
-            let (slots, told) =
-                (self.slots.borrow_and_update().clone(), self.told.borrow_and_update().clone());
-            let all = self.all.borrow_and_update().clone();
+            let Topology { slots, remote: told, all, .. } = topology.borrow_and_update().clone();
             seen.mark_unchanged();
             let mut again = false;
             // Compares the number, because the wait below has already consumed the notification.
@@ -175,7 +168,7 @@ impl Reach {
                 led.retain(|slot, _| known.as_ref().is_none_or(|known| known.contains(slot)));
                 left = left.filter(|_| again);
             }
-            let all = [self.said.borrow().as_slice(), &told].concat();
+            let all = [self.topology.borrow().published.as_slice(), &told].concat();
             for endpoint in told {
                 let known = led.get(&endpoint.slot);
                 if known.is_some_and(|known| *known >= endpoint.seq) {
@@ -198,10 +191,8 @@ impl Reach {
                 }
             };
             tokio::select! {
-                changed = self.slots.changed() => if changed.is_err() { return },
-                changed = self.told.changed() => if changed.is_err() { return },
+                changed = topology.changed() => if changed.is_err() { return },
                 changed = self.renewals.changed() => if changed.is_err() { return },
-                changed = self.all.changed() => if changed.is_err() { return },
                 _ = seen.changed() => {}
                 () = pause => {}
             }
@@ -239,7 +230,7 @@ impl Reach {
 
     /// Publishes changed addresses, after their number is durable. Returns whether every member has addresses.
     async fn tell(&self, slots: &[Slot]) -> Result<bool, Fault> {
-        let mut said = self.said.borrow().clone();
+        let mut said = self.topology.borrow().published.clone();
         let mut all_known = true;
         said.retain(|endpoint| slots.contains(&endpoint.slot));
         for slot in slots {
@@ -263,11 +254,7 @@ impl Reach {
                 None => said.push(endpoint),
             }
         }
-        self.said.send_if_modified(|now| {
-            let changed = *now != said;
-            *now = said;
-            changed
-        });
+        update(&self.topology, |now| now.published = said);
         Ok(all_known)
     }
 

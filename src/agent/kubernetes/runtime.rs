@@ -28,10 +28,11 @@ use tokio::sync::watch;
 
 use super::check::Found;
 use super::cluster::{Cluster, Workload};
-use super::front::{Front, Known};
+use super::front::Front;
 use super::objects::{has_other_supervisor, port};
 use super::reach::{Reach, Sight};
 use super::records::MARK_KEY;
+use super::topology::{Topology, update};
 use super::{folder, names, paths};
 use crate::etcd::Listen;
 use crate::host::Site;
@@ -41,7 +42,6 @@ use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::{Lasting, Subject};
-pub(super) use provided::Certificate;
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW: Duration = Duration::from_mins(30);
@@ -73,30 +73,11 @@ pub(super) struct Shared {
     written: watch::Sender<Option<u64>>,
     users: Mutex<users::Published>,
     foreign: ForeignPeers,
-    /// The local slots that have a Service.
-    slots: watch::Sender<Vec<Slot>>,
-    /// The addresses that other sites publish for their members.
-    told: watch::Sender<Vec<MemberEndpoint>>,
-    /// The slots of all sites, once they are known.
-    all: watch::Sender<Option<Vec<Slot>>>,
-    /// The slots of the remote members that applications here may use, once that is known.
-    fallbacks: watch::Sender<Option<Vec<Slot>>>,
-    /// The local slots whose members are about to be removed.
-    leaves: watch::Sender<Vec<Slot>>,
-    /// The sites whose applications may connect to the members, once they are known.
-    shares: watch::Sender<Option<Vec<SiteName>>>,
-    /// The scope of the certificates, once the federation has a uid.
-    scope: watch::Sender<Option<Scope>>,
-    /// The published addresses of the local members.
-    said: watch::Sender<Vec<MemberEndpoint>>,
+    topology: watch::Sender<Topology>,
     /// The version that was checked last, and the result. The images only change with the agent's configuration.
     checked: Mutex<Option<Box<(String, Found)>>>,
     /// The restore for a seed that has not got its grant yet.
     restoring: Mutex<Option<restore::Restoring>>,
-    /// The certificate of the client ports.
-    certificate: watch::Sender<Certificate>,
-    /// Whether clients without a certificate may request a snapshot.
-    anonymous: watch::Sender<bool>,
 }
 
 /// See the module.
@@ -132,18 +113,9 @@ impl KubernetesRuntime {
             written: watch::Sender::default(),
             users: Mutex::default(),
             foreign,
-            slots: watch::Sender::default(),
-            told: watch::Sender::default(),
-            all: watch::Sender::default(),
-            fallbacks: watch::Sender::default(),
-            leaves: watch::Sender::default(),
-            shares: watch::Sender::default(),
-            scope: watch::Sender::default(),
-            said: watch::Sender::default(),
+            topology: watch::Sender::default(),
             checked: Mutex::default(),
             restoring: Mutex::default(),
-            certificate: watch::Sender::default(),
-            anonymous: watch::Sender::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -174,7 +146,7 @@ impl KubernetesRuntime {
             }
         };
         let told = found.iter().filter_map(|(_, _, told)| told.clone()).collect();
-        shared.said.send_replace(told);
+        update(&shared.topology, |now| now.published = told);
         shared.addresses.lock().extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
         shared.placed();
         if let Err(error) = shared.resume_adoption().await {
@@ -192,10 +164,7 @@ impl KubernetesRuntime {
             cluster: shared.cluster.clone(),
             sight: shared.sight.clone(),
             renewals: shared.renewals.subscribe(),
-            slots: shared.slots.subscribe(),
-            told: shared.told.subscribe(),
-            all: shared.all.subscribe(),
-            said: shared.said.clone(),
+            topology: shared.topology.clone(),
         };
         let releases = watch::Sender::new(0);
         let mut homecoming = releases.subscribe();
@@ -207,23 +176,17 @@ impl KubernetesRuntime {
             sight: shared.sight.clone(),
             folder: shared.folder.clone(),
             renewals: shared.renewals.subscribe(),
-            known: Known {
-                sites: shared.shares.subscribe(),
-                slots: shared.slots.subscribe(),
-                all: shared.all.subscribe(),
-                told: shared.told.subscribe(),
-                fallbacks: shared.fallbacks.subscribe(),
-                leaves: shared.leaves.subscribe(),
-                certificate: shared.certificate.subscribe(),
-                scope: shared.scope.subscribe(),
-            },
+            topology: shared.topology.subscribe(),
             releases,
             written: shared.written.clone(),
         };
-        let (mut said, mut seen) = (shared.said.subscribe(), shared.sight.changes.of(&shared.federation));
+        let (mut topology, mut seen) =
+            (shared.topology.subscribe(), shared.sight.changes.of(&shared.federation));
         async move {
             let noticed = async {
-                while said.changed().await.is_ok() {
+                let mut before = Vec::new();
+                while topology.wait_for(|now| now.published != before).await.is_ok() {
+                    before.clone_from(&topology.borrow().published);
                     shared.supervisors.facts_changed();
                 }
             };
@@ -268,15 +231,6 @@ impl KubernetesRuntime {
         });
         Ok(())
     }
-}
-
-/// Sets the value, and notifies receivers only if it changed.
-fn replace<T: PartialEq>(sender: &watch::Sender<T>, next: T) {
-    sender.send_if_modified(|now| {
-        let changed = *now != next;
-        *now = next;
-        changed
-    });
 }
 
 impl Shared {
@@ -341,7 +295,8 @@ impl Shared {
 
     /// Publishes the local slots after a change.
     fn placed(&self) {
-        replace(&self.slots, self.own_slots());
+        let slots = self.own_slots();
+        update(&self.topology, |now| now.slots = slots);
     }
 
     fn slot_name(&self, slot: &Slot) -> String {
@@ -384,7 +339,7 @@ impl Shared {
             hosts: vec![host],
             client_hosts: [clients].into_iter().chain(full).chain(short).chain(further).collect(),
             client_addresses: [address].into_iter().chain(addresses).collect(),
-            provided: self.certificate.borrow().provided().cloned(),
+            provided: self.topology.borrow().certificate.provided().cloned(),
         }
     }
 
@@ -421,7 +376,7 @@ impl Shared {
         let folder = self.volume(&wanted.slot);
         let certificates = Certificates::in_folder(&folder);
         let shared = match self.section.exposure.clients {
-            ClientScope::Federation => self.shares.borrow().clone(),
+            ClientScope::Federation => self.topology.borrow().sites.clone(),
             ClientScope::Local => Some(Vec::new()),
         };
         let subject = self.subject(wanted, address, further);
@@ -476,7 +431,8 @@ impl Shared {
     async fn renewing(self: &Arc<Self>, wanted: &Supervised, mut asked: watch::Receiver<u64>) {
         let failing = Failing::default();
         // The first reconcile of the federation determines the sites whose applications may connect.
-        let _ = tokio::time::timeout(AGAIN, self.shares.subscribe().wait_for(Option::is_some)).await;
+        let _ =
+            tokio::time::timeout(AGAIN, self.topology.subscribe().wait_for(|now| now.sites.is_some())).await;
         loop {
             // Apply immediately after an agent start: its version may be new, and it has missed all changes meanwhile.
             if self.applied.lock().contains(&wanted.slot) {
@@ -588,8 +544,8 @@ impl Runtime for KubernetesRuntime {
 
     /// Older supervisors move their clients to other members only when their pod ends. A single member has no other one.
     async fn replace_supervisor(&self, slot: &Slot) -> Result<bool, Fault> {
-        let Shared { cluster, federation, section, all, .. } = self.shared.as_ref();
-        if all.borrow().as_ref().is_some_and(|slots| slots.len() == 1) {
+        let Shared { cluster, federation, section, topology, .. } = self.shared.as_ref();
+        if topology.borrow().all.as_ref().is_some_and(|slots| slots.len() == 1) {
             return Ok(false);
         }
         match cluster.pod(federation, &self.shared.slot_name(slot)).await? {
@@ -662,7 +618,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn endpoints(&self) -> Vec<MemberEndpoint> {
-        self.shared.said.borrow().clone()
+        self.shared.topology.borrow().published.clone()
     }
 
     fn nodes(&self) -> Vec<Placed> {
@@ -676,36 +632,21 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn reach(&self, others: Others) {
-        let Others { endpoints, slots, fallbacks, leaves } = others;
-        if slots.as_ref().is_some_and(Vec::is_empty) {
+        if others.slots.as_ref().is_some_and(Vec::is_empty) {
             self.shared.tidy();
         }
-        replace(&self.shared.told, endpoints);
-        replace(&self.shared.leaves, leaves);
-        for (known, next) in [(&self.shared.all, slots), (&self.shared.fallbacks, fallbacks)] {
-            // An unknown value keeps the last one, unless that was the empty list of a deleted federation.
-            if next.is_some() || known.borrow().as_ref().is_some_and(Vec::is_empty) {
-                replace(known, next);
-            }
-        }
+        update(&self.shared.topology, |now| now.set_remote(others));
     }
 
     fn share(&self, uid: Option<Uid>, sites: Vec<SiteName>) {
-        if let Some(scope) = uid.map(|uid| Scope::of(&self.shared.federation, uid)) {
-            let other = self.shared.scope.borrow().is_some_and(|before| before != scope);
-            replace(&self.shared.scope, Some(scope));
-            if other {
-                self.renew();
-            }
-        }
-        let before = self.shared.shares.borrow().clone();
-        if before.as_ref() == Some(&sites) {
-            return;
-        }
+        let scope = uid.map(|uid| Scope::of(&self.shared.federation, uid));
+        let before = update(&self.shared.topology, |now| {
+            (now.scope, now.sites) = (scope.or(now.scope), Some(sites.clone()));
+        });
+        let other_scope = before.scope.zip(scope).is_some_and(|(before, now)| before != now);
         // An empty list triggers no renewal: members that still run keep the sites that they admit.
-        let others = !sites.is_empty() && before.is_some();
-        self.shared.shares.send_replace(Some(sites));
-        if others {
+        let other_sites = !sites.is_empty() && before.sites.is_some_and(|before| before != sites);
+        if other_scope || other_sites {
             self.renew();
         }
     }

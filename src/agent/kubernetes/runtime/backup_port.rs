@@ -13,15 +13,17 @@ use crate::kubernetes::objects::port;
 impl KubernetesRuntime {
     /// Serves at all local members, until dropped.
     pub(in super::super) async fn answering(self: Arc<Self>, federation: Handle) {
-        let (mut slots, mut anonymous) = (self.shared.slots.subscribe(), self.shared.anonymous.subscribe());
+        let mut topology = self.shared.topology.subscribe();
         loop {
-            let (own, open) = (slots.borrow_and_update().clone(), *anonymous.borrow_and_update());
-            let all = own.iter().map(|slot| self.answered(slot, open, &federation));
+            let (slots, anonymous) = {
+                let now = topology.borrow_and_update();
+                (now.slots.clone(), now.anonymous)
+            };
+            let all = slots.iter().map(|slot| self.answered(slot, anonymous, &federation));
             tokio::select! {
                 () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
-                // Neither fails: `self` holds the senders.
-                _ = slots.changed() => {}
-                _ = anonymous.changed() => {}
+                // Never fails: `self` holds the sender.
+                _ = topology.wait_for(|now| now.slots != slots || now.anonymous != anonymous) => {}
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Follows the Secrets of `clientService.tls`, has members restarted for changed roots, and reports how far that is.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::crd::ClientTlsStatus;
@@ -14,8 +13,9 @@ use quorate_link::pki;
 use quorate_link::tls::provided::{Provided, former_roots};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{AGAIN, Shared, replace};
+use super::{AGAIN, Shared};
 use crate::kubernetes::cluster::Described;
+use crate::kubernetes::topology::{Certificate, update};
 use crate::kubernetes::{folder, names};
 use crate::ports::Fault;
 
@@ -23,22 +23,6 @@ use crate::ports::Fault;
 const LOOK: Duration = Duration::from_mins(1);
 /// The usual file with roots.
 const ROOTS: &str = "ca.crt";
-
-/// The certificate of the client ports of a federation.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(in super::super) enum Certificate {
-    /// The `FederatedEtcd` was not read yet.
-    #[default]
-    Unknown,
-    Own,
-    Provided(Arc<Provided>),
-}
-
-impl Certificate {
-    pub(in super::super) fn provided(&self) -> Option<&Arc<Provided>> {
-        if let Self::Provided(provided) = self { Some(provided) } else { None }
-    }
-}
 
 /// Whether a member admits the clients that it should: those of the `given` roots, and none of those that are `gone`.
 /// Other roots cause no restart here: quorate's own rotation waits for windows.
@@ -83,7 +67,7 @@ impl Shared {
 
     /// The certificate that members have now.
     async fn kept(&self) -> Result<Certificate, Fault> {
-        let known = self.certificate.borrow().clone();
+        let known = self.topology.borrow().certificate.clone();
         if known != Certificate::Unknown {
             return Ok(known);
         }
@@ -111,10 +95,8 @@ impl Shared {
                 Err(problem) => (self.kept().await?, Some(problem)),
             },
         };
-        let before = self.certificate.borrow().clone();
-        let changed = before != next && before != Certificate::Unknown;
-        replace(&self.certificate, next);
-        if changed {
+        let before = update(&self.topology, |now| now.certificate = next.clone()).certificate;
+        if before != next && before != Certificate::Unknown {
             self.renewals.send_modify(|count| *count += 1);
         }
         Ok(problem)
@@ -156,7 +138,8 @@ impl Shared {
             // An object that is created again requests a renewal.
             return Ok(if described.owner.is_some() { LOOK } else { Duration::MAX });
         }
-        replace(&self.anonymous, service.backup_port.is_some_and(|port| port.anonymous == Some(true)));
+        let anonymous = service.backup_port.is_some_and(|port| port.anonymous == Some(true));
+        update(&self.topology, |now| now.anonymous = anonymous);
         if service.tls.is_none() && described.client_tls.is_none() {
             return Ok(if described.peer_ca.is_some() { AGAIN } else { Duration::MAX });
         }
@@ -188,7 +171,7 @@ impl Shared {
         if let Some(slot) = self.unsupervised() {
             return Some(format!("member {} is stopped, or was not asked yet", self.slot_name(&slot)));
         }
-        let certificate = self.certificate.borrow().clone();
+        let certificate = self.topology.borrow().certificate.clone();
         let clients = certificate.provided().map(|provided| provided.client_roots.as_str());
         let given = pki::digests(clients.unwrap_or_default());
         let verdict = |slot: &Slot, held: &Held| {

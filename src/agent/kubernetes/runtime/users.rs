@@ -56,8 +56,9 @@ impl KubernetesRuntime {
                     let work = async {
                         let situation = Situation {
                             etcd: shared
-                                .scope
+                                .topology
                                 .borrow()
+                                .scope
                                 .filter(|_| !snapshot.gone)
                                 .map(|scope| (scope, snapshot.status.epoch)),
                             connection: clients::connection(&shared.folder),

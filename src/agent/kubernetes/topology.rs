@@ -1,0 +1,85 @@
+//! Where the members of one federation are, and how clients reach them. The runtime writes this value; the tasks for
+//! peer routing, client access, users and the backup port watch it.
+
+use std::sync::Arc;
+
+use quorate_core::controller::Others;
+use quorate_core::federation::observed::MemberEndpoint;
+use quorate_core::id::{SiteName, Slot};
+use quorate_link::pki::Scope;
+use quorate_link::tls::provided::Provided;
+use tokio::sync::watch;
+
+/// The members and sites of one federation, as seen from this site.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Topology {
+    /// The sites whose applications use this etcd, once they are known; empty while it does not exist.
+    pub(super) sites: Option<Vec<SiteName>>,
+    /// The local slots that have a Service.
+    pub(super) slots: Vec<Slot>,
+    /// The slots of all sites, once they are known.
+    pub(super) all: Option<Vec<Slot>>,
+    /// The addresses that this site publishes for its members.
+    pub(super) published: Vec<MemberEndpoint>,
+    /// The addresses that other sites publish for their members.
+    pub(super) remote: Vec<MemberEndpoint>,
+    /// The slots of the remote members that applications here may use, once that is known.
+    pub(super) fallbacks: Option<Vec<Slot>>,
+    /// The local slots whose members are about to be removed.
+    pub(super) leaves: Vec<Slot>,
+    /// The certificate of the client ports.
+    pub(super) certificate: Certificate,
+    /// The scope of the certificates, once the federation has a uid.
+    pub(super) scope: Option<Scope>,
+    /// Whether clients without a certificate may request a snapshot.
+    pub(super) anonymous: bool,
+}
+
+impl Topology {
+    /// Takes over what the controller knows about the members of other sites.
+    pub(super) fn set_remote(&mut self, Others { endpoints, slots, fallbacks, leaves }: Others) {
+        (self.remote, self.leaves) = (endpoints, leaves);
+        for (known, next) in [(&mut self.all, slots), (&mut self.fallbacks, fallbacks)] {
+            // An unknown value keeps the last one, unless that was the empty list of a deleted federation.
+            if next.is_some() || known.as_ref().is_some_and(Vec::is_empty) {
+                *known = next;
+            }
+        }
+    }
+}
+
+/// Edits the topology, and wakes its watchers only if that has changed it. Returns the previous value.
+pub(super) fn update(topology: &watch::Sender<Topology>, edit: impl FnOnce(&mut Topology)) -> Topology {
+    let mut before = Topology::default();
+    topology.send_if_modified(|now| {
+        before.clone_from(now);
+        edit(now);
+        *now != before
+    });
+    before
+}
+
+/// The certificate of the client ports of a federation.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) enum Certificate {
+    /// The `FederatedEtcd` was not read yet.
+    #[default]
+    Unknown,
+    Own,
+    Provided(Arc<Provided>),
+}
+
+impl Certificate {
+    pub(super) fn provided(&self) -> Option<&Arc<Provided>> {
+        if let Self::Provided(provided) = self { Some(provided) } else { None }
+    }
+}
+
+#[test]
+fn only_a_change_wakes_the_watchers() {
+    let (topology, watcher) = watch::channel(Topology::default());
+    update(&topology, |now| now.anonymous = false);
+    assert!(!watcher.has_changed().unwrap());
+    assert!(!update(&topology, |now| now.anonymous = true).anonymous);
+    assert!(watcher.has_changed().unwrap() && watcher.borrow().anonymous);
+}
