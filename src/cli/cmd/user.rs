@@ -232,8 +232,11 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
         prefix.iter().map(with(Access::ReadWrite)).chain(read_prefix.iter().map(with(Access::Read)));
     let rights =
         Rights::on(&prefixes.collect::<Vec<_>>()).map_err(|why| Failure::message(Exit::Usage, why))?;
-    let present = folder::read(to)
-        .map_err(|error| usage(error).hint("replace it by a readable copy of the file that was issued"))?;
+    let present = folder::read(to).map_err(|error| {
+        usage(error).hint(
+            "replace it by a readable copy of the file that was issued, or name another folder with --to",
+        )
+    })?;
     let existing = etcd.named(name, &etcd.site).await?.pop();
     let renews = existing.as_ref().is_some_and(|user| user.to_string() == present.username);
     if !renews && !users::may_issue(etcd.authenticates, etcd.status.authentication) {
