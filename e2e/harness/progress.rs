@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use quorate_link::clock::Clock;
 
 #[derive(Debug, Default)]
@@ -10,6 +11,7 @@ struct Log {
     /// When write i was acknowledged.
     acknowledged: Vec<Duration>,
     errors: Vec<String>,
+    first_failure: Option<Timestamp>,
 }
 
 /// The log of one client. Clones share it.
@@ -42,7 +44,14 @@ impl Progress {
 
     /// Records a failed attempt.
     pub fn failed(&self, error: String) {
-        self.log().errors.push(error);
+        let mut log = self.log();
+        log.errors.push(error);
+        log.first_failure.get_or_insert_with(Timestamp::now);
+    }
+
+    /// When the first attempt failed, on the clock of the machine.
+    pub fn first_failure(&self) -> Option<Timestamp> {
+        self.log().first_failure
     }
 
     /// Number of failed attempts.

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use jiff::Timestamp;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::EtcdClient;
@@ -71,8 +72,8 @@ struct Log {
     acknowledged: Vec<Duration>,
     /// Attempts beyond the first one of a key.
     retries: usize,
-    /// Attempts that ended with an error.
-    failures: usize,
+    /// When attempts ended with an error, on the clock of the machine.
+    failures: Vec<Timestamp>,
     last_error: Option<String>,
 }
 
@@ -114,7 +115,8 @@ impl Writer {
 
     fn failed(&self, error: String) {
         let mut log = self.log();
-        (log.failures, log.last_error) = (log.failures + 1, Some(error));
+        log.failures.push(Timestamp::now());
+        log.last_error = Some(error);
     }
 
     /// Stops it after the current put, and returns how many keys were acknowledged: all keys with a lower number.
@@ -135,7 +137,12 @@ impl Writer {
 
     /// How many attempts have ended with an error.
     pub fn failures(&self) -> usize {
-        self.log().failures
+        self.log().failures.len()
+    }
+
+    /// How many of them had ended when an agent logged an event.
+    pub fn failures_before(&self, event: Timestamp) -> usize {
+        self.log().failures.iter().filter(|at| **at < event).count()
     }
 
     /// Why the last failed attempt failed.

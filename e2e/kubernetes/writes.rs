@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_harness::sites::LoggedEvent;
 use quorate_harness::verify::verify;
 use quorate_link::drain::Drain;
 use quorate_link::etcd::{EtcdClient, Unknown};
@@ -190,12 +191,13 @@ impl Writes {
         Ok(())
     }
 
-    /// Fails if an attempt of a running writer has failed.
-    pub(crate) fn none_failed(&self) -> Result<()> {
-        self.writers.iter().try_for_each(Writer::none_failed)
+    /// Fails if an attempt of a running writer had failed when an agent logged an event.
+    pub(crate) fn none_failed_before(&self, event: &LoggedEvent) -> Result<()> {
+        let early = |writer: &&Writer| writer.progress.first_failure().is_some_and(|at| at < event.timestamp);
+        self.writers.iter().filter(early).try_for_each(Writer::none_failed)
     }
 
-    /// The same across one move of leadership, at which etcd drops the request that is under way: silently if a follower
+    /// Fails for any failed attempt but the one that etcd drops at a move of leadership: silently if a follower
     /// has forwarded it, otherwise with an error. Returns how many it has dropped.
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
         self.dropped_apart_from(0)

@@ -119,19 +119,17 @@ async fn connect(sites: &Sites, new: &str, remedy: Option<&str>) -> Result<()> {
 /// milliseconds, so the order of the events decides, not the moment at which they are read.
 async fn undisturbed_until_promoted(federation: &TestFederation) -> Result<()> {
     let before = federation.writer.failures();
-    let promoted = || {
-        let (failures, events) = (federation.writer.failures(), federation.events());
-        let first = |event| events.iter().position(|logged| logged.event == event);
-        let promotion = first("LearnerPromoted");
-        match (promotion, first("Restarting")) {
-            (Some(promotion), Some(restart)) => {
-                ensure!(promotion < restart, "one of two voters was restarted: {events:#?}");
-            }
-            _ => ensure!(failures == before, "a write has failed: {:?}", federation.writer.last_error()),
-        }
-        Ok(promotion.map(drop))
-    };
-    federation.wait_for("the promotion", promoted).await
+    let first =
+        |name| federation.events().iter().find(|logged| logged.event == name).map(|logged| logged.timestamp);
+    let promotion = federation.wait_for("the promotion", || Ok(first("LearnerPromoted"))).await?;
+    ensure!(
+        first("Restarting").is_none_or(|restart| promotion < restart),
+        "one of two voters was restarted: {:#?}",
+        federation.events()
+    );
+    let writer = &federation.writer;
+    ensure!(writer.failures_before(promotion) == before, "a write has failed: {:?}", writer.last_error());
+    Ok(())
 }
 
 /// Does the rest of the page. The two old voters are restarted only once there is a third, and writes go on.

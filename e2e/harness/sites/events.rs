@@ -29,7 +29,8 @@ struct Line {
 }
 
 impl LoggedEvent {
-    fn parse(line: &str) -> Option<Self> {
+    /// Reads a line of an agent's log; none if it is no event.
+    pub fn parse(line: &str) -> Option<Self> {
         let Line { timestamp, site, event, message } = serde_json::from_str(line).ok()?;
         Some(Self { timestamp: timestamp.parse().ok()?, site, event, message })
     }

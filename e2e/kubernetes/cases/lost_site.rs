@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_harness::page::{self, Runner};
+use quorate_harness::sites::LoggedEvent;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
@@ -16,6 +17,8 @@ use crate::writes::Writes;
 
 /// How long each step may take.
 const HEALED: Duration = Duration::from_mins(5);
+/// The arguments with which kubectl prints the logs of all agents.
+const LOGS: [&str; 6] = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--tail=-1"];
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -28,6 +31,15 @@ pub(crate) const CASES: &[Case] = &[
 enum Accept {
     Command,
     Bundles,
+}
+
+async fn last_promotion(clusters: &[Cluster]) -> Result<LoggedEvent> {
+    let mut events = Vec::new();
+    for cluster in clusters {
+        events.extend(cluster.kubectl(&LOGS).await?.lines().filter_map(LoggedEvent::parse));
+    }
+    events.retain(|logged| logged.event == "LearnerPromoted");
+    events.into_iter().max_by_key(|logged| logged.timestamp).context("no agent has logged a promotion")
 }
 
 /// As with GitOps: the values of each cluster get the roots of the others.
@@ -100,13 +112,12 @@ fn rebuilt(clusters: Vec<Cluster>, accept: Accept) -> LocalBoxFuture<'static, Re
         })
         .await?;
         let took_s = clock.elapsed().as_secs();
-        writes.none_failed().context("before the third voter")?;
         until("voters that have read the new roots", HEALED, async || {
-            let logs = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--tail=-1"];
-            Ok(north.kubectl(&logs).await?.contains("SponsorshipEnded").then_some(()))
+            Ok(north.kubectl(&LOGS).await?.contains("SponsorshipEnded").then_some(()))
         })
         .await?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
+        writes.none_failed_before(&last_promotion(stay).await?).context("before the third voter")?;
         let dropped = writes.none_failed_but_dropped().context("while the old voters were restarted")?;
         ensure!(agents(stay).await? == running, "an agent was restarted");
         let id = &mesh::status(north, MAIN).await?["clusterId"];
