@@ -13,7 +13,7 @@ const VIEWS: usize = 1_000;
 /// Decisions per view in one measurement: a single one is too close to the resolution of the clock.
 const TIMES: u32 = 20;
 
-fn collect() -> Vec<(quorate_core::federation::view::View, quorate_core::federation::view::Wish)> {
+fn collect() -> Vec<(quorate_core::federation::view::View, quorate_core::federation::view::Desired)> {
     let mut views = Vec::new();
     for seed in 1..10_000 {
         if views.len() >= VIEWS {
@@ -30,10 +30,10 @@ fn collect() -> Vec<(quorate_core::federation::view::View, quorate_core::federat
 fn main() {
     let views = collect();
     let mut times: Vec<f64> = Vec::with_capacity(views.len());
-    for (view, wish) in &views {
+    for (view, desired) in &views {
         let start = std::time::Instant::now();
         for _ in 0..TIMES {
-            black_box(plan::next(black_box(view), black_box(wish)));
+            black_box(plan::next(black_box(view), black_box(desired)));
         }
         times.push(start.elapsed().as_secs_f64() * 1e6 / f64::from(TIMES));
     }

@@ -11,7 +11,7 @@ pub use crate::federation::status::{
     ArithmeticStatus, BackupStatus, HibernatedStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus,
     TimingStatus, WorkStatus,
 };
-use crate::federation::view::{Life, View, Wish};
+use crate::federation::view::{Desired, Life, View};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::isolation::IsolationStatus;
 use crate::membership::plan::{self, Planned};
@@ -234,9 +234,9 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
 
 /// The endpoints for clients. Learners accept no writes and are left out. A member that will be removed comes last, so that
 /// clients use others while it still serves. `told` are the client URLs as a member lists them.
-pub fn endpoints(view: &View, wish: &Wish, told: &[(MemberId, String)]) -> Vec<String> {
+pub fn endpoints(view: &View, desired: &Desired, told: &[(MemberId, String)]) -> Vec<String> {
     let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
-    let leaves = |id: MemberId| safety::leaving(view, wish).any(|m| m.id == id);
+    let leaves = |id: MemberId| safety::leaving(view, desired).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
         told.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();
     all.sort();
@@ -274,7 +274,7 @@ pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
 /// All conditions of a bootstrapped federation. `data_lost` names a member whose directory was refused (rule I5).
 pub fn conditions(
     view: &View,
-    wish: &Wish,
+    desired: &Desired,
     decision: &Decision,
     data_lost: Option<&Reason>,
 ) -> Vec<Condition> {
@@ -287,11 +287,11 @@ pub fn conditions(
         } else {
             condition(T::Quorate, false, Code::QuorumLost.name(), missing(view, now.to_string()))
         },
-        members_ready(view, wish),
-        spec_agreed(view, wish),
+        members_ready(view, desired),
+        spec_agreed(view, desired),
         peers_reachable(view),
-        trust_ready(view, wish),
-        match backup::ready(view, wish.backup_every_s) {
+        trust_ready(view, desired),
+        match backup::ready(view, desired.backup_every_s) {
             Ok(message) => condition(T::BackupReady, true, "Replicated", message),
             Err(reason) => from_reason(T::BackupReady, false, &reason),
         },
@@ -308,13 +308,13 @@ pub fn conditions(
                 "no other etcd of this federation serves".to_owned(),
             ),
         },
-        slow_failover(wish),
+        slow_failover(desired),
     ];
     all.push(match data_lost {
         Some(reason) => from_reason(T::DataLost, true, reason),
         None => condition(T::DataLost, false, "DataPresent", "no data directory was refused".to_owned()),
     });
-    all.push(members_updated(view, wish));
+    all.push(members_updated(view, desired));
     let ready =
         quorate && all.iter().any(|c| c.kind == T::AllMembersReady && c.status == ConditionStatus::True);
     let hindered = hindrance(view).map(|reason| reason.code.name());
@@ -325,9 +325,9 @@ pub fn conditions(
     all
 }
 
-fn trust_ready(view: &View, wish: &Wish) -> Condition {
+fn trust_ready(view: &View, desired: &Desired) -> Condition {
     let kind = ConditionType::TrustReady;
-    match wish.slots.iter().find_map(|slot| trust::distrusting(view, &slot.site)) {
+    match desired.slots.iter().find_map(|slot| trust::distrusting(view, &slot.site)) {
         Some(m) => {
             from_reason(kind, false, &Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()))
         }
@@ -377,7 +377,7 @@ fn hindrance(view: &View) -> Option<&Reason> {
     heard.flat_map(|o| &o.hindered).map(|hindrance| &hindrance.reason).next()
 }
 
-fn members_ready(view: &View, wish: &Wish) -> Condition {
+fn members_ready(view: &View, desired: &Desired) -> Condition {
     use ConditionType::AllMembersReady;
     if let Some(reason) = hindrance(view) {
         return from_reason(AllMembersReady, false, reason);
@@ -394,20 +394,20 @@ fn members_ready(view: &View, wish: &Wish) -> Condition {
         };
         return from_reason(AllMembersReady, false, &reason);
     }
-    let as_wished = view.voters().count() == wish.slots.len() && view.learners().next().is_none();
-    let message = format!("{} of {} voters", view.voters().count(), wish.slots.len());
+    let up_to_date = view.voters().count() == desired.slots.len() && view.learners().next().is_none();
+    let message = format!("{} of {} voters", view.voters().count(), desired.slots.len());
     condition(
         AllMembersReady,
-        as_wished,
-        if as_wished { Code::AsWished.name() } else { "MembersMissing" },
+        up_to_date,
+        if up_to_date { Code::AsWished.name() } else { "MembersMissing" },
         message,
     )
 }
 
-fn members_updated(view: &View, wish: &Wish) -> Condition {
+fn members_updated(view: &View, desired: &Desired) -> Condition {
     use ConditionType::AllMembersUpdated;
-    if let Some(m) =
-        disruption::outdated(view, &wish.options).or_else(|| upgrade::behind(view, wish).first().copied())
+    if let Some(m) = disruption::outdated(view, &desired.options)
+        .or_else(|| upgrade::behind(view, desired).first().copied())
     {
         let reason = Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site());
         return from_reason(AllMembersUpdated, false, &reason);
@@ -423,19 +423,19 @@ fn members_updated(view: &View, wish: &Wish) -> Condition {
     condition(AllMembersUpdated, unknown.is_none(), "Versions", message)
 }
 
-fn spec_agreed(view: &View, wish: &Wish) -> Condition {
+fn spec_agreed(view: &View, desired: &Desired) -> Condition {
     use ConditionType::SpecAgreed;
     if let Some(reason) = deletion_waits(view) {
         return from_reason(SpecAgreed, false, &reason);
     }
-    if let Err(reason) = safety::i13_spec_drift(view, wish) {
+    if let Err(reason) = safety::i13_spec_drift(view, desired) {
         return from_reason(SpecAgreed, false, &reason);
     }
-    match &wish.pending {
+    match &desired.pending {
         Some(_) => {
             condition(SpecAgreed, false, Code::ActivationPending.name(), "a new spec is pending".to_owned())
         }
-        None => condition(SpecAgreed, true, "Agreed", format!("generation {}", wish.generation)),
+        None => condition(SpecAgreed, true, "Agreed", format!("generation {}", desired.generation)),
     }
 }
 
@@ -555,9 +555,9 @@ fn divergent(view: &View) -> Condition {
     }
 }
 
-fn slow_failover(wish: &Wish) -> Condition {
+fn slow_failover(desired: &Desired) -> Condition {
     use ConditionType::SlowFailover;
-    let election_ms = wish.options.election_ms;
+    let election_ms = desired.options.election_ms;
     if timing::slow_failover(election_ms) {
         let longest = 3 * u64::from(election_ms);
         let reason = Reason::new(Code::SlowFailover).numbers(longest, timing::LEASE_RENEWAL_MS.into());
@@ -664,7 +664,7 @@ mod tests {
         let story = Story::read(STORY);
         let mut view = story.view();
         let told = |view: &View| {
-            let condition = members_updated(view, &story.wish());
+            let condition = members_updated(view, &story.desired());
             (condition.status, condition.message)
         };
         view.members
@@ -684,7 +684,7 @@ mod tests {
         let told: Vec<(MemberId, String)> = (1..=5).map(|n| (MemberId(n), format!("https://{n}"))).collect();
         let urls = |facts: &str| {
             let story = Story::read(facts);
-            endpoints(&story.view(), &story.wish(), &told).join(" ")
+            endpoints(&story.view(), &story.desired(), &told).join(" ")
         };
         let members = "member 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south learner";
         assert_eq!(urls(&format!("wish east west north\n{members}")), "https://1 https://2 https://3");

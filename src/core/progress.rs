@@ -2,7 +2,7 @@
 
 use crate::backup;
 use crate::federation::status::{MaintenanceStatus, PlanLine, WorkStatus};
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::FederationKey;
 use crate::membership::quorum::arithmetic;
 use crate::membership::{upgrade, window};
@@ -15,9 +15,9 @@ const RESTART: &str = "Restart";
 /// The operations of the lines of [`plan`]. No exception applies to them.
 pub const OPERATIONS: [&str; 5] = ["Upgrade", "Downgrade", DEFRAGMENTATION, BACKUP_MOVE, RESTART];
 
-fn operation(view: &View, wish: &Wish, cause: Cause) -> &'static str {
+fn operation(view: &View, desired: &Desired, cause: Cause) -> &'static str {
     match cause {
-        Cause::Version => OPERATIONS[usize::from(upgrade::goes_down(view, wish))],
+        Cause::Version => OPERATIONS[usize::from(upgrade::goes_down(view, desired))],
         Cause::Defragmentation => DEFRAGMENTATION,
         Cause::Site | Cause::Options => RESTART,
     }
@@ -31,12 +31,12 @@ fn name(key: &FederationKey, m: &MemberView) -> String {
 pub fn status(
     key: &FederationKey,
     view: &View,
-    wish: &Wish,
+    desired: &Desired,
     refused: Option<&Reason>,
 ) -> Option<MaintenanceStatus> {
-    let queue = restart::queue(view, wish);
+    let queue = restart::queue(view, desired);
     let work = |kind: &str, waits: Option<Reason>| {
-        let left = || queue.iter().filter(|restart| operation(view, wish, restart.cause) == kind);
+        let left = || queue.iter().filter(|restart| operation(view, desired, restart.cause) == kind);
         let waits = waits.or_else(|| left().next()?.blocked_by.clone());
         let first = || view.member(left().next()?.member);
         WorkStatus {
@@ -52,34 +52,34 @@ pub fn status(
         }
     };
     // A change of the version lasts beyond its last restart.
-    let update = upgrade::next(view, wish).map(|next| WorkStatus {
-        version: Some(wish.options.version.to_string()),
-        ..work(operation(view, wish, Cause::Version), next.err())
+    let update = upgrade::next(view, desired).map(|next| WorkStatus {
+        version: Some(desired.options.version.to_string()),
+        ..work(operation(view, desired, Cause::Version), next.err())
     });
     let mut due: Vec<_> = update.into_iter().collect();
-    for kind in queue.iter().map(|restart| operation(view, wish, restart.cause)) {
+    for kind in queue.iter().map(|restart| operation(view, desired, restart.cause)) {
         if due.iter().all(|work| work.kind != kind) {
             due.push(work(kind, None));
         }
     }
-    let closed = window::open(view, wish).err();
+    let closed = window::open(view, desired).err();
     let next = closed.and_then(|reason| reason.place).map(String::from);
     (!due.is_empty() || next.is_some()).then_some(MaintenanceStatus { due, next })
 }
 
 /// One line for each restart that is left, in their order, and one for a copy of backups.
-pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
-    let queue = restart::queue(view, wish);
+pub fn plan(key: &FederationKey, view: &View, desired: &Desired) -> Vec<PlanLine> {
+    let queue = restart::queue(view, desired);
     let raises = |restart: &&Restart| {
         restart.cause == Cause::Version
-            && view.member(restart.member).is_some_and(|m| upgrade::is_older(m, wish))
+            && view.member(restart.member).is_some_and(|m| upgrade::is_older(m, desired))
     };
     let last = queue.iter().rfind(raises);
     let line = |restart: &Restart| {
         let m = view.member(restart.member)?;
         let what = match restart.cause {
             Cause::Site => "for its CA roots, its peer ports or its host".to_owned(),
-            Cause::Version => format!("with etcd {}", wish.options.version),
+            Cause::Version => format!("with etcd {}", desired.options.version),
             Cause::Options => "with the settings of the spec".to_owned(),
             Cause::Defragmentation => "to defragment it".to_owned(),
         };
@@ -90,7 +90,7 @@ pub fn plan(key: &FederationKey, view: &View, wish: &Wish) -> Vec<PlanLine> {
         ];
         Some(PlanLine {
             step: format!("Restart {} {what}", name(key, m)),
-            operation: operation(view, wish, restart.cause).to_owned(),
+            operation: operation(view, desired, restart.cause).to_owned(),
             before: arithmetic(view).to_string(),
             after: arithmetic(view).to_string(),
             waits: restart

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::backup::Earlier;
 use crate::condition::Status;
 use crate::federation::spec::Spec;
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{Digest, Revision};
 
 /// The answer to a request for a backup.
@@ -114,7 +114,8 @@ pub struct FederationReport {
     /// The view behind the last decision, with ages; none before the bootstrap.
     pub view: Option<View>,
     /// The desired state; none before the bootstrap.
-    pub wish: Option<Wish>,
+    #[serde(rename = "wish")]
+    pub desired: Option<Desired>,
     /// The effective spec.
     pub effective: Option<Arc<Spec>>,
     /// The digest of the local file.

@@ -1,7 +1,7 @@
 //! The queue of planned restarts: which voters are due, why, and in which order (docs/design/rules.md). Planner,
 //! controller, status and plan all read it. The token of [`crate::membership::disruption`] guards each restart.
 
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::MemberId;
 use crate::intent::{Operation, OperationKind};
 use crate::membership::quorum::arithmetic;
@@ -67,19 +67,19 @@ pub(crate) fn leader_last<'a>(
 }
 
 /// All restarts that are due, in the order in which they happen.
-pub fn queue(view: &View, wish: &Wish) -> Vec<Restart> {
-    let versions = versions(view, wish);
+pub fn queue(view: &View, desired: &Desired) -> Vec<Restart> {
+    let versions = versions(view, desired);
     let mut all = Vec::new();
     for m in leader_last(view, view.voters()) {
         let version = versions.iter().find(|restart| restart.member == m.id);
-        let shared = version.is_some_and(|restart| !restart.postponed()) && upgrade::is_patch(m, wish);
+        let shared = version.is_some_and(|restart| !restart.postponed()) && upgrade::is_patch(m, desired);
         all.extend(for_site(view, m));
         all.extend(version.cloned());
-        all.extend(for_options(view, wish, m).filter(|_| !shared));
+        all.extend(for_options(view, desired, m).filter(|_| !shared));
     }
-    all.extend(defragmentations(view, wish));
+    all.extend(defragmentations(view, desired));
     for restart in all.iter_mut().filter(|restart| restart.blocked_by.is_none()) {
-        restart.blocked_by = view.member(restart.member).and_then(|m| behind_alarm(view, wish, m));
+        restart.blocked_by = view.member(restart.member).and_then(|m| behind_alarm(view, desired, m));
     }
     // A voter that is not alive is interrupted at no cost, and may need just that restart.
     let alive = |restart: &Restart| view.member(restart.member).is_some_and(|m| m.life.alive());
@@ -98,35 +98,35 @@ pub fn head(queue: &[Restart]) -> Option<&Restart> {
 }
 
 /// The restart whose turn it is.
-pub fn next(view: &View, wish: &Wish) -> Option<Restart> {
-    head(&queue(view, wish)).cloned()
+pub fn next(view: &View, desired: &Desired) -> Option<Restart> {
+    head(&queue(view, desired)).cloned()
 }
 
 /// Whether a voter may be restarted although the others are no quorum without it: the operator has overridden rule I3
 /// for it, or it gains space while NOSPACE refuses all writes anyway.
-pub fn may_pause_writes(view: &View, wish: &Wish, m: &MemberView) -> bool {
+pub fn may_pause_writes(view: &View, desired: &Desired, m: &MemberView) -> bool {
     // A voter that is starting is about to give the quorum its margin back.
-    is_worth_a_pause(view, wish, m)
+    is_worth_a_pause(view, desired, m)
         && !view.voters().any(|other| other.id != m.id && disruption::starts(view, other))
 }
 
-fn is_worth_a_pause(view: &View, wish: &Wish, m: &MemberView) -> bool {
+fn is_worth_a_pause(view: &View, desired: &Desired, m: &MemberView) -> bool {
     let overridden =
-        wish.exception.as_ref().is_some_and(|e| e.rule == Rule::I3 && e.operation == operation(m.id));
-    let larger = m.options.as_ref().is_some_and(|own| own.quota_bytes < wish.options.quota_bytes);
+        desired.exception.as_ref().is_some_and(|e| e.rule == Rule::I3 && e.operation == operation(m.id));
+    let larger = m.options.as_ref().is_some_and(|own| own.quota_bytes < desired.options.quota_bytes);
     overridden || (space::is_full(view) && (space::requested(view, m) || larger))
 }
 
 /// Under NOSPACE no voter joins, so a restart that needs the margin has to let those pass that gain space.
-fn behind_alarm(view: &View, wish: &Wish, m: &MemberView) -> Option<Reason> {
-    let needs_margin = m.life.alive() && view.voters().count() > 1 && !is_worth_a_pause(view, wish, m);
+fn behind_alarm(view: &View, desired: &Desired, m: &MemberView) -> Option<Reason> {
+    let needs_margin = m.life.alive() && view.voters().count() > 1 && !is_worth_a_pause(view, desired, m);
     let raised = space::alarms(view).next().filter(|_| needs_margin && arithmetic(view).margin() <= 0)?;
     Some(alarm::reason(view, *raised))
 }
 
 /// Whether the quorum permits the restart of a voter.
-pub fn has_margin(view: &View, wish: &Wish, m: &MemberView) -> bool {
-    arithmetic(view).margin() > 0 || may_pause_writes(view, wish, m)
+pub fn has_margin(view: &View, desired: &Desired, m: &MemberView) -> bool {
+    arithmetic(view).margin() > 0 || may_pause_writes(view, desired, m)
 }
 
 /// The name of a voter's restart in `spec.override`.
@@ -148,8 +148,8 @@ fn for_site(view: &View, m: &MemberView) -> Option<Restart> {
     })
 }
 
-fn versions(view: &View, wish: &Wish) -> Vec<Restart> {
-    let blocked_by = match upgrade::next(view, wish) {
+fn versions(view: &View, desired: &Desired) -> Vec<Restart> {
+    let blocked_by = match upgrade::next(view, desired) {
         None => return Vec::new(),
         Some(Ok(Move::Restart(_))) => None,
         Some(Ok(Move::EnableDowngrade | Move::CancelDowngrade)) => {
@@ -163,30 +163,30 @@ fn versions(view: &View, wish: &Wish) -> Vec<Restart> {
         urgent: false,
         blocked_by: blocked_by.clone(),
     };
-    upgrade::behind(view, wish).into_iter().map(entry).collect()
+    upgrade::behind(view, desired).into_iter().map(entry).collect()
 }
 
-fn for_options(view: &View, wish: &Wish, m: &MemberView) -> Option<Restart> {
-    m.options.as_ref().filter(|own| wish.options.beside(own) != **own)?;
+fn for_options(view: &View, desired: &Desired, m: &MemberView) -> Option<Restart> {
+    m.options.as_ref().filter(|own| desired.options.beside(own) != **own)?;
     let gate = || {
         served::accepted(view)?;
-        if disruption::due(view, &wish.options, m.id).is_none() {
-            space::quota(view, wish.options.quota_bytes)?;
+        if disruption::due(view, &desired.options, m.id).is_none() {
+            space::quota(view, desired.options.quota_bytes)?;
             // Its timers change again once the others have changed theirs.
             return Err(Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site()));
         }
-        window::open(view, wish)?;
+        window::open(view, desired)?;
         answers(view, m)
     };
     Some(Restart { member: m.id, cause: Cause::Options, urgent: false, blocked_by: gate().err() })
 }
 
-fn defragmentations<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = Restart> {
-    space::due(view, wish).into_iter().map(|m| Restart {
+fn defragmentations<'a>(view: &'a View, desired: &'a Desired) -> impl Iterator<Item = Restart> {
+    space::due(view, desired).into_iter().map(|m| Restart {
         member: m.id,
         cause: Cause::Defragmentation,
         urgent: space::requested(view, m),
-        blocked_by: space::gate(view, wish, m).err(),
+        blocked_by: space::gate(view, desired, m).err(),
     })
 }
 

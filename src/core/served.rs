@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use crate::federation::member::EtcdOptions;
 use crate::federation::observed::Rejected;
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{Digest, MemberId};
 use crate::membership::{space, upgrade};
 use crate::reason::{Code, Reason};
@@ -67,16 +67,16 @@ pub fn accepted(view: &View) -> Result<(), Reason> {
 
 /// The options for a member that starts beside running voters. A quota or a flag that none of them has yet reaches it in
 /// its turn, through the restart queue and its checks.
-pub fn for_new_member(view: &View, wish: &Wish, m: &MemberView) -> Option<EtcdOptions> {
+pub fn for_new_member(view: &View, desired: &Desired, m: &MemberView) -> Option<EtcdOptions> {
     let running = || view.voters().filter(|m| m.life.alive()).filter_map(|m| m.options.as_ref());
     let accepted = accepted(view).is_ok();
-    let wanted = &wish.options;
+    let wanted = &desired.options;
     let other = running().find(|own| own.flags != wanted.flags);
     let proven = accepted && running().any(|own| own.flags == wanted.flags);
     // The lowest quota raises the alarm for all.
     let quota_bytes = running().map(|own| own.quota_bytes).max()?;
     Some(EtcdOptions {
-        version: upgrade::for_new_member(view, wish, m),
+        version: upgrade::for_new_member(view, desired, m),
         quota_bytes,
         flags: other.filter(|_| !proven).unwrap_or(wanted).flags.clone(),
         ..wanted.clone()
@@ -91,9 +91,15 @@ pub fn for_lone_member(served: Option<&Served>, wanted: &EtcdOptions) -> EtcdOpt
 }
 
 /// The options for a voter that is started again with a grant. Its site has kept none if it was down when the spec changed.
-pub fn for_stopped_voter(view: &View, wish: &Wish, served: Option<&Served>, member: MemberId) -> EtcdOptions {
-    let beside = view.member(member).filter(|_| served.is_none()).and_then(|m| for_new_member(view, wish, m));
-    beside.unwrap_or_else(|| for_lone_member(served, &wish.options))
+pub fn for_stopped_voter(
+    view: &View,
+    desired: &Desired,
+    served: Option<&Served>,
+    member: MemberId,
+) -> EtcdOptions {
+    let beside =
+        view.member(member).filter(|_| served.is_none()).and_then(|m| for_new_member(view, desired, m));
+    beside.unwrap_or_else(|| for_lone_member(served, &desired.options))
 }
 
 /// A local member whose etcd keeps exiting.
@@ -117,7 +123,12 @@ pub enum Attempt {
 }
 
 /// Other options for a failing member, if there are any. While both fail, they take turns.
-pub fn attempt(view: &View, wish: &Wish, served: Option<&Served>, failing: Failing<'_>) -> Option<Attempt> {
+pub fn attempt(
+    view: &View,
+    desired: &Desired,
+    served: Option<&Served>,
+    failing: Failing<'_>,
+) -> Option<Attempt> {
     let other = |options: &EtcdOptions| failing.options.is_none_or(|own| common(own) != *options);
     let alive = view.voters().filter(|m| m.life.alive() && m.id != failing.member);
     let format = alive.filter_map(|m| m.storage).map(|storage| storage.minor).max();
@@ -131,17 +142,17 @@ pub fn attempt(view: &View, wish: &Wish, served: Option<&Served>, failing: Faili
     }
     // A version and a quota that it was not given before have not passed their checks.
     let given = served.is_some_and(|served| served.rejected.is_some());
-    let fits = view.leader.is_some() && space::quota(view, wish.options.quota_bytes).is_ok();
+    let fits = view.leader.is_some() && space::quota(view, desired.options.quota_bytes).is_ok();
     let quota_bytes = if fits {
-        wish.options.quota_bytes
+        desired.options.quota_bytes
     } else {
-        for_stopped_voter(view, wish, served, failing.member).quota_bytes
+        for_stopped_voter(view, desired, served, failing.member).quota_bytes
     };
     let runnable = given
-        && upgrade::refusal(view, wish).is_none()
-        && format <= Some(upgrade::minor(&wish.options.version));
-    let version = if runnable { &wish.options.version } else { failing.version };
-    let forward = EtcdOptions { version: version.clone(), quota_bytes, ..wish.options.clone() };
+        && upgrade::refusal(view, desired).is_none()
+        && format <= Some(upgrade::minor(&desired.options.version));
+    let version = if runnable { &desired.options.version } else { failing.version };
+    let forward = EtcdOptions { version: version.clone(), quota_bytes, ..desired.options.clone() };
     other(&forward).then_some(Attempt::Forward(forward))
 }
 

@@ -3,7 +3,7 @@
 //! So a *sponsor*, a site that all voters trust, signs the peer certificates of that member until they have. Pure.
 
 use crate::adopt::CertificateKind;
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{Digest, SiteName, Slot};
 use crate::rotation::Held;
 
@@ -74,12 +74,16 @@ pub fn fallbacks(view: &View, own: &SiteName) -> Vec<Slot> {
 }
 
 /// The sites that can sign for the members of another one. During an adoption the external CA signs for all.
-pub fn sponsors<'a>(view: &'a View, wish: &Wish, site: &'a SiteName) -> impl Iterator<Item = &'a SiteName> {
+pub fn sponsors<'a>(
+    view: &'a View,
+    desired: &Desired,
+    site: &'a SiteName,
+) -> impl Iterator<Item = &'a SiteName> {
     let able = |name: &SiteName| view.heard(name).is_some_and(|told| told.sponsoring);
     let hosts = || peers(view).filter_map(MemberView::site);
     // An older agent would refuse the certificates in its probes, and take its link to the member for broken.
     let older = hosts().any(|host| view.heard(host).is_some_and(|told| !told.sponsoring));
-    let possible = wish.adopts.is_none() && able(site) && !older;
+    let possible = desired.adopts.is_none() && able(site) && !older;
     hosts().filter(move |host| possible && *host != site && able(host) && distrusting(view, host).is_none())
 }
 

@@ -28,7 +28,7 @@ pub struct Listed {
 
 /// The point to restore to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Wish {
+pub enum RestorePoint {
     /// The most recent data.
     #[default]
     Latest,
@@ -38,7 +38,7 @@ pub enum Wish {
     Time(i64),
 }
 
-impl Wish {
+impl RestorePoint {
     /// The revision at which to stop.
     pub const fn until(self) -> Option<u64> {
         match self {
@@ -58,23 +58,23 @@ pub struct Plan<'a> {
 }
 
 /// All backup sets that lead to the requested point, the shortest first. A longer one helps if a snapshot is damaged.
-pub fn plans(files: &[Listed], wish: Wish) -> Vec<Plan<'_>> {
+pub fn plans(files: &[Listed], restore_point: RestorePoint) -> Vec<Plan<'_>> {
     let epoch = files.iter().map(|file| file.epoch).max();
     let mut files: Vec<_> = files
         .iter()
         .filter(|file| Some(file.epoch) == epoch)
-        .filter(|file| !matches!(wish, Wish::Time(time) if file.created > time))
+        .filter(|file| !matches!(restore_point, RestorePoint::Time(time) if file.created > time))
         .collect();
     files.sort_by_key(|file| (file.last, file.created));
     let fulls = files.iter().rev().filter(|file| file.full);
-    let fulls = fulls.filter(|file| wish.until().is_none_or(|until| file.last <= until));
+    let fulls = fulls.filter(|file| restore_point.until().is_none_or(|until| file.last <= until));
     let deltas = |full: &Listed| {
         let after = files.iter().filter(|file| !file.full && file.last > full.last);
         // No file is needed after the one that reaches the requested revision.
         let mut reached = false;
         let needed = after.take_while(|file| {
             let needed = !reached;
-            reached |= wish.until().is_some_and(|until| file.last >= until);
+            reached |= restore_point.until().is_some_and(|until| file.last >= until);
             needed
         });
         needed.copied().collect()
@@ -109,9 +109,9 @@ mod tests {
         Listed { key: key.into(), full: first == 0, epoch: 0, first, last, created, size: 1, hash: None }
     }
 
-    fn keys(files: &[Listed], wish: Wish) -> Vec<String> {
+    fn keys(files: &[Listed], restore_point: RestorePoint) -> Vec<String> {
         let key = |file: &&Listed| file.key.clone();
-        let plans = plans(files, wish).into_iter();
+        let plans = plans(files, restore_point).into_iter();
         plans
             .map(|plan| [vec![key(&plan.full)], plan.deltas.iter().map(key).collect()].concat().join(" "))
             .collect()
@@ -121,13 +121,13 @@ mod tests {
     fn the_shortest_way_comes_first() {
         let mut files =
             [file("a", 0, 10), file("b", 11, 20), file("c", 0, 25), file("d", 21, 30), file("e", 31, 40)];
-        assert_eq!(keys(&files, Wish::Latest), ["c d e", "a b d e"]);
-        assert_eq!(keys(&files, Wish::Revision(28)), ["c d", "a b d"]);
-        assert_eq!(keys(&files, Wish::Revision(20)), ["a b"]);
-        assert_eq!(keys(&files, Wish::Revision(9)), Vec::<String>::new());
-        assert_eq!(keys(&files, Wish::Time(26)), ["c", "a b"]);
+        assert_eq!(keys(&files, RestorePoint::Latest), ["c d e", "a b d e"]);
+        assert_eq!(keys(&files, RestorePoint::Revision(28)), ["c d", "a b d"]);
+        assert_eq!(keys(&files, RestorePoint::Revision(20)), ["a b"]);
+        assert_eq!(keys(&files, RestorePoint::Revision(9)), Vec::<String>::new());
+        assert_eq!(keys(&files, RestorePoint::Time(26)), ["c", "a b"]);
         files[0].epoch = 1;
-        assert_eq!(keys(&files, Wish::Latest), ["a"], "after a restore the past is another one");
+        assert_eq!(keys(&files, RestorePoint::Latest), ["a"], "after a restore the past is another one");
     }
 
     #[test]

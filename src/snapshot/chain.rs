@@ -141,8 +141,8 @@ impl<'a> Merge<'a> {
         let buckets = db.buckets()?;
         let compaction = mvcc::compaction(&db, &buckets)?;
         let first = mvcc::revision(&db, &buckets, compaction)?;
-        if let Some(wished) = until.filter(|wished| *wished < first) {
-            return Err(Error::Before { wished, first });
+        if let Some(requested) = until.filter(|requested| *requested < first) {
+            return Err(Error::Before { requested, first });
         }
         let leases = mvcc::leases(&db, &buckets)?;
         let meta = mvcc::rows(&db, &buckets, name::META)?;
@@ -211,8 +211,8 @@ impl<'a> Merge<'a> {
 
     fn finish(mut self) -> Result<Built, Error> {
         let Self { last, changes, .. } = self;
-        if let Some(wished) = self.until.filter(|wished| *wished > last) {
-            return Err(Error::Beyond { wished, last });
+        if let Some(requested) = self.until.filter(|requested| *requested > last) {
+            return Err(Error::Beyond { requested, last });
         }
         if changes > 0 {
             self.edit.close(name::KEY, self.tail)?;

@@ -32,18 +32,18 @@ pub enum Error {
         found: u64,
     },
     /// The requested revision is before the full snapshot.
-    #[error("revision {wished} is before the full snapshot, which is at {first}: take an older one")]
+    #[error("revision {requested} is before the full snapshot, which is at {first}: take an older one")]
     Before {
         /// The requested revision.
-        wished: u64,
+        requested: u64,
         /// The revision of the full snapshot.
         first: u64,
     },
     /// The requested revision is after the end of the backup.
-    #[error("revision {wished} is not in this backup, which ends at {last}")]
+    #[error("revision {requested} is not in this backup, which ends at {last}")]
     Beyond {
         /// The requested revision.
-        wished: u64,
+        requested: u64,
         /// The last revision of the backup.
         last: u64,
     },

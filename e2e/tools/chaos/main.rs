@@ -84,7 +84,7 @@ fn main() -> Result<ExitCode> {
 }
 
 /// A spec with one voter in each of these sites.
-fn wish(field: &Sites, sites: &[&str]) -> String {
+fn desired(field: &Sites, sites: &[&str]) -> String {
     field.spec(sites, &[&format!("members: {}", sites.len())])
 }
 
@@ -101,7 +101,7 @@ struct Stage {
 impl Stage {
     async fn play(&self, seed: u64) -> Result<serde_json::Value> {
         let Self { field, timeline, .. } = self;
-        let first = wish(field, &SITES[..3]);
+        let first = desired(field, &SITES[..3]);
         field.apply(&first)?;
         for site in &field.mesh.sites {
             self.machines.start(field, site)?;
@@ -121,9 +121,9 @@ impl Stage {
         let three = LAST.into_iter().find(|three| three[..] != before[..]).context("no other layout")?;
         let mended = Clock::start();
         timeline.tell("wish", "", &three.join(" "));
-        field.apply(&wish(field, &three))?;
-        let wished = three.map(str::to_owned);
-        let settled = |now: &_| settled(now, &wished, 3);
+        field.apply(&desired(field, &three))?;
+        let desired = three.map(str::to_owned);
+        let settled = |now: &_| settled(now, &desired, 3);
         field.watch.until("the last layout, with nothing wrong any more", MENDED, settled).await?;
         let converge_ms = mended.now_ms();
         timeline.tell("settled", "", &format!("after {converge_ms} ms"));
@@ -184,7 +184,7 @@ impl Stage {
             }
             last.clone_from(&sites);
             timeline.tell("wish", "", &sites.join(" "));
-            field.apply(&wish(field, &sites))?;
+            field.apply(&desired(field, &sites))?;
             let names: Vec<String> = sites.iter().map(|site| (*site).to_owned()).collect();
             let there = |now: &_| {
                 settled(now, &names, voters) && names.iter().all(|site| member_ids(now, site).len() == 1)

@@ -119,11 +119,11 @@ async fn one(State(registry): State<Arc<Registry>>, Path(path): Path<(String, St
 
 async fn view(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
     about(&registry, &path, |key, snapshot| {
-        let Snapshot { status, view, wish, effective, own, earlier, events: _, missing: _, gone: _ } =
+        let Snapshot { status, view, desired, effective, own, earlier, events: _, missing: _, gone: _ } =
             snapshot.clone();
         let (view, (own_digest, own)) = (view.map(Arc::unwrap_or_clone), own.unzip());
         let file = registry.file(key);
-        axum::Json(FederationReport { status, view, wish, effective, own_digest, own, file, earlier })
+        axum::Json(FederationReport { status, view, desired, effective, own_digest, own, file, earlier })
             .into_response()
     })
 }

@@ -78,9 +78,9 @@ impl Listed {
 }
 
 /// What an object requests.
-enum Wish {
+enum Declaration {
     /// A valid manifest.
-    Be(Box<Manifest>),
+    Present(Box<Manifest>),
     /// Its deletion.
     Go {
         /// Without its members, which keep running.
@@ -91,9 +91,9 @@ enum Wish {
 }
 
 /// Parses the object like a file: with the same fields, the same checks and the same messages.
-fn wish(object: &DynamicObject) -> Wish {
+fn declaration(object: &DynamicObject) -> Declaration {
     if object.metadata.deletion_timestamp.is_some() {
-        return Wish::Go { orphan: orphans(object) };
+        return Declaration::Go { orphan: orphans(object) };
     }
     let text = json!({
         "apiVersion": crd::API_VERSION,
@@ -105,12 +105,12 @@ fn wish(object: &DynamicObject) -> Wish {
         "spec": object.data.get("spec").cloned().unwrap_or(Value::Null),
     });
     match manifest::parse(&text.to_string()).map(|mut manifests| manifests.pop()) {
-        Ok(Some(manifest)) => Wish::Be(Box::new(manifest)),
-        Ok(None) => Wish::Wrong("nothing in it".to_owned()),
+        Ok(Some(manifest)) => Declaration::Present(Box::new(manifest)),
+        Ok(None) => Declaration::Wrong("nothing in it".to_owned()),
         Err(error) => {
             let problems =
                 error.problems.iter().map(|problem| format!("{}: {}", problem.path, problem.message));
-            Wish::Wrong(problems.collect::<Vec<_>>().join("; "))
+            Declaration::Wrong(problems.collect::<Vec<_>>().join("; "))
         }
     }
 }
@@ -188,13 +188,13 @@ impl Declared {
             tracing::info!(federation = %key, asked, "full reconcile requested");
             self.registry.reconcile(&key).await;
         }
-        match wish(object) {
-            Wish::Be(manifest) => match misfit(&self.here, &manifest) {
+        match declaration(object) {
+            Declaration::Present(manifest) => match misfit(&self.here, &manifest) {
                 None => self.be(object, &key, *manifest).await,
                 Some(problem) => self.wrong(&key, problem).await,
             },
-            Wish::Wrong(problem) => self.wrong(&key, problem).await,
-            Wish::Go { orphan: true } => {
+            Declaration::Wrong(problem) => self.wrong(&key, problem).await,
+            Declaration::Go { orphan: true } => {
                 tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
                 match self.cluster.disown(&key, self.policies).await {
                     Ok(()) => self.hold(object, false).await,
@@ -202,7 +202,7 @@ impl Declared {
                     Err(error) => self.wrong(&key, format!("cannot release its members: {error}")).await,
                 }
             }
-            Wish::Go { orphan: false } => {
+            Declaration::Go { orphan: false } => {
                 self.report(&key, object).await;
                 self.registry.deleted(&key).await;
                 let gone = self.registry.snapshot(&key).is_none_or(|snapshot| snapshot.gone);

@@ -92,9 +92,9 @@ pub(super) async fn run(args: Args) -> Outcome {
 }
 
 fn outlook(report: &FederationReport, lose: &[Lost]) -> Result<Outlook, Failure> {
-    let FederationReport { status, view, wish, .. } = report;
+    let FederationReport { status, view, desired, .. } = report;
     let name = full_name(status);
-    let Some((view, wish)) = view.as_ref().zip(wish.as_ref()) else {
+    let Some((view, desired)) = view.as_ref().zip(desired.as_ref()) else {
         return Err(Failure::message(
             Exit::Usage,
             format!("{name} is not bootstrapped yet; nothing to simulate"),
@@ -114,7 +114,7 @@ fn outlook(report: &FederationReport, lose: &[Lost]) -> Result<Outlook, Failure>
         Lost::Member(name) => member(name).map(Loss::Member),
     });
     let losses: Vec<Loss> = losses.collect::<Result<_, Failure>>()?;
-    simulate(view, wish, &losses).map_err(|unknown| {
+    simulate(view, desired, &losses).map_err(|unknown| {
         let mut places: Vec<String> =
             status.members.iter().map(|m| format!("{}/{}", m.site, m.zone)).collect();
         places.dedup();

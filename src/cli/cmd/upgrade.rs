@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::condition::PlanLine;
 use quorate_core::federation::layout;
-use quorate_core::federation::view::{View, Wish};
+use quorate_core::federation::view::{Desired, View};
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_core::membership::{preview, upgrade};
 use quorate_core::progress;
@@ -66,8 +66,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     let object = |name: &str| ObjectName::new(name).map_err(|error| Failure::new(Exit::Bug, error));
     let key = FederationKey { namespace: object(&status.namespace)?, name: object(&status.name)? };
-    let (view, wish, refusal) = checked(&client, &key, &version).await?;
-    let (sites, plan) = (programs(&view, &version), progress::plan(&key, &view, &wish));
+    let (view, desired, refusal) = checked(&client, &key, &version).await?;
+    let (sites, plan) = (programs(&view, &version), progress::plan(&key, &view, &desired));
     let site = |(site, found): &(String, String)| json!({"site": site, "found": found});
     let verdict = json!({
         "federation": name, "version": version, "possible": refusal.is_none(), "reason": refusal,
@@ -86,7 +86,7 @@ async fn checked(
     client: &Client,
     key: &FederationKey,
     version: &str,
-) -> Result<(View, Wish, Option<Reason>), Failure> {
+) -> Result<(View, Desired, Option<Reason>), Failure> {
     let (namespace, name) = (key.namespace.as_str(), key.name.as_str());
     let (clock, _spinner) =
         (Clock::start(), Spinner::start(&format!("{key}: the sites check etcd {version}")));
@@ -97,16 +97,16 @@ async fn checked(
             client.check(namespace, name, version).await?;
             ask_at += PATIENCE;
         }
-        let known = client.view(namespace, name).await?.and_then(|report| report.view.zip(report.wish));
-        let Some((view, wish)) = known.filter(|(view, _)| view.leader.is_some()) else {
+        let known = client.view(namespace, name).await?.and_then(|report| report.view.zip(report.desired));
+        let Some((view, desired)) = known.filter(|(view, _)| view.leader.is_some()) else {
             let failure = Failure::message(Exit::Unsafe, format!("{key} has no running etcd with a leader"));
             return Err(failure.hint("`quorate status` shows why"));
         };
-        let wish = preview::with_version(&wish, version);
-        let refusal = upgrade::next(&view, &wish).and_then(Result::err);
+        let desired = preview::with_version(&desired, version);
+        let refusal = upgrade::next(&view, &desired).and_then(Result::err);
         let patience = |reason: &Reason| if reason.code == Code::VersionUnchecked { PULL } else { PATIENCE };
         if refusal.as_ref().is_none_or(|reason| clock.elapsed() > patience(reason)) {
-            return Ok((view, wish, refusal));
+            return Ok((view, desired, refusal));
         }
         tokio::time::sleep(LOOK).await;
     }

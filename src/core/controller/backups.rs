@@ -5,7 +5,7 @@ use crate::backup::{self, Assignment, Copies, Duty, Earlier, Leader, Role, Run, 
 use crate::federation::change::Change::Remove;
 use crate::federation::member::{Incarnation, IncarnationState, Mark};
 use crate::federation::spec::{RestoreMode, RestoreSpec};
-use crate::federation::view::{HEARD_MS, View, Wish};
+use crate::federation::view::{Desired, HEARD_MS, View};
 use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
 use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
@@ -147,10 +147,10 @@ impl Controller {
     }
 
     /// Holds the removal of a voter back until the backup that permits it was seen a moment ago.
-    pub(super) fn after_audit(&mut self, decision: Decision, view: &View, wish: &Wish) -> Decision {
+    pub(super) fn after_audit(&mut self, decision: Decision, view: &View, desired: &Desired) -> Decision {
         let removes = |kind: &StepKind| matches!(kind, StepKind::Change(Remove { learner: false, .. }));
         let needed = view.own_leads
-            && wish.max_backup_age_s.is_some()
+            && desired.max_backup_age_s.is_some()
             && decision.step().is_some_and(|step| removes(&step.kind));
         if !needed || self.facts.backups_listed_ms.is_some_and(|ago| ago < LISTED_MS) {
             return decision;

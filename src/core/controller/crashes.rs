@@ -7,7 +7,7 @@ use super::Controller;
 use super::durable::Change;
 use crate::federation::member::{EtcdOptions, IncarnationState, MemberReport, Process};
 use crate::federation::observed::Rejected;
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{IncarnationId, Slot};
 use crate::intent::record::Record;
 use crate::node;
@@ -172,13 +172,13 @@ impl Controller {
     }
 
     /// Gives a local member that keeps exiting other options, with or without a leader. True if one is being handled.
-    pub(super) fn try_other_options(&mut self, view: &View, wish: &Wish) -> bool {
+    pub(super) fn try_other_options(&mut self, view: &View, desired: &Desired) -> bool {
         let attempt = |report: &MemberReport| {
             let starts = self.starts_of(&report.slot).filter(|starts| starts.loops(report))?;
             let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
             let (member, options) = (life.member?, starts.options.as_deref());
             let failing = Failing { member, version: report.granted.as_ref()?, options };
-            let attempt = served::attempt(view, wish, self.record.served.as_deref(), failing)?;
+            let attempt = served::attempt(view, desired, self.record.served.as_deref(), failing)?;
             Some((life.clone(), Rejected { member, line: starts.fatal.clone()? }, options.cloned(), attempt))
         };
         let Some((life, rejected, tried, attempt)) = self.facts.reports.iter().find_map(attempt) else {
@@ -186,7 +186,7 @@ impl Controller {
         };
         let (options, which) = match attempt {
             Attempt::Back(_)
-                if self.rejected().is_none() && tried.as_ref().is_none_or(|tried| wanted(tried, wish)) =>
+                if self.rejected().is_none() && tried.as_ref().is_none_or(|tried| wanted(tried, desired)) =>
             {
                 self.reject(rejected);
                 return true;
@@ -218,8 +218,8 @@ impl Controller {
 }
 
 /// Whether a member has got these options from the spec that is effective now: another minor comes without the others.
-fn wanted(tried: &EtcdOptions, wish: &Wish) -> bool {
-    let wanted = &wish.options;
+fn wanted(tried: &EtcdOptions, desired: &Desired) -> bool {
+    let wanted = &desired.options;
     tried.version == wanted.version
         || (tried.flags == wanted.flags && tried.quota_bytes == wanted.quota_bytes)
 }

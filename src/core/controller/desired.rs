@@ -9,7 +9,7 @@ use crate::federation::layout::Layout;
 use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState};
 use crate::federation::spec::{AdoptMode, BackupSpec, RestoreMode, Spec};
 use crate::federation::track::Frame;
-use crate::federation::view::{Maintenance, Pending, View, Wish};
+use crate::federation::view::{Desired, Maintenance, Pending, View};
 use crate::federation::{distance, seating};
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::membership::placement::{self, Patience};
@@ -94,29 +94,29 @@ impl Controller {
     pub(super) fn decide(&mut self) {
         self.note_distance();
         let rests = self.at_rest();
-        if let Some(mut wish) = self.wish().filter(|_| !rests) {
+        if let Some(mut desired) = self.desired().filter(|_| !rests) {
             // The planner reads from the local observation whether this site has begun a hibernation.
             if self.hibernating.is_some() {
                 self.note_own();
             }
-            let view = Arc::new(self.merge(&wish));
-            if let Some(layout) = self.layout().filter(|_| wish.adopts.is_some()) {
-                wish.slots = adopt::desired(wish.adopt_mode, &layout.slots, Some(&view));
+            let view = Arc::new(self.merge(&desired));
+            if let Some(layout) = self.layout().filter(|_| desired.adopts.is_some()) {
+                desired.slots = adopt::desired(desired.adopt_mode, &layout.slots, Some(&view));
             }
             let (members, voters) = (view.members.len(), view.voters().count());
             self.settings.births.advance(&self.names.federation, members, voters, self.now);
             self.drains.tokens.note(&view, self.now);
-            self.updating.note(&view, &mut wish, self.now);
-            let decision = self.explained(plan::next(&view, &wish), &view);
-            let decision = self.after_audit(decision, &view, &wish);
+            self.updating.note(&view, &mut desired, self.now);
+            let decision = self.explained(plan::next(&view, &desired), &view);
+            let decision = self.after_audit(decision, &view, &desired);
             self.last.decision = self.drains.tokens.held(decision, &view, self.now);
-            self.last.closed = window::open(&view, &wish).err();
+            self.last.closed = window::open(&view, &desired).err();
             self.set_view(Some(Arc::clone(&view)));
-            self.drains.queue = restart::queue(&view, &wish);
-            self.update(&view, &wish);
+            self.drains.queue = restart::queue(&view, &desired);
+            self.update(&view, &desired);
             self.reclaim(&view);
-            self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &wish);
-            self.execute(&view, &wish);
+            self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &desired);
+            self.execute(&view, &desired);
         } else {
             self.set_view(None);
             self.last.attention = !rests;
@@ -176,13 +176,13 @@ impl Controller {
         &self.last.decision
     }
 
-    pub(super) fn merge(&mut self, wish: &Wish) -> View {
+    pub(super) fn merge(&mut self, desired: &Desired) -> View {
         let expected = self.sites();
         let frame = Frame {
             now: self.now,
             cluster: self.record.seeded.map(|s| s.cluster),
             removed: &self.record.removed,
-            wish: Some(wish),
+            desired: Some(desired),
             expected: &expected,
             settle_ms: self.look.links.settle_ms(),
         };
@@ -190,11 +190,11 @@ impl Controller {
     }
 
     /// The desired state for the planner; none before the bootstrap.
-    pub fn wish(&self) -> Option<Wish> {
+    pub fn desired(&self) -> Option<Desired> {
         let (effective, layout) = (self.record.effective.as_ref()?, self.layout()?);
         let own = self.own.as_ref();
         let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
-        Some(Wish {
+        Some(Desired {
             generation: effective.generation,
             slots: adopt::desired(effective.spec.adopt_mode(), &layout.slots, self.view()),
             allow_single_voter: layout.allow_single_voter,
@@ -215,7 +215,7 @@ impl Controller {
             deadline_ms: self.deadline_ms(),
             options: self.options()?,
             restarting: self.drains.tokens.running(self.now),
-            update: self.updating.wish(&effective.spec, self.now),
+            update: self.updating.desired(&effective.spec, self.now),
             maintenance: Maintenance::of(&effective.spec, self.facts.unix_s, self.opening.clone()),
         })
     }
@@ -340,18 +340,18 @@ impl Controller {
     }
 
     /// Whether the federation is active: every agent polls each second then.
-    fn wants(&self, view: &View, wish: &Wish) -> bool {
-        let as_wished = view.voters().count() == wish.slots.len()
+    fn wants(&self, view: &View, desired: &Desired) -> bool {
+        let up_to_date = view.voters().count() == desired.slots.len()
             && view
                 .voters()
-                .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot)))
+                .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)))
             && view.learners().next().is_none();
         // Only the frequent probes renew the reports that a step waits for.
         let stale = self.last.decision.reason().is_some_and(|reason| reason.code == Code::MatrixStale);
         let blocked = self.updating.blocked && self.last.decision.step().is_none() && !stale;
         let decided = !view.own_leads || blocked || matches!(self.last.decision, Decision::Done);
-        !as_wished
-            || wish.pending.is_some()
+        !up_to_date
+            || desired.pending.is_some()
             || view.open.is_some()
             || self.run.active()
             || self.updating.active()

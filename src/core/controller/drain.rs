@@ -447,8 +447,8 @@ impl Controller {
             || matches!(self.last.decision, Decision::Step(_));
         let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
         let open = if request.windowed { self.window() } else { Ok(()) };
-        let pauses = |(wish, m)| !request.spare && restart::may_pause_writes(view, &wish, m);
-        let pauses = self.wish().zip(view.member(request.member)).is_some_and(pauses);
+        let pauses = |(desired, m)| !request.spare && restart::may_pause_writes(view, &desired, m);
+        let pauses = self.desired().zip(view.member(request.member)).is_some_and(pauses);
         let margin = usize::from(!pauses);
         let granted = open.and_then(|()| self.drains.tokens.grant_with(view, request, busy, margin, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::{Command, Controller, Moment, Note};
 use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Look, Outcome};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
-use crate::federation::view::{Life, View, Wish};
+use crate::federation::view::{Desired, Life, View};
 use crate::id::{MemberId, OpId, SiteName, Slot};
 use crate::intent::{Intent, IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{arithmetic, quorum};
@@ -133,9 +133,9 @@ impl Controller {
     }
 
     /// Starts a run if this agent has something to execute.
-    pub(super) fn execute(&mut self, view: &View, wish: &Wish) {
+    pub(super) fn execute(&mut self, view: &View, desired: &Desired) {
         let now = self.now;
-        self.note_loneliness(view, wish);
+        self.note_loneliness(view, desired);
         self.step_aside(now);
         let wanted = matches!(self.last.decision, Decision::Step(_)) || view.open.is_some();
         if self.run.active() || now < self.run.again_at || !view.own_leads || !wanted {
@@ -216,8 +216,8 @@ impl Controller {
     /// Everything that the executor judges a step by; none if there is no desired state any more.
     fn fresh_look(&mut self) -> Option<Answer> {
         self.note_own();
-        let wish = self.wish()?;
-        let view = self.merge(&wish);
+        let desired = self.desired()?;
+        let view = self.merge(&desired);
         // The slot of a learner that may be dropped: afterwards no list contains it.
         let learner = view.learners().next().and_then(|m| m.slot.clone());
         if let Some(run) = &mut self.run.current {
@@ -225,15 +225,15 @@ impl Controller {
         }
         let look = Look {
             raw: self.tracker.heard(self.now),
-            spec: wish
+            spec: desired
                 .pending
                 .as_ref()
-                .or(wish.retimed.as_ref())
+                .or(desired.retimed.as_ref())
                 .and_then(|pending| self.spec_of(pending.digest)),
             fresh: OpId((self.fresh)()),
             at_ms: self.now,
             view,
-            wish,
+            desired,
         };
         Some(Answer::Looked(Box::new(look)))
     }
@@ -305,8 +305,8 @@ impl Controller {
             IntentKind::Void { .. } => "IntentVoided",
             IntentKind::ActivateSpec { .. } => "SpecActivated",
         };
-        let wish = self.wish().map(|w| w.slots.len()).unwrap_or_default();
-        self.event(word, format!("{kind} ({operation}); before: {before}; {wish} voters are desired"));
+        let desired = self.desired().map(|w| w.slots.len()).unwrap_or_default();
+        self.event(word, format!("{kind} ({operation}); before: {before}; {desired} voters are desired"));
     }
 
     /// Reports a refusal once, not with each attempt.
@@ -324,22 +324,24 @@ impl Controller {
     }
 
     /// Tracks whether this agent leads and wants a step but reaches too few agents, and who could lead instead.
-    fn note_loneliness(&mut self, view: &View, wish: &Wish) {
+    fn note_loneliness(&mut self, view: &View, desired: &Desired) {
         if !view.own_leads {
             self.run.lonely_since = None;
             return;
         }
-        if let Some(successor) = safety::transferee(view, wish, None) {
+        if let Some(successor) = safety::transferee(view, desired, None) {
             self.run.successor = Some(successor.id);
         }
         let heard = view.voters().filter(|m| m.site().is_some_and(|site| view.heard(site).is_some())).count();
         let dead = |life: Life| matches!(life, Life::DeadAttested | Life::DeadDeclared);
-        let wished = wish.pending.is_some()
+        let is_desired = desired.pending.is_some()
             || view.open.is_some()
             || view.learners().next().is_some()
-            || view.voters().count() != wish.slots.len()
-            || view.voters().any(|m| dead(m.life) || m.slot.as_ref().is_none_or(|s| !wish.slots.contains(s)));
-        if wished && heard < quorum(view.voters().count()) {
+            || view.voters().count() != desired.slots.len()
+            || view
+                .voters()
+                .any(|m| dead(m.life) || m.slot.as_ref().is_none_or(|s| !desired.slots.contains(s)));
+        if is_desired && heard < quorum(view.voters().count()) {
             self.run.lonely_since.get_or_insert(self.now);
         } else if self.run.last_refusal.as_ref().is_none_or(|reason| reason.code != Code::NotAcknowledged) {
             self.run.lonely_since = None;

@@ -6,7 +6,7 @@ use super::{Action, Command, Controller, Supervised};
 use crate::backup::{Wanted, Work};
 use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
 use crate::federation::member::{DirFacts, Incarnation, Mark, MemberReport, Process};
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{IncarnationId, Slot, Term};
 use crate::intent::record::Record;
 use crate::membership::hibernation;
@@ -81,7 +81,7 @@ impl Controller {
             .view
             .clone()
             .filter(|_| wanted && !hibernated)
-            .and_then(|view| Some((view, self.wish()?)));
+            .and_then(|view| Some((view, self.desired()?)));
         match (wanted, hibernated, known) {
             _ if self.at_rest() => {}
             (false, true, _) => {
@@ -89,12 +89,12 @@ impl Controller {
                 self.write(Change::record(next).event("Waking", "members start on their data".to_owned()));
             }
             (false, false, _) => self.restart_stopped(),
-            (true, false, Some((view, wish))) => {
+            (true, false, Some((view, desired))) => {
                 let mut state = state.unwrap_or_default();
                 self.follow_leader(&mut state, &view);
                 match state.until {
-                    None => self.pass_gate(&mut state, &view, &wish),
-                    Some(until) => self.stop_members(&mut state, &view, &wish, self.now >= until),
+                    None => self.pass_gate(&mut state, &view, &desired),
+                    Some(until) => self.stop_members(&mut state, &view, &desired, self.now >= until),
                 }
                 self.hibernating = Some(state);
             }
@@ -169,17 +169,18 @@ impl Controller {
         state.led.take_if(over);
     }
 
-    fn pass_gate(&mut self, state: &mut Hibernating, view: &View, wish: &Wish) {
+    fn pass_gate(&mut self, state: &mut Hibernating, view: &View, desired: &Desired) {
         let text = if hibernation::begun(view) {
             "the local members are stopped".to_owned()
         } else {
-            let busy = self.run.active() || self.last.decision.step().is_some() || wish.restarting.is_some();
-            if !view.own_leads || busy || hibernation::gate(view, wish).is_err() {
+            let busy =
+                self.run.active() || self.last.decision.step().is_some() || desired.restarting.is_some();
+            if !view.own_leads || busy || hibernation::gate(view, desired).is_err() {
                 return state.gate = None;
             }
             let wanted =
                 *state.gate.get_or_insert_with(|| self.request_backup(self.newest_revision(), Work::Changes));
-            if self.settings.backups.is_some() && !hibernation::held(view, wish, wanted) {
+            if self.settings.backups.is_some() && !hibernation::held(view, desired, wanted) {
                 return self.commands.push(Command::Want(wanted));
             }
             format!("a backup has revision {}; the followers are stopped first", wanted.any)
@@ -190,16 +191,16 @@ impl Controller {
     }
 
     /// Has the last leader backed up once it can commit nothing more.
-    fn back_up_last(&mut self, state: &mut Hibernating, view: &View, wish: &Wish) {
+    fn back_up_last(&mut self, state: &mut Hibernating, view: &View, desired: &Desired) {
         let Some((slot, term, _)) = &state.led else { return };
         let Some(status) = self.look.status(slot) else { return };
-        let (seal, at) = (hibernation::seal(status, *term, wish.slots.len()), self.look.true_at);
+        let (seal, at) = (hibernation::seal(status, *term, desired.slots.len()), self.look.true_at);
         state.seal = seal.map(|seal| state.seal.filter(|(before, _)| *before == seal).unwrap_or((seal, at)));
         let Some((seal, _)) = state.seal.filter(|(_, since)| at >= since + STEADY_MS) else { return };
         state.last.take_if(|(before, _)| *before != seal);
         let (_, wanted) =
             *state.last.get_or_insert_with(|| (seal, self.request_backup(seal.revision, Work::Full)));
-        let held = hibernation::held(view, wish, wanted);
+        let held = hibernation::held(view, desired, wanted);
         // The backup of a single voter adds an entry to its log, which only a later poll shows.
         state.held = held.then(|| state.held.filter(|(of, _)| *of == wanted).unwrap_or((wanted, self.now)));
         state.saved = state.held.is_some_and(|(_, since)| at >= since);
@@ -210,10 +211,10 @@ impl Controller {
 
     /// One action: etcd is stopped, so that the end of its log is known, and then its supervisor. The record comes
     /// last: after a crash before it the members start, and are stopped again.
-    fn stop_members(&mut self, state: &mut Hibernating, view: &View, wish: &Wish, late: bool) {
+    fn stop_members(&mut self, state: &mut Hibernating, view: &View, desired: &Desired, late: bool) {
         let keeps = !state.saved && !late && self.settings.backups.is_some();
         if keeps {
-            self.back_up_last(state, view, wish);
+            self.back_up_last(state, view, desired);
         }
         let Some(uid) = self.record.uid.filter(|_| self.local.free(self.now)) else { return };
         let left: Vec<_> =
@@ -225,7 +226,7 @@ impl Controller {
             match self.report(&slot).map(|report| (&report.process, &report.dir)) {
                 Some((Process::Stopped, Some(DirFacts::Present { term, index, .. }))) => {
                     // The log of a member that was just removed proves nothing about the voters.
-                    suspend(wish.slots.contains(&slot).then_some(Mark { term: *term, index: *index }))
+                    suspend(desired.slots.contains(&slot).then_some(Mark { term: *term, index: *index }))
                 }
                 Some((
                     Process::Stopped | Process::AwaitingGrant | Process::Quarantined(_) | Process::Fenced,

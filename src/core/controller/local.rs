@@ -135,8 +135,9 @@ impl Controller {
     /// The options for a member that is not running: those that last served, since the ones of the spec may be refused.
     fn first_options(&self, grant: &Grant) -> EtcdOptions {
         let listed = self.view().and_then(|view| Some((view, view.member(grant.member?)?)));
-        let beside =
-            listed.zip(self.wish()).and_then(|((view, m), wish)| served::for_new_member(view, &wish, m));
+        let beside = listed
+            .zip(self.desired())
+            .and_then(|((view, m), desired)| served::for_new_member(view, &desired, m));
         beside.unwrap_or_else(|| served::for_lone_member(self.record.served.as_deref(), &grant.settings))
     }
 

@@ -9,7 +9,7 @@ use crate::condition::{Status, endpoints};
 use crate::federation::member::{MemberReport, Process};
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{Digest, MemberId, SiteName};
 use crate::reason::{Code, Reason};
 use crate::{isolation, recovery, remedy};
@@ -41,7 +41,7 @@ pub struct Snapshot {
     /// The view that it was derived from, with ages and indices.
     pub view: Option<Arc<View>>,
     /// The desired state; none before the bootstrap.
-    pub wish: Option<Wish>,
+    pub desired: Option<Desired>,
     /// The effective spec.
     pub effective: Option<Arc<Spec>>,
     /// The spec of the local CR, with its digest.
@@ -62,7 +62,7 @@ impl Snapshot {
         Self {
             status: status::blank(names),
             view: None,
-            wish: None,
+            desired: None,
             effective: None,
             own: None,
             earlier: Vec::new(),
@@ -140,19 +140,19 @@ impl Controller {
 
     /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
     pub fn snapshot(&self, events: Events, clients: &[(MemberId, String)]) -> Snapshot {
-        let wish = self.wish();
+        let desired = self.desired();
         let status = if self.record.departed() {
             status::retired(&self.names, &self.record)
         } else if self.record.deleted {
             status::deleted(&self.names, &self.record)
         } else if self.hibernation().is_some() {
-            status::hibernating(&self.names, &self.record, self.view().zip(wish.as_ref()))
-        } else if let Some((view, wish)) = self.last.view.as_ref().zip(wish.as_ref()) {
+            status::hibernating(&self.names, &self.record, self.view().zip(desired.as_ref()))
+        } else if let Some((view, desired)) = self.last.view.as_ref().zip(desired.as_ref()) {
             status::living(
                 &self.names,
                 &self.record,
                 view,
-                wish,
+                desired,
                 self.failing_step(view).as_ref().unwrap_or(&self.last.decision),
                 self.drains.refused.as_ref(),
             )
@@ -190,8 +190,8 @@ impl Controller {
             Some(reason) => status::without_namespace(status, reason),
             None => status,
         };
-        let endpoints = match (&self.last.view, &wish) {
-            (Some(view), Some(wish)) => endpoints(view, wish, clients),
+        let endpoints = match (&self.last.view, &desired) {
+            (Some(view), Some(desired)) => endpoints(view, desired, clients),
             _ => Vec::new(),
         };
         let running = self.view().filter(|_| !self.at_rest() && self.hibernation().is_none());
@@ -206,7 +206,7 @@ impl Controller {
                 ..status
             },
             view: self.last.view.clone(),
-            wish,
+            desired,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),
             own: self.own.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
             earlier: self.restorable(),

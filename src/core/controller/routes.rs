@@ -2,7 +2,7 @@
 
 use super::Controller;
 use crate::federation::observed::MemberEndpoint;
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{SiteName, Slot};
 use crate::membership::safety;
 use crate::trust;
@@ -28,18 +28,21 @@ impl Controller {
         }
         let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
         let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
-        let leaves =
-            led.zip(self.wish()).map(|(view, wish)| self.about_to_leave(view, &wish)).unwrap_or_default();
+        let leaves = led
+            .zip(self.desired())
+            .map(|(view, desired)| self.about_to_leave(view, &desired))
+            .unwrap_or_default();
         Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), fallbacks, leaves }
     }
 
     /// The local slots whose members are to be removed, once another voter serves and stays.
-    fn about_to_leave(&self, view: &View, wish: &Wish) -> Vec<Slot> {
-        let leaves = |member: &MemberView| safety::leaving(view, wish).any(|leaving| leaving.id == member.id);
+    fn about_to_leave(&self, view: &View, desired: &Desired) -> Vec<Slot> {
+        let leaves =
+            |member: &MemberView| safety::leaving(view, desired).any(|leaving| leaving.id == member.id);
         if !view.voters().any(|member| member.life.alive() && !leaves(member)) {
             return Vec::new();
         }
-        let slots = safety::leaving(view, wish).filter_map(|member| member.slot.clone());
+        let slots = safety::leaving(view, desired).filter_map(|member| member.slot.clone());
         slots.filter(|slot| slot.site == self.names.site).collect()
     }
 

@@ -7,7 +7,7 @@ use crate::condition::{
 };
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{AlarmKind, Heard, LocalMember, SiteObservation};
-use crate::federation::view::{MemberView, SiteView, View, Wish};
+use crate::federation::view::{Desired, MemberView, SiteView, View};
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
 use crate::membership::quorum::{Arithmetic, arithmetic};
@@ -102,9 +102,9 @@ pub(super) fn deleted(names: &Names, record: &Record) -> Status {
 }
 
 /// A federation whose local members are stopped for a hibernation, or are about to be. It has not lost its quorum.
-pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, &Wish)>) -> Status {
-    let sealed = known.and_then(|(view, wish)| {
-        hibernation::sealed(&hibernation::stopped(view), wish.slots.len())
+pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, &Desired)>) -> Status {
+    let sealed = known.and_then(|(view, desired)| {
+        hibernation::sealed(&hibernation::stopped(view), desired.slots.len())
             .filter(|seal| backup::restores(view, *seal))
     });
     let hibernated = record.hibernated.as_ref().map(|hibernated| HibernatedStatus {
@@ -151,12 +151,12 @@ pub(super) fn living(
     names: &Names,
     record: &Record,
     view: &View,
-    wish: &Wish,
+    desired: &Desired,
     decision: &Decision,
     refused: Option<&Reason>,
 ) -> Status {
-    let (plan, _) = plan::plan(view, wish);
-    let decision = &seen_by_the_executor(view, wish, decision);
+    let (plan, _) = plan::plan(view, desired);
+    let decision = &seen_by_the_executor(view, desired, decision);
     let lost = data_lost(view);
     let recorded = from_record(names, record);
     // An intent that waits for an alarm may be pending only at other sites, and the remedy needs its operation.
@@ -164,7 +164,7 @@ pub(super) fn living(
     let pending = view.open.as_ref().filter(|_| alarmed).map(|(_, held)| held.intent.operation.to_string());
     let status = Status {
         operation: pending.or_else(|| recorded.operation.clone()),
-        conditions: condition::conditions(view, wish, decision, lost.as_ref()),
+        conditions: condition::conditions(view, desired, decision, lost.as_ref()),
         arithmetic: condition::arithmetic_status(view),
         members: match view.list {
             Some(_) => view.members.iter().map(|m| member(names, view, m)).collect(),
@@ -172,8 +172,8 @@ pub(super) fn living(
         },
         leader: view.leader.map(|id| id.to_string()),
         executor: view.leader.and_then(|id| view.site_of(id)).map(ToString::to_string),
-        plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, wish)].concat(),
-        maintenance: progress::status(&names.federation, view, wish, refused),
+        plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, desired)].concat(),
+        maintenance: progress::status(&names.federation, view, desired, refused),
         alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
             .into_iter()
             .filter(|kind| view.alarms.iter().any(|alarm| alarm.kind == *kind))
@@ -189,12 +189,12 @@ pub(super) fn living(
         sites: sites(view),
         ..recorded
     };
-    if view.list.is_some() { status } else { without_list(status, record, view, wish) }
+    if view.list.is_some() { status } else { without_list(status, record, view, desired) }
 }
 
 /// Without a member list the view has no voters to count: the record tells how many there are.
-fn without_list(mut status: Status, record: &Record, view: &View, wish: &Wish) -> Status {
-    let counted = Arithmetic::new(record.voters.unwrap_or(wish.slots.len()), 0);
+fn without_list(mut status: Status, record: &Record, view: &View, desired: &Desired) -> Status {
+    let counted = Arithmetic::new(record.voters.unwrap_or(desired.slots.len()), 0);
     let (nothing, known) = (arithmetic(view).to_string(), counted.to_string());
     let now = &mut status.arithmetic;
     (now.voters, now.quorum, now.margin) = (counted.voters, counted.quorum, counted.margin());
@@ -214,14 +214,14 @@ fn without_list(mut status: Status, record: &Record, view: &View, wish: &Wish) -
 
 /// A site that does not execute reports the decision that the executor derives from the same facts, so that all sites
 /// show the same.
-fn seen_by_the_executor(view: &View, wish: &Wish, decision: &Decision) -> Decision {
+fn seen_by_the_executor(view: &View, desired: &Desired, decision: &Decision) -> Decision {
     let not_here = decision.reason().is_some_and(|reason| reason.code == Code::NotExecutor);
     if !not_here || view.leader.is_none() {
         return decision.clone();
     }
     let mut view = view.clone();
     view.own_leads = true;
-    plan::next(&view, wish)
+    plan::next(&view, desired)
 }
 
 /// Adds that this site has no readable record.

@@ -226,8 +226,8 @@ impl Controller {
         let current = self.sponsor();
         let sponsored = if trust::distrusting(view, me).is_some() {
             let slots: Vec<_> = self.record.incarnations.iter().filter(listed).filter_map(address).collect();
-            let Some(wish) = self.wish().filter(|_| !slots.is_empty()) else { return };
-            let sponsors = trust::sponsors(view, &wish, me);
+            let Some(desired) = self.desired().filter(|_| !slots.is_empty()) else { return };
+            let sponsors = trust::sponsors(view, &desired, me);
             let Some(sponsor) = sponsors.min_by_key(|site| (Some(*site) != current, *site)) else { return };
             Some(Box::new(Sponsored { sponsor: sponsor.clone(), root: self.facts.roots.of(sponsor), slots }))
         } else if current.is_some() && trust::trusted_by_all(view, me) {

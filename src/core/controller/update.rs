@@ -9,7 +9,7 @@ use crate::federation::layout;
 use crate::federation::member::{EtcdOptions, MemberReport, Process};
 use crate::federation::observed::{Installed, Version};
 use crate::federation::spec::Spec;
-use crate::federation::view::{Update, View, Wish};
+use crate::federation::view::{Desired, Update, View};
 use crate::id::{MemberId, Slot};
 use crate::membership::upgrade::{self, Move};
 use crate::reason::{Code, Reason};
@@ -74,7 +74,7 @@ impl Updating {
         self.changing = (from.version != to.version).then(|| Box::new(Changing { slot, from, to }));
     }
 
-    pub(super) fn wish(&self, spec: &Spec, now: u64) -> Update {
+    pub(super) fn desired(&self, spec: &Spec, now: u64) -> Update {
         let calm_ms = self.calm.map_or(0, |(since, _)| now.saturating_sub(since));
         let update = Update::of(spec);
         Update {
@@ -86,32 +86,32 @@ impl Updating {
     }
 
     /// Tracks the health of the voters. To be called with each fresh view, before anything is decided on it.
-    pub(super) fn note(&mut self, view: &View, wish: &mut Wish, now: u64) {
-        let done = upgrade::done(view, wish);
+    pub(super) fn note(&mut self, view: &View, desired: &mut Desired, now: u64) {
+        let done = upgrade::done(view, desired);
         let alive = view.leader.is_some() && view.voters().all(|m| m.life.alive());
         self.lowered |= self.begun && view.voters().any(|m| m.downgrading);
         self.troubled = (!alive).then(|| self.troubled.unwrap_or(now));
         if !alive || self.calm.is_none_or(|(_, before)| before != done) {
             self.calm = alive.then_some((now, done));
-            wish.update.calm_ms = 0;
+            desired.update.calm_ms = 0;
         }
     }
 }
 
 impl Controller {
     /// Takes the next move that is this site's.
-    pub(super) fn update(&mut self, view: &View, wish: &Wish) {
-        let (next, version) = (upgrade::next(view, wish), &wish.options.version);
+    pub(super) fn update(&mut self, view: &View, desired: &Desired) {
+        let (next, version) = (upgrade::next(view, desired), &desired.options.version);
         let strays =
             |report: &MemberReport| report.granted.as_ref().is_some_and(|granted| granted != version);
         let due = next.is_some() || self.facts.reports.iter().any(strays);
         let asked = self.asked(view);
         self.inspect(due.then_some(version).or(asked.as_ref()));
-        self.take_back(view, wish);
-        self.announce(view, wish);
+        self.take_back(view, desired);
+        self.announce(view, desired);
         self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
         match next {
-            Some(Ok(step)) => self.go_on(view, wish, step),
+            Some(Ok(step)) => self.go_on(view, desired, step),
             // Without a leader the view has no members.
             None if view.leader.is_some() && std::mem::take(&mut self.updating.begun) => {
                 (self.updating.announced, self.updating.lowered) = (false, false);
@@ -126,10 +126,10 @@ impl Controller {
         }
     }
 
-    fn go_on(&mut self, view: &View, wish: &Wish, step: Move) {
-        let version = &wish.options.version;
+    fn go_on(&mut self, view: &View, desired: &Desired, step: Move) {
+        let version = &desired.options.version;
         if !std::mem::replace(&mut self.updating.begun, true) {
-            let (done, of) = (upgrade::done(view, wish), view.voters().count());
+            let (done, of) = (upgrade::done(view, desired), view.voters().count());
             self.event("UpdateStarted", format!("to etcd {version}; {done} of {of} voters run it"));
         }
         let down = match step {
@@ -145,9 +145,9 @@ impl Controller {
     }
 
     /// Announces the last restart of an upgrade when the others are done, which is before its soak time.
-    fn announce(&mut self, view: &View, wish: &Wish) {
-        if upgrade::is_last_chance(view, wish) && !std::mem::replace(&mut self.updating.announced, true) {
-            let version = &wish.options.version;
+    fn announce(&mut self, view: &View, desired: &Desired) {
+        if upgrade::is_last_chance(view, desired) && !std::mem::replace(&mut self.updating.announced, true) {
+            let version = &desired.options.version;
             let text =
                 format!("one voter is left; once it runs etcd {version}, only a downgrade can undo that");
             self.event("PointOfNoReturn", text);
@@ -196,14 +196,14 @@ impl Controller {
     }
 
     /// Gives a local voter that is down a version that starts.
-    fn take_back(&mut self, view: &View, wish: &Wish) {
+    fn take_back(&mut self, view: &View, desired: &Desired) {
         let mut running = self.facts.reports.iter().filter(|report| report.process == Process::Running);
         self.updating.changing.take_if(|changing| {
             let runs = running
                 .find(|report| report.slot == changing.slot)
                 .and_then(|report| report.granted.as_ref());
             runs.is_some_and(|runs| {
-                *runs == changing.to.version || wish.options.version != changing.to.version
+                *runs == changing.to.version || desired.options.version != changing.to.version
             })
         });
         if !self.local.free(self.now)
@@ -213,12 +213,12 @@ impl Controller {
         {
             return;
         }
-        if self.try_other_options(view, wish) {
+        if self.try_other_options(view, desired) {
             return self.updating.grant_at = self.now + GRANT_MS / 3;
         }
         let grant = |report: &MemberReport| {
             let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
-            let settings = self.remedy(view, wish, report, life.member?)?;
+            let settings = self.remedy(view, desired, report, life.member?)?;
             Some((report.granted.as_ref() != Some(&settings.version), self.resume_grant(life, settings)?))
         };
         let Some((other, grant)) = self.facts.reports.iter().find_map(grant) else { return };
@@ -233,15 +233,16 @@ impl Controller {
     fn remedy(
         &self,
         view: &View,
-        wish: &Wish,
+        desired: &Desired,
         report: &MemberReport,
         member: MemberId,
     ) -> Option<EtcdOptions> {
         let long = self.updating.troubled.is_some_and(|since| self.now.saturating_sub(since) >= EXITED_MS);
         let changing = self.updating.changing.as_deref().filter(|changing| changing.slot == report.slot);
         // After a rejection it is on its way back.
-        let wanted =
-            |changing: &&Changing| changing.to.version == wish.options.version || self.rejected().is_some();
+        let wanted = |changing: &&Changing| {
+            changing.to.version == desired.options.version || self.rejected().is_some()
+        };
         let hindered = report.hindered.as_ref().filter(|_| self.facts.images).map(|reason| reason.code);
         if report.process != Process::Exited {
             // The supervisor itself does not start with the image of a version that is no longer wanted.
@@ -259,12 +260,12 @@ impl Controller {
             return Some(changing.to.clone());
         }
         let voter = view.member(member).filter(|m| !m.learner && (long || other_image));
-        let version = voter.and_then(|m| upgrade::for_exited_member(view, wish, m, granted));
+        let version = voter.and_then(|m| upgrade::for_exited_member(view, desired, m, granted));
         // Without a better one, the image of the version that it has run comes back.
         let version = version.or_else(|| other_image.then(|| granted.clone()))?;
         Some(EtcdOptions {
             version,
-            ..served::for_stopped_voter(view, wish, self.record.served.as_deref(), member)
+            ..served::for_stopped_voter(view, desired, self.record.served.as_deref(), member)
         })
     }
 }

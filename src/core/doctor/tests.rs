@@ -182,7 +182,7 @@ fn nobody_misses_the_file_of_a_federation_that_was_deleted() {
         let report = FederationReport {
             status,
             view: None,
-            wish: None,
+            desired: None,
             effective: None,
             own_digest: None,
             own: None,

@@ -278,16 +278,17 @@ impl Executor {
         look.view.open = None;
         // If an activation was missed, the local effective spec is outdated, and only a newer one may follow.
         let newest = self.newest_generation();
-        let outdated = look.wish.generation < newest;
-        look.wish.generation = look.wish.generation.max(newest);
-        let decision = plan::next(&look.view, &look.wish);
+        let outdated = look.desired.generation < newest;
+        look.desired.generation = look.desired.generation.max(newest);
+        let decision = plan::next(&look.view, &look.desired);
         let Decision::Step(step) = decision else {
             return finish(Outcome::Decided(decision));
         };
         if outdated && !matches!(step.kind, StepKind::ActivateSpec { .. }) {
             return finish(Outcome::Interrupted(Reason::new(Code::SpecDrift).site(&self.id.me)));
         }
-        if let Err(violation) = check::verify(&look.raw, &self.id.me, &look.wish, &step.kind, step.overridden)
+        if let Err(violation) =
+            check::verify(&look.raw, &self.id.me, &look.desired, &step.kind, step.overridden)
         {
             return finish(Outcome::Rejected(Box::new(step.kind), violation));
         }
@@ -328,7 +329,7 @@ impl Executor {
             return self.not_leader(None);
         };
         let evidence =
-            Evidence { list: &role.list, records: &self.records, view: &look.view, wish: &look.wish };
+            Evidence { list: &role.list, records: &self.records, view: &look.view, desired: &look.desired };
         self.opens = resolve::credible(&self.opens, evidence);
         let endings: Vec<(Arc<Intent>, Ending)> =
             self.opens.iter().map(|open| (Arc::clone(open), resolve::ending(open, evidence))).collect();
@@ -412,12 +413,12 @@ impl Executor {
         let step = StepKind::again(&kind);
         // An exception that was added since is stored with the intent, and acknowledged only where the CR has it too.
         let needs = step.as_ref().is_some_and(|step| {
-            let (view, wish) = (&look.view, &look.wish);
-            Proposed { view, wish, kind: step, operation }.needs_exception()
+            let (view, desired) = (&look.view, &look.desired);
+            Proposed { view, desired, kind: step, operation }.needs_exception()
         });
         let overridden = open.exception.is_some() || needs;
         let checked =
-            step.as_ref().map(|step| check::verify(&look.raw, &self.id.me, &look.wish, step, overridden));
+            step.as_ref().map(|step| check::verify(&look.raw, &self.id.me, &look.desired, step, overridden));
         let happened = self.role.as_ref().is_some_and(|role| resolve::effect_present(open, &role.list));
         if let (Some(Err(_)), false) = (checked, happened) {
             return finish(Outcome::Interrupted(resolve::unresolved(open)));
@@ -497,7 +498,7 @@ impl Executor {
         };
         // Only a removal can rest on an operator's declaration.
         let lost_members = match &kind {
-            IntentKind::Change(Remove { member, .. }) if look.wish.lost_members.contains(member) => {
+            IntentKind::Change(Remove { member, .. }) if look.desired.lost_members.contains(member) => {
                 vec![*member]
             }
             _ => Vec::new(),
@@ -509,7 +510,7 @@ impl Executor {
             term: self.role.as_ref().map_or(plain.term, |r| r.term),
             closes: self.open_seqs.clone(),
             closes_ops: self.closed_ops(op),
-            exception: if overridden { look.wish.exception.clone() } else { None },
+            exception: if overridden { look.desired.exception.clone() } else { None },
             lost_members,
             spec,
             ..plain
@@ -591,7 +592,7 @@ impl Executor {
             return Ok(());
         };
         let evidence =
-            Evidence { list: &role.list, records: &self.records, view: &look.view, wish: &look.wish };
+            Evidence { list: &role.list, records: &self.records, view: &look.view, desired: &look.desired };
         if matches!(intent.kind, IntentKind::Void { .. }) {
             return resolve::attested(intent, intent, acked, evidence);
         }

@@ -155,12 +155,12 @@ impl Stage<'_> {
     }
 
     fn acknowledge(&mut self, site: &SiteName, intent: &Intent) -> Option<(SiteName, Result<bool, Reason>)> {
-        let (wish, odd) = (self.story.wish(), |how| self.odd(site.as_str(), how));
-        let lost_members = if odd("disagrees") { &[] } else { wish.lost_members.as_slice() };
+        let (desired, odd) = (self.story.desired(), |how| self.odd(site.as_str(), how));
+        let lost_members = if odd("disagrees") { &[] } else { desired.lost_members.as_slice() };
         let witness = Witness {
             site,
             record_missing: odd("refuses"),
-            exception: wish.exception.as_ref(),
+            exception: desired.exception.as_ref(),
             lost_members,
         };
         // The specs of stories have no real digest.
@@ -185,9 +185,9 @@ impl Stage<'_> {
                 let raw = if self.odd("look", "blind") { Vec::new() } else { self.story.raw() };
                 let mut view = View { own_leads: !self.odd("look", "follows"), ..self.view.clone() };
                 view.sites.retain(|site| !self.odd(site.name.as_str(), "unseen"));
-                let wish = self.story.wish();
-                let spec = activation("east").spec.clone().filter(|_| wish.pending.is_some());
-                Answer::Looked(Box::new(Look { view, wish, raw, spec, fresh: self.fresh, at_ms: 10_000 }))
+                let desired = self.story.desired();
+                let spec = activation("east").spec.clone().filter(|_| desired.pending.is_some());
+                Answer::Looked(Box::new(Look { view, desired, raw, spec, fresh: self.fresh, at_ms: 10_000 }))
             }
             Effect::Propose(intent, _) => {
                 Answer::Acks(sites.iter().filter_map(|s| self.acknowledge(s, &intent)).collect())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::federation::observed::{Heard, MemberList, RecordSummary};
 use crate::federation::spec::Spec;
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{Epoch, MemberId, OpId, PeerUrl, Seq, SiteName, Term, Uid};
 use crate::intent::{Intent, IntentKind, Operation, Resolution};
 use crate::membership::check;
@@ -119,7 +119,7 @@ pub struct Look {
     /// The view.
     pub view: View,
     /// The desired state.
-    pub wish: Wish,
+    pub desired: Desired,
     /// The raw observations for the independent check.
     pub raw: Vec<(SiteName, Heard)>,
     /// The spec that waits for its activation.

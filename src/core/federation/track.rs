@@ -11,7 +11,7 @@ use crate::federation::observed::{
     Alarm, LeaderClaim, Link, ListedMember, LocalMember, MemberList, Seen, SiteObservation, Status,
 };
 use crate::federation::view::{
-    HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, Space, View, Wish,
+    Desired, HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, Space, View,
 };
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term, Uid,
@@ -107,7 +107,7 @@ pub struct Frame<'a> {
     /// Ids removed so far.
     pub removed: &'a BTreeSet<MemberId>,
     /// The desired state, for slots and members that are declared lost; none before the bootstrap.
-    pub wish: Option<&'a Wish>,
+    pub desired: Option<&'a Desired>,
     /// Sites that are expected, whether reachable or not.
     pub expected: &'a [SiteName],
     /// 5 s + 2 x the worst round-trip time, ms (rule I13).
@@ -365,7 +365,7 @@ impl Tracker {
     /// Merges all observations into the view.
     pub fn view(&mut self, frame: Frame<'_>) -> View {
         let now = frame.now;
-        self.adopts = frame.wish.and_then(|wish| wish.adopts.clone());
+        self.adopts = frame.desired.and_then(|desired| desired.adopts.clone());
         let claim = self.newest_claim(frame);
         let (list, own_leads) = match &claim {
             Some((told, claim)) => (Some(claim.list.clone()), told.site == self.me),
@@ -498,8 +498,8 @@ impl Tracker {
             _ => None,
         };
         let linked_ms = Self::linked_ms(listed.id, local.map(|(told, _)| told), claim, frame.now);
-        let stall_ms =
-            STALLED_ELECTIONS * frame.wish.map_or(1_000, |wish| wish.options.election_ms.max(1_000).into());
+        let stall_ms = STALLED_ELECTIONS
+            * frame.desired.map_or(1_000, |desired| desired.options.election_ms.max(1_000).into());
         let stalled = local.is_some_and(|(told, _)| self.arrears.age_ms(listed.id, told.true_at) > stall_ms);
         let seen = match Self::seen_alive(fresh, claim, linked_ms, lag, frame.cluster) {
             Ok(()) if stalled => Err(Code::MemberStalled),
@@ -511,7 +511,7 @@ impl Tracker {
         MemberView {
             id: listed.id,
             peer_url: listed.peer_url.clone(),
-            slot: self.slot(listed, local.map(|(_, m)| m), frame.wish),
+            slot: self.slot(listed, local.map(|(_, m)| m), frame.desired),
             learner: listed.learner,
             named: !listed.name.is_empty(),
             life: Self::life(listed.id, local.map(|(_, m)| m), seen, frame),
@@ -575,7 +575,9 @@ impl Tracker {
         match seen {
             Ok(()) => Life::Alive,
             // A declaration has no effect on a member that is seen alive: I3 (b) asks for both.
-            Err(_) if frame.wish.is_some_and(|wish| wish.lost_members.contains(&id)) => Life::DeadDeclared,
+            Err(_) if frame.desired.is_some_and(|desired| desired.lost_members.contains(&id)) => {
+                Life::DeadDeclared
+            }
             Err(code) => Life::Unknown(code),
         }
     }
@@ -611,15 +613,20 @@ impl Tracker {
             && status.term == claim.term
     }
 
-    fn slot(&self, listed: &ListedMember, local: Option<&LocalMember>, wish: Option<&Wish>) -> Option<Slot> {
+    fn slot(
+        &self,
+        listed: &ListedMember,
+        local: Option<&LocalMember>,
+        desired: Option<&Desired>,
+    ) -> Option<Slot> {
         if let Some(local) = local {
             return Some(local.slot.clone());
         }
         let Some((site, ordinal)) = listed.peer_url.slot(&self.federation.name) else {
             return self.adopts.as_ref().map(|site| Slot::external(site, listed.id));
         };
-        let wished = wish.and_then(|w| w.slots.iter().find(|s| s.site == site && s.ordinal == ordinal));
-        Some(wished.cloned().unwrap_or_else(|| Slot { site, ordinal, zone: default_zone() }))
+        let desired = desired.and_then(|w| w.slots.iter().find(|s| s.site == site && s.ordinal == ordinal));
+        Some(desired.cloned().unwrap_or_else(|| Slot { site, ordinal, zone: default_zone() }))
     }
 
     fn note_learner(&mut self, members: &[MemberView], now: u64) {

@@ -160,7 +160,7 @@ pub const MAX_LAG: u64 = 1_000;
 
 /// The desired state for the planner: the effective spec, plus the CR's fields that take effect without activation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct Desired {
     /// The effective generation.
     pub generation: Generation,
     /// The desired slots, sorted.

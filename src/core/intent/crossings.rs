@@ -99,10 +99,10 @@ fn the_promoted_voter_is_compared_also_after_an_activation() {
     );
     let mut view = story.view();
     with_own_intent(&mut view, &held(&promoted, IntentState::Applied, false));
-    let d = plan::next(&view, &story.wish());
+    let d = plan::next(&view, &story.desired());
     assert!(matches!(d, Decision::Wait(_)), "sanity: {d:?}");
     with_own_intent(&mut view, &held(&after, IntentState::Applied, false));
-    let d = plan::next(&view, &story.wish());
+    let d = plan::next(&view, &story.desired());
     assert!(
         matches!(d, Decision::Wait(_)),
         "next step without the comparison: {:?}",
@@ -113,7 +113,8 @@ fn the_promoted_voter_is_compared_also_after_an_activation() {
 /// The unplanned leader changes that a tracker counts.
 fn changes(tracker: &mut Tracker, now: u64) -> u32 {
     let removed = std::collections::BTreeSet::new();
-    let frame = Frame { now, cluster: None, removed: &removed, wish: None, expected: &[], settle_ms: 5_000 };
+    let frame =
+        Frame { now, cluster: None, removed: &removed, desired: None, expected: &[], settle_ms: 5_000 };
     tracker.view(frame).leader_changes
 }
 
@@ -286,12 +287,12 @@ fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
 #[test]
 fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\noffer north");
-    let (mut view, wish) = (story.view(), story.wish());
-    let Decision::Step(step) = plan::next(&view, &wish) else { panic!("a step") };
+    let (mut view, desired) = (story.view(), story.desired());
+    let Decision::Step(step) = plan::next(&view, &desired) else { panic!("a step") };
     let kind = IntentKind::Change(Remove { member: MemberId(9), learner: true });
     let open = held(&intent(6, 2, kind, "west", OperationKind::DropLearner), IntentState::Open, false);
     view.open = Some((site("west"), open.unwrap()));
-    let refused = plan::judge_step(&view, &wish, &step.kind, step.operation).unwrap_err();
+    let refused = plan::judge_step(&view, &desired, &step.kind, step.operation).unwrap_err();
     assert_eq!((refused.code, refused.site), (crate::reason::Code::IntentUnresolved, Some(site("west"))));
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
-use crate::federation::view::{Life, MemberView, View, Wish};
+use crate::federation::view::{Desired, Life, MemberView, View};
 use crate::id::{MemberId, OpId, SiteName};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState};
 use crate::membership::plan::judge_step;
@@ -47,7 +47,7 @@ pub struct Evidence<'a> {
     /// A fresh view, without its pending intent.
     pub view: &'a View,
     /// The desired state.
-    pub wish: &'a Wish,
+    pub desired: &'a Desired,
 }
 
 /// Whether the list shows the effect of an intent.
@@ -94,7 +94,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
             // not permitted now, or that etcd must refuse, is closed: it would block the step that removes the cause.
             let (alive, voters) = (arithmetic(e.view).alive, e.view.voters().count());
             let connected = voters == 1 || alive >= quorum(voters + 1);
-            let again = e.wish.slots.contains(slot) && connected && judge(intent, e).is_ok();
+            let again = e.desired.slots.contains(slot) && connected && judge(intent, e).is_ok();
             if again { Ending::Again(intent.kind.clone()) } else { Ending::Voidable }
         }
         IntentKind::Change(Promote { member }) => match e.list.get(*member) {
@@ -130,22 +130,22 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
 /// A step that only one site reports may be invented: a sent step had the acknowledgements of more agents, and they
 /// remember it. Such a step is not repeated, unless it matches the desired state anyway.
 fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
-    let wished = match &intent.kind {
+    let is_desired = match &intent.kind {
         // A learner may be removed at any time; a member that was one when the intent was made may be a voter by now.
         IntentKind::Change(Remove { member, .. }) => e.view.member(*member).is_none_or(|m| {
-            let surplus = m.slot.as_ref().is_some_and(|slot| !e.wish.slots.contains(slot));
+            let surplus = m.slot.as_ref().is_some_and(|slot| !e.desired.slots.contains(slot));
             m.learner || m.life.dead() || surplus
         }),
         IntentKind::ActivateSpec { digest, .. } => {
             let own = e.view.site(&e.view.me).and_then(|site| site.observation.as_ref()?.spec);
-            let offered = e.wish.pending.iter().chain(&e.wish.retimed).map(|pending| pending.digest);
+            let offered = e.desired.pending.iter().chain(&e.desired.retimed).map(|pending| pending.digest);
             offered.chain(own).any(|known| known == *digest)
         }
         IntentKind::Change(AddLearner { .. }) => false,
         // A learner may be promoted at any time, and only an offered URL is accepted (rule I16).
         IntentKind::Change(Promote { .. } | UpdateUrl { .. }) | IntentKind::Void { .. } => true,
     };
-    !wished && !witnessed(intent, e)
+    !is_desired && !witnessed(intent, e)
 }
 
 /// Whether enough agents remember that they acknowledged exactly this step.
@@ -215,7 +215,7 @@ pub fn known_to_all(intent: &Intent, e: Evidence<'_>) -> bool {
 
 /// Some refusals have a known remedy, as in a plan; for the others the intent waits.
 fn cured(reason: Reason, e: Evidence<'_>) -> Ending {
-    match safety::transferee(e.view, e.wish, reason.site.as_ref()) {
+    match safety::transferee(e.view, e.desired, reason.site.as_ref()) {
         Some(to) if reason.code == Code::LeaderInTheWay => Ending::MoveFirst(to.id),
         _ if reason.code == Code::BackupTooOld => Ending::BackupFirst,
         _ => Ending::Wait(reason),
@@ -274,7 +274,7 @@ fn judge(intent: &Intent, e: Evidence<'_>) -> Result<(), Reason> {
 
 fn judge_kind(kind: &IntentKind, intent: &Intent, e: Evidence<'_>) -> Result<(), Reason> {
     match StepKind::again(kind) {
-        Some(kind) => judge_step(e.view, e.wish, &kind, intent.operation),
+        Some(kind) => judge_step(e.view, e.desired, &kind, intent.operation),
         None => Ok(()),
     }
 }

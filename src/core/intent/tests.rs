@@ -113,9 +113,9 @@ fn summaries(held: &[Holds<'_>]) -> Vec<(SiteName, Option<RecordSummary>)> {
 
 fn with<T>(story: &str, held: &[Holds<'_>], ask: impl FnOnce(Evidence<'_>) -> T) -> T {
     let story = Story::read(story);
-    let (view, wish, records) = (story.view(), story.wish(), summaries(held));
+    let (view, desired, records) = (story.view(), story.desired(), summaries(held));
     let list = view.list.clone().unwrap();
-    ask(Evidence { list: &list, records: &records, view: &view, wish: &wish })
+    ask(Evidence { list: &list, records: &records, view: &view, desired: &desired })
 }
 
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
@@ -242,15 +242,15 @@ fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let told = [("west", &spec, Open, true)];
     assert!(waits(end(&spec, &told)));
     // Whatever that one site reports: it is what the local file requests.
-    let wished = |digest: u8| {
+    let desired = |digest: u8| {
         with(&format!("{FIVE}\nretimed 200"), &told, |e| {
-            let mut wish = e.wish.clone();
-            wish.retimed.as_mut().unwrap().digest = Digest([digest; 32]);
-            ending(&spec, Evidence { wish: &wish, ..e })
+            let mut desired = e.desired.clone();
+            desired.retimed.as_mut().unwrap().digest = Digest([digest; 32]);
+            ending(&spec, Evidence { desired: &desired, ..e })
         })
     };
-    assert_eq!(wished(7), Ending::Again(spec.kind.clone()));
-    assert!(waits(wished(8)));
+    assert_eq!(desired(7), Ending::Again(spec.kind.clone()));
+    assert!(waits(desired(8)));
     let peer_url = PeerUrl("https://elsewhere:2380".into());
     let kind =
         IntentKind::Change(AddLearner { slot: slot("south"), peer_url, incarnation: IncarnationId(1) });

@@ -10,11 +10,11 @@ use crate::membership::safety::PROVEN_MS;
 /// etcd's peer port reveals the cluster id, but not the member id. The member is proven by its certificate: the host in
 /// it is that of the slot, and the probing agent trusts only the root of the slot's own site.
 pub fn url_changes(view: &View) -> Vec<(MemberId, PeerUrl, bool)> {
-    let wished = view.voters().filter_map(|m| {
+    let desired = view.voters().filter_map(|m| {
         let url = m.moves_to.as_ref().filter(|url| **url != m.peer_url)?;
         Some((m.id, url.clone()))
     });
-    wished
+    desired
         .map(|(id, url)| {
             let mut others = view.voters().filter(|other| other.id != id);
             let proven = others.all(|other| {
@@ -59,9 +59,9 @@ mod tests {
 
     fn decide(story: &str, reached: &[(&str, u64)]) -> Decision {
         let view = view(story, reached);
-        let mut wish = Story::read(story).wish();
-        wish.url_changes = url_changes(&view);
-        plan::next(&view, &wish)
+        let mut desired = Story::read(story).desired();
+        desired.url_changes = url_changes(&view);
+        plan::next(&view, &desired)
     }
 
     #[test]

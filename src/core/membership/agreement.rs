@@ -1,6 +1,6 @@
 //! Which spec the sites agree on, counted over the CRs of the reachable sites (docs/design/agreement.md).
 
-use crate::federation::view::{SiteView, View, Wish};
+use crate::federation::view::{Desired, SiteView, View};
 use crate::id::Digest;
 use crate::membership::quorum::quorum;
 use crate::reason::Code;
@@ -20,9 +20,9 @@ pub fn held_by_quorum(view: &View) -> Option<Digest> {
 /// The first reachable site of the effective spec whose CR differs from that of most others, and how it differs. Of two
 /// halves the one with the effective spec is right, else the one with the first site by name; a site with a spec
 /// outweighs any number of sites without one.
-pub fn differing<'a>(view: &'a View, wish: &Wish) -> Option<(&'a SiteView, Code)> {
-    let in_wish = |site: &&SiteView| wish.slots.iter().any(|slot| slot.site == site.name);
-    let heard = || view.sites.iter().filter(|site| site.heard()).filter(in_wish);
+pub fn differing<'a>(view: &'a View, desired: &Desired) -> Option<(&'a SiteView, Code)> {
+    let is_desired = |site: &&SiteView| desired.slots.iter().any(|slot| slot.site == site.name);
+    let heard = || view.sites.iter().filter(|site| site.heard()).filter(is_desired);
     let spec = |site: &SiteView| site.observation.as_ref().and_then(|o| o.spec);
     let own = view.site(&view.me).and_then(|site| site.observation.as_ref());
     let effective = own.and_then(|o| o.record.effective);
@@ -49,7 +49,7 @@ mod tests {
 
     fn named(facts: &str) -> Option<String> {
         let story = Story::read(facts);
-        differing(&story.view(), &story.wish()).map(|(site, _)| site.name.to_string())
+        differing(&story.view(), &story.desired()).map(|(site, _)| site.name.to_string())
     }
 
     #[test]
@@ -69,7 +69,7 @@ mod tests {
         let mut view = story.view();
         let own = std::sync::Arc::make_mut(view.sites[0].observation.as_mut().unwrap());
         std::sync::Arc::make_mut(&mut own.record).effective = Some(Digest([0; 32]));
-        let wrong = differing(&view, &story.wish()).map(|(site, _)| site.name.to_string());
+        let wrong = differing(&view, &story.desired()).map(|(site, _)| site.name.to_string());
         assert_eq!(wrong.as_deref(), Some("east"), "or the one with the effective spec");
     }
 
@@ -82,7 +82,7 @@ mod tests {
                 let observation = std::sync::Arc::make_mut(site.observation.as_mut().unwrap());
                 (observation.spec, observation.deleted) = (None, deleted);
             }
-            differing(&view, &story.wish()).map(|(site, code)| (site.name.to_string(), code))
+            differing(&view, &story.desired()).map(|(site, code)| (site.name.to_string(), code))
         };
         assert_eq!(without(&["east"], false), Some(("east".to_owned(), Code::SpecAbsent)));
         assert_eq!(without(&["west"], true), Some(("west".to_owned(), Code::SpecDeleted)));

@@ -2,7 +2,7 @@
 
 use crate::federation::change::Change::Remove;
 use crate::federation::observed::{Alarm, AlarmKind, DataCheck};
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::MemberId;
 use crate::intent::{Operation, OperationKind};
 use crate::membership::safety;
@@ -63,13 +63,13 @@ fn contradicted(view: &View) -> Option<&MemberView> {
 
 /// Writes are blocked until that voter is replaced. No operator is needed, who would have to find it first: it is
 /// removed as soon as all others are alive, which the rules require, and were compared.
-pub fn replacement(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
+pub fn replacement(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
     let corrupt = corrupt(view).filter(|m| m.life.alive() && view.voters().count() > 2)?;
     let operation = |new| Operation { kind: OperationKind::ReplaceLive, source: Some(corrupt.id), new };
     // All others differ from a corrupt leader: they are compared under the next one.
     if view.leader == Some(corrupt.id) {
-        let to = safety::transferee(view, wish, corrupt.site())
-            .or_else(|| safety::transferee(view, wish, None))?
+        let to = safety::transferee(view, desired, corrupt.site())
+            .or_else(|| safety::transferee(view, desired, None))?
             .id;
         return Some((StepKind::MoveLeader { to }, operation(Some(to))));
     }
@@ -100,7 +100,7 @@ mod tests {
         let story = Story::read(&format!("wish east west north\n{facts}"));
         let mut view = story.view();
         view.alarms.extend(gone);
-        let said = match plan::next(&view, &story.wish()) {
+        let said = match plan::next(&view, &story.desired()) {
             Decision::Step(step) => format!("{} {}", step.kind, step.operation),
             Decision::Done => "Done".to_owned(),
             Decision::Wait(reason) | Decision::Refuse(reason) => reason.to_string(),
@@ -137,7 +137,7 @@ mod tests {
         };
         assert_eq!([remove(2), remove(3)], [false, true]);
         for other in [story("member 2 west corrupt"), story("member 2 west\nmember 3 north corrupt dead")] {
-            assert_eq!(replacement(&other.view(), &other.wish()), None);
+            assert_eq!(replacement(&other.view(), &other.desired()), None);
         }
     }
 

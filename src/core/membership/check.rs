@@ -6,7 +6,7 @@ use crate::federation::member::IncarnationState;
 use crate::federation::observed::{
     Alarm, AlarmKind, Heard, LeaderClaim, ListedMember, LocalMember, SiteObservation,
 };
-use crate::federation::view::Wish;
+use crate::federation::view::Desired;
 use crate::id::{MemberId, SiteName};
 use crate::membership::step::StepKind;
 
@@ -61,7 +61,7 @@ const LAG: u64 = 1_000;
 pub fn verify(
     raw: &[(SiteName, Heard)],
     me: &SiteName,
-    wish: &Wish,
+    desired: &Desired,
     kind: &StepKind,
     overridden: bool,
 ) -> Result<(), Violation> {
@@ -72,7 +72,7 @@ pub fn verify(
     if raw.iter().any(|(_, heard)| heard.age_ms < OLD_MS && newer(&heard.observation)) {
         return Err(Violation::NotLeader);
     }
-    let facts = Facts { raw, own, claim, wish };
+    let facts = Facts { raw, own, claim, desired };
     match kind {
         StepKind::Change(AddLearner { peer_url, .. }) => {
             facts.calm(kind, overridden)?;
@@ -138,7 +138,7 @@ struct Facts<'a> {
     raw: &'a [(SiteName, Heard)],
     own: &'a SiteObservation,
     claim: &'a LeaderClaim,
-    wish: &'a Wish,
+    desired: &'a Desired,
 }
 
 impl Facts<'_> {
@@ -151,7 +151,7 @@ impl Facts<'_> {
 
     fn alive(&self, member: &ListedMember) -> bool {
         let seen = self.fresh().any(|site| {
-            let spoken = spoken_for(site, member, self.wish.adopts.as_ref());
+            let spoken = spoken_for(site, member, self.desired.adopts.as_ref());
             let Some(status) = spoken.and_then(|m| m.status.as_ref()) else { return false };
             let mut leaders =
                 self.fresh().filter(|o| o.leader.as_ref().is_some_and(|c| c.term == self.claim.term));
@@ -169,13 +169,13 @@ impl Facts<'_> {
     }
 
     fn attested(&self, member: &ListedMember) -> bool {
-        let adopts = self.wish.adopts.as_ref();
+        let adopts = self.desired.adopts.as_ref();
         let mut all = self.raw.iter().filter_map(|(_, heard)| spoken_for(&heard.observation, member, adopts));
         all.any(|m| m.state == IncarnationState::Lost && !m.slot.is_external())
     }
 
     fn dead(&self, member: &ListedMember) -> bool {
-        self.attested(member) || (self.wish.lost_members.contains(&member.id) && !self.alive(member))
+        self.attested(member) || (self.desired.lost_members.contains(&member.id) && !self.alive(member))
     }
 
     fn majority(&self, is_voter: impl Fn(&ListedMember) -> bool) -> Result<(), Violation> {
@@ -192,7 +192,7 @@ impl Facts<'_> {
         let rest: Vec<&ListedMember> = self.claim.list.voters().filter(|m| m.id != target.id).collect();
         // The voter that was added last may be removed again: one voter was enough before.
         let newest = self.own.record.changed.as_ref().is_some_and(|last| last.brought(target));
-        let permitted = self.dead(target) || newest || self.wish.slots.len() < 2;
+        let permitted = self.dead(target) || newest || self.desired.slots.len() < 2;
         if rest.is_empty() || (rest.len() == 1 && !permitted) {
             return Err(Violation::TooFew);
         }
@@ -227,7 +227,7 @@ impl Facts<'_> {
         if heard.any(|status| !status.alarms().all(|alarm| ends(&alarm))) {
             return Err(Violation::Alarm);
         }
-        let concerned = |o: &&SiteObservation| self.wish.slots.iter().any(|slot| slot.site == o.site);
+        let concerned = |o: &&SiteObservation| self.desired.slots.iter().any(|slot| slot.site == o.site);
         let mut specs = self.fresh().filter(concerned).map(|o| o.spec);
         let first = specs.next();
         if specs.any(|spec| Some(spec) != first) { Err(Violation::Drift) } else { Ok(()) }
@@ -353,7 +353,7 @@ mod tests {
             let status =
                 std::sync::Arc::make_mut(&mut raw[0].1.observation).members[0].status.as_mut().unwrap();
             status.alarms = vec![Alarm { member: MemberId(named), kind: AlarmKind::Corrupt }];
-            let verdict = |id| verify(&raw, &raw[0].0, &story.wish(), &remove(id), false);
+            let verdict = |id| verify(&raw, &raw[0].0, &story.desired(), &remove(id), false);
             assert_eq!([verdict(3), verdict(4)], [Err(Violation::Alarm), Ok(())], "{named}");
         }
     }
@@ -363,8 +363,8 @@ mod tests {
         let two = "wish east west north\nmember 1 east leader\nmember 2 west\npromoted";
         assert_eq!(Story::read(&format!("{two} 2")).check(&remove(2)), Ok(()));
         assert_eq!(Story::read(&format!("{two} 1")).check(&remove(2)), Err(Violation::TooFew));
-        let wished = two.replace(" north", "");
-        assert_eq!(Story::read(&format!("{wished} 1")).check(&remove(2)), Err(Violation::TooFew));
+        let desired = two.replace(" north", "");
+        assert_eq!(Story::read(&format!("{desired} 1")).check(&remove(2)), Err(Violation::TooFew));
     }
 
     #[test]
@@ -386,7 +386,7 @@ mod tests {
             change(site.as_str(), heard);
         }
         let east = SiteName::new("east").unwrap();
-        verify(&raw, &east, &story.wish(), step, false)
+        verify(&raw, &east, &story.desired(), step, false)
     }
 
     fn at<T>(place: &'static str, change: impl Fn(&mut SiteObservation) -> T) -> impl Fn(&str, &mut Heard) {

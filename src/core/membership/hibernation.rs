@@ -8,7 +8,7 @@ use crate::backup::{self, Wanted};
 use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
 use crate::federation::member::Mark;
 use crate::federation::observed::{AlarmKind, SiteObservation, Status};
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{Index, Revision, SiteName, Term};
 use crate::membership::quorum::quorum;
 use crate::membership::{disruption, safety};
@@ -19,8 +19,8 @@ fn heard(view: &View) -> impl Iterator<Item = &SiteObservation> {
 }
 
 /// Whether the federation is in a state to which it can return. The backup is judged by [`held`].
-pub fn gate(view: &View, wish: &Wish) -> Result<(), Reason> {
-    safety::i13_spec_drift(view, wish)?;
+pub fn gate(view: &View, desired: &Desired) -> Result<(), Reason> {
+    safety::i13_spec_drift(view, desired)?;
     let about = |code, id| Reason::new(code).member(id).maybe_site(view.site_of(id));
     if let Some(raised) = view.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
         return Err(about(Code::AlarmActive, raised.member));
@@ -28,18 +28,19 @@ pub fn gate(view: &View, wish: &Wish) -> Result<(), Reason> {
     if let Some(m) = view.divergent().next() {
         return Err(about(Code::DivergentData, m.id));
     }
-    if wish.adopts.is_some() {
-        return Err(Reason::new(Code::AdoptUnfinished).maybe_site(wish.adopts.as_ref()));
+    if desired.adopts.is_some() {
+        return Err(Reason::new(Code::AdoptUnfinished).maybe_site(desired.adopts.as_ref()));
     }
-    let as_wished = view.voters().count() == wish.slots.len() && safety::leaving(view, wish).next().is_none();
-    disruption::nothing_in_flight(view, !as_wished || wish.pending.is_some())
+    let up_to_date =
+        view.voters().count() == desired.slots.len() && safety::leaving(view, desired).next().is_none();
+    disruption::nothing_in_flight(view, !up_to_date || desired.pending.is_some())
 }
 
 /// Whether two sites, or the only one, have found a whole and verified backup of everything that was requested.
-pub fn held(view: &View, wish: &Wish, wanted: Wanted) -> bool {
+pub fn held(view: &View, desired: &Desired, wanted: Wanted) -> bool {
     let holders = backup::holders(view, wanted.request, wanted.any);
     let verified = holders.iter().filter(|(_, copies)| copies.verified);
-    verified.count() >= wish.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
+    verified.count() >= desired.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
 }
 
 /// How far the log of a stopped voter has to be when it starts again (rule I20), given the known ends of all logs.
@@ -128,7 +129,11 @@ mod tests {
             ("\npending east west north", Some(Code::StepsFirst)),
         ] {
             let story = Story::read(&format!("{THREE}{facts}"));
-            assert_eq!(gate(&story.view(), &story.wish()).err().map(|reason| reason.code), code, "{facts}");
+            assert_eq!(
+                gate(&story.view(), &story.desired()).err().map(|reason| reason.code),
+                code,
+                "{facts}"
+            );
         }
     }
 
@@ -154,7 +159,7 @@ mod tests {
             }
             held(
                 &view,
-                &story.wish(),
+                &story.desired(),
                 Wanted { request: 7, ..Wanted::until(epoch, Revision(9), Work::Changes) },
             )
         };
@@ -188,7 +193,7 @@ mod tests {
             let mut view = story.view();
             told(&mut view, site).hibernation = Some(Hibernation::Stopping);
             view.leader = view.leader.filter(|_| led);
-            (begun(&view), plan::next(&view, &story.wish()).reason().map(|reason| reason.code))
+            (begun(&view), plan::next(&view, &story.desired()).reason().map(|reason| reason.code))
         };
         let rests = (true, Some(Code::Hibernating));
         assert_eq!(

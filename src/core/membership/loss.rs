@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::federation::view::{HEARD_MS, Life, View, Wish};
+use crate::federation::view::{Desired, HEARD_MS, Life, View};
 use crate::id::{MemberId, SiteName, ZoneName};
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{Arithmetic, arithmetic};
@@ -73,7 +73,7 @@ pub struct Second {
 ///
 /// # Errors
 /// The first loss that no member belongs to.
-pub fn simulate(view: &View, wish: &Wish, losses: &[Loss]) -> Result<Outlook, Unknown> {
+pub fn simulate(view: &View, desired: &Desired, losses: &[Loss]) -> Result<Outlook, Unknown> {
     let mut model = view.clone();
     for loss in losses {
         lose(&mut model, loss).ok_or_else(|| Unknown(loss.clone()))?;
@@ -89,12 +89,12 @@ pub fn simulate(view: &View, wish: &Wish, losses: &[Loss]) -> Result<Outlook, Un
     elect(&mut model);
     let after = arithmetic(&model);
     let writable = after.margin() >= 0;
-    let silent = plan::plan(&model, wish);
+    let silent = plan::plan(&model, desired);
     let declared = writable.then(|| {
         let mut model = model.clone();
         let gone = model.members.iter_mut().filter(|m| lost.contains(&m.id));
         gone.for_each(|m| m.life = Life::DeadDeclared);
-        plan::plan(&model, wish)
+        plan::plan(&model, desired)
     });
     Ok(Outlook { before, after, writable, lost, election, silent, declared, second: second(&model) })
 }
@@ -180,7 +180,7 @@ mod tests {
 
     fn outlook(story: &str, losses: &[Loss]) -> Outlook {
         let story = Story::read(story);
-        simulate(&story.view(), &story.wish(), losses).unwrap()
+        simulate(&story.view(), &story.desired(), losses).unwrap()
     }
 
     fn site(name: &str) -> Loss {
@@ -238,7 +238,7 @@ mod tests {
         assert!(found.writable);
         assert!(found.second.iter().any(|second| second.what == "zone e/x" && !second.writable));
         let story = Story::read(zones);
-        let unknown = simulate(&story.view(), &story.wish(), &[zone("q")]).unwrap_err();
+        let unknown = simulate(&story.view(), &story.desired(), &[zone("q")]).unwrap_err();
         assert_eq!(unknown.to_string(), "no member is in zone q");
     }
 

@@ -8,7 +8,7 @@ pub use model::{Planned, Remark, plan};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::SlotOffer;
 use crate::federation::spec::AdoptMode;
-use crate::federation::view::{Life, MemberView, Pending, View, Wish};
+use crate::federation::view::{Desired, Life, MemberView, Pending, View};
 use crate::id::{MemberId, SiteName, Slot};
 use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, quorum};
@@ -24,7 +24,7 @@ use crate::{recovery, served, trust};
 pub const STUCK_LEARNER_MS: u64 = 300_000;
 
 /// The next step, or why there is none.
-pub fn next(view: &View, wish: &Wish) -> Decision {
+pub fn next(view: &View, desired: &Desired) -> Decision {
     if hibernation::stops(view, &view.me) {
         return Decision::Wait(Reason::new(Code::Hibernating).site(&view.me));
     }
@@ -36,19 +36,19 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
     if let Some(conflict) = recovery::conflict(view) {
         return Decision::Refuse(conflict);
     }
-    if let Some(reason) = &wish.restarting {
+    if let Some(reason) = &desired.restarting {
         return Decision::Wait(reason.clone());
     }
     if let Some(site) = view.sites.iter().find(|site| view.heard(&site.name).is_some_and(|o| o.paused)) {
         return Decision::Wait(Reason::new(Code::Paused).site(&site.name));
     }
-    if !only_forward(view, wish)
-        && let Some(decision) = activation(view, wish)
+    if !only_forward(view, desired)
+        && let Some(decision) = activation(view, desired)
     {
         return decision;
     }
-    if let Some((kind, operation)) = divergent(view).or_else(|| alarm::replacement(view, wish)) {
-        return judge(view, wish, kind, operation);
+    if let Some((kind, operation)) = divergent(view).or_else(|| alarm::replacement(view, desired)) {
+        return judge(view, desired, kind, operation);
     }
     // Data are compared only for a step that needs it, with which I15 is judged again: a large member blocks its writes
     // while it reads all data.
@@ -57,34 +57,34 @@ pub fn next(view: &View, wish: &Wish) -> Decision {
     {
         return Decision::Wait(reason);
     }
-    match goal(view, wish) {
-        Goal::Step(kind, operation) => judge(view, wish, kind, operation),
+    match goal(view, desired) {
+        Goal::Step(kind, operation) => judge(view, desired, kind, operation),
         Goal::Wait(reason) => Decision::Wait(reason),
-        Goal::Reached if wish.maintenance.hibernates => {
+        Goal::Reached if desired.maintenance.hibernates => {
             let backup = || Reason::new(Code::HibernationBackup).site(&view.me);
-            Decision::Wait(hibernation::gate(view, wish).err().unwrap_or_else(backup))
+            Decision::Wait(hibernation::gate(view, desired).err().unwrap_or_else(backup))
         }
         Goal::Reached => match view.voters().find(|m| !m.life.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
-            None => planned_work(view, wish),
+            None => planned_work(view, desired),
         },
     }
 }
 
 /// The members are the desired ones: what is left are restarts. A defragmentation that has to wait is no concern.
-fn planned_work(view: &View, wish: &Wish) -> Decision {
+fn planned_work(view: &View, desired: &Desired) -> Decision {
     let waits = |code, id| Decision::Wait(Reason::new(code).member(id).maybe_site(view.site_of(id)));
-    match (restart::next(view, wish), upgrade::next(view, wish)) {
+    match (restart::next(view, desired), upgrade::next(view, desired)) {
         (Some(Restart { member, cause: Cause::Defragmentation, .. }), _) => {
             waits(Code::DefragmentationPending, member)
         }
         (Some(Restart { member, .. }), Some(Ok(_))) => waits(Code::RestartPending, member),
         (_, Some(Ok(_))) => Decision::Wait(Reason::new(Code::StorageVersionPending).site(&view.me)),
-        (_, Some(Err(reason))) => instead(view, wish, reason),
+        (_, Some(Err(reason))) => instead(view, desired, reason),
         (next, None) => {
             let full = space::alarms(view).next().filter(|_| next.is_none());
             let refusal =
-                served::accepted(view).and_then(|()| space::quota(view, wish.options.quota_bytes)).err();
+                served::accepted(view).and_then(|()| space::quota(view, desired.options.quota_bytes)).err();
             refusal.or_else(|| Some(alarm::reason(view, *full?))).map_or(Decision::Done, Decision::Refuse)
         }
     }
@@ -113,24 +113,24 @@ pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
 }
 
 /// Judges a step: every rule, then the arithmetic. A wait that ends by itself is distinguished from a refusal.
-fn judge(view: &View, wish: &Wish, kind: StepKind, operation: Operation) -> Decision {
-    let proposed = Proposed { view, wish, kind: &kind, operation };
+fn judge(view: &View, desired: &Desired, kind: StepKind, operation: Operation) -> Decision {
+    let proposed = Proposed { view, desired, kind: &kind, operation };
     match proposed.permitted() {
         Ok(()) => {
             let overridden = proposed.needs_exception();
             let (before, after) = (arithmetic(view), arithmetic_after(view, &kind));
             Decision::Step(Box::new(Step { kind, operation, before, after, overridden }))
         }
-        Err(reason) => instead(view, wish, reason),
+        Err(reason) => instead(view, desired, reason),
     }
 }
 
 /// Some refusals have a known remedy: move the leader, take a backup.
-fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
+fn instead(view: &View, desired: &Desired, reason: Reason) -> Decision {
     let cure = match reason.code {
         Code::LeaderInTheWay => {
-            let elsewhere = safety::transferee(view, wish, reason.site.as_ref());
-            let Some(to) = elsewhere.or_else(|| safety::transferee(view, wish, None)) else {
+            let elsewhere = safety::transferee(view, desired, reason.site.as_ref());
+            let Some(to) = elsewhere.or_else(|| safety::transferee(view, desired, None)) else {
                 let none = Reason { code: Code::NoTransferee, ..reason };
                 return Decision::Wait(none.numbers(0, safety::TRANSFEREE_LAG));
             };
@@ -144,9 +144,9 @@ fn instead(view: &View, wish: &Wish, reason: Reason) -> Decision {
             return Decision::Wait(cause.unwrap_or(reason));
         }
         // Restarts end these freezes: for another version, another quota, or a defragmentation.
-        Code::MixedVersions | Code::AlarmActive => match hand_over_to_restart(view, wish) {
-            Some(Goal::Step(kind, operation)) => return judge(view, wish, kind, operation),
-            _ => match upgrade::next(view, wish).and_then(Result::err) {
+        Code::MixedVersions | Code::AlarmActive => match hand_over_to_restart(view, desired) {
+            Some(Goal::Step(kind, operation)) => return judge(view, desired, kind, operation),
+            _ => match upgrade::next(view, desired).and_then(Result::err) {
                 Some(cause) if cause.code == Code::BackupTooOld => Some(StepKind::Snapshot),
                 // The minors stay mixed until the operator ends what has stopped the upgrade.
                 Some(cause)
@@ -222,16 +222,16 @@ fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::
 
 /// A changed spec becomes effective when the sites of a quorum of the voters and more than half of the new spec's sites
 /// hold it (docs/design/agreement.md). It comes first, since all other steps must follow the effective spec.
-fn activation(view: &View, wish: &Wish) -> Option<Decision> {
-    if let Some(pending) = &wish.pending {
-        return Some(activate(view, wish, pending));
+fn activation(view: &View, desired: &Desired) -> Option<Decision> {
+    if let Some(pending) = &desired.pending {
+        return Some(activate(view, desired, pending));
     }
     // Other timers alone must not block anything: without agreement they wait.
-    let retimed = activate(view, wish, wish.retimed.as_ref()?);
+    let retimed = activate(view, desired, desired.retimed.as_ref()?);
     matches!(retimed, Decision::Step(_)).then_some(retimed)
 }
 
-fn activate(view: &View, wish: &Wish, pending: &Pending) -> Decision {
+fn activate(view: &View, desired: &Desired, pending: &Pending) -> Decision {
     if pending.other_cluster {
         return Decision::Refuse(Reason::new(Code::AdoptOtherCluster).maybe_site(pending.adopts.as_ref()));
     }
@@ -251,10 +251,10 @@ fn activate(view: &View, wish: &Wish, pending: &Pending) -> Decision {
         let reason = Reason::new(Code::ActivationPending).maybe_site(lagging).numbers(numbers.0, numbers.1);
         return Decision::Wait(reason);
     }
-    let (generation, digest, timing) = (wish.generation.next(), pending.digest, pending.timing);
+    let (generation, digest, timing) = (desired.generation.next(), pending.digest, pending.timing);
     let kind = StepKind::ActivateSpec { generation, digest, timing };
     let operation = Operation { kind: OperationKind::Activate, source: None, new: None };
-    judge(view, wish, kind, operation)
+    judge(view, desired, kind, operation)
 }
 
 /// A promoted voter whose data differ is removed immediately: it was empty or had data of another etcd (rule I9). If it
@@ -273,31 +273,31 @@ fn remove(member: &MemberView, kind: OperationKind) -> (StepKind, Operation) {
     (step, Operation { kind, source: Some(member.id), new: None })
 }
 
-fn goal(view: &View, wish: &Wish) -> Goal {
+fn goal(view: &View, desired: &Desired) -> Goal {
     if let Some(learner) = view.learners().next() {
-        let goal = with_learner(view, wish, learner);
+        let goal = with_learner(view, desired, learner);
         // A promotion that has to wait must not block the removal of a dead voter: it may be waiting for just that.
-        return match (&goal, dead_voter(view, wish)) {
+        return match (&goal, dead_voter(view, desired)) {
             (Goal::Step(kind @ StepKind::Change(Promote { .. }), operation), Some((remove, why)))
-                if (Proposed { view, wish, kind, operation: *operation }).permitted().is_err() =>
+                if (Proposed { view, desired, kind, operation: *operation }).permitted().is_err() =>
             {
                 Goal::Step(remove, why)
             }
             _ => goal,
         };
     }
-    if let Some((kind, operation)) = dead_voter(view, wish) {
+    if let Some((kind, operation)) = dead_voter(view, desired) {
         return Goal::Step(kind, operation);
     }
-    if let Some((kind, operation)) = roll_back(view, wish) {
+    if let Some((kind, operation)) = roll_back(view, desired) {
         return Goal::Step(kind, operation);
     }
     let n = view.voters().count();
-    let open = || wish.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
-    let extra = next_to_leave(view, wish);
+    let open = || desired.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
+    let extra = next_to_leave(view, desired);
     // Add before remove, but never more than one voter above the desired number; or all of them, if everything moves.
-    if open().next().is_some() && (n <= wish.slots.len() || safety::everything_moves(view, wish)) {
-        return fill(view, wish, n, extra);
+    if open().next().is_some() && (n <= desired.slots.len() || safety::everything_moves(view, desired)) {
+        return fill(view, desired, n, extra);
     }
     if let Some(extra) = extra {
         let kind = if open().next().is_some() || replaces(view) {
@@ -308,17 +308,17 @@ fn goal(view: &View, wish: &Wish) -> Goal {
         let (kind, operation) = remove(extra, kind);
         return Goal::Step(kind, operation);
     }
-    if let Some((member, peer_url, _)) = wish.url_changes.first() {
+    if let Some((member, peer_url, _)) = desired.url_changes.first() {
         let operation = Operation { kind: OperationKind::ChangeUrl, source: Some(*member), new: None };
         return Goal::Step(
             StepKind::Change(UpdateUrl { member: *member, peer_url: peer_url.clone() }),
             operation,
         );
     }
-    if let Some(goal) = hand_over_to_restart(view, wish) {
+    if let Some(goal) = hand_over_to_restart(view, desired) {
         return goal;
     }
-    match wish.leader.filter(|to| view.leader != Some(*to)) {
+    match desired.leader.filter(|to| view.leader != Some(*to)) {
         Some(to) => {
             let operation =
                 Operation { kind: OperationKind::PlaceLeader, source: view.leader, new: Some(to) };
@@ -329,13 +329,13 @@ fn goal(view: &View, wish: &Wish) -> Goal {
 }
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
-fn hand_over_to_restart(view: &View, wish: &Wish) -> Option<Goal> {
-    let next = restart::next(view, wish).and_then(|next| view.member(next.member));
-    let due = next.is_some_and(|m| view.leader == Some(m.id) && restart::has_margin(view, wish, m));
+fn hand_over_to_restart(view: &View, desired: &Desired) -> Option<Goal> {
+    let next = restart::next(view, desired).and_then(|next| view.member(next.member));
+    let due = next.is_some_and(|m| view.leader == Some(m.id) && restart::has_margin(view, desired, m));
     // Under NOSPACE a voter that is to leave stays until the leader has gained space.
     let leaving =
         || view.voters().find(|m| space::is_full(view) && view.leader != Some(m.id) && safety::may_lead(m));
-    let to = due.then(|| safety::transferee(view, wish, None).or_else(leaving)).flatten()?.id;
+    let to = due.then(|| safety::transferee(view, desired, None).or_else(leaving)).flatten()?.id;
     let operation = Operation { kind: OperationKind::Restart, source: view.leader, new: Some(to) };
     Some(Goal::Step(StepKind::MoveLeader { to }, operation))
 }
@@ -349,8 +349,8 @@ fn last_operation(view: &View) -> Option<Operation> {
     safety::last_change(view).map(|change| change.operation)
 }
 
-fn wanted(wish: &Wish, member: &MemberView) -> bool {
-    member.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot))
+fn wanted(desired: &Desired, member: &MemberView) -> bool {
+    member.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot))
 }
 
 /// No member fills it, not even a learner.
@@ -358,26 +358,27 @@ fn open_slot(view: &View, slot: &Slot) -> bool {
     !view.members.iter().any(|m| m.slot.as_ref() == Some(slot))
 }
 
-fn extras<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = &'a MemberView> {
-    safety::leaving(view, wish)
+fn extras<'a>(view: &'a View, desired: &'a Desired) -> impl Iterator<Item = &'a MemberView> {
+    safety::leaving(view, desired)
 }
 
 /// A move has passed its first removal and the new voters are all there: it only continues forward, so a spec that
 /// waits for its activation waits a little longer. With a voter missing, the operator may need another spec.
-fn only_forward(view: &View, wish: &Wish) -> bool {
+fn only_forward(view: &View, desired: &Desired) -> bool {
     let removed = safety::last_change(view).is_some_and(|change| {
         matches!(change.kind, IntentKind::Change(Remove { .. }))
             && change.operation.kind == OperationKind::ReplaceLive
     });
-    let complete = wish.slots.iter().all(|slot| view.voters().any(|m| m.slot.as_ref() == Some(slot)));
-    removed && complete && extras(view, wish).next().is_some() && view.voters().all(|m| m.life.alive())
+    let complete = desired.slots.iter().all(|slot| view.voters().any(|m| m.slot.as_ref() == Some(slot)));
+    removed && complete && extras(view, desired).next().is_some() && view.voters().all(|m| m.life.alive())
 }
 
 /// External members that have to be stopped first go by their URLs, as a StatefulSet stops its pods.
-fn next_to_leave<'a>(view: &'a View, wish: &'a Wish) -> Option<&'a MemberView> {
-    let stopped = extras(view, wish).filter(|m| m.external() && wish.adopt_mode == AdoptMode::ReplaceStopped);
+fn next_to_leave<'a>(view: &'a View, desired: &'a Desired) -> Option<&'a MemberView> {
+    let stopped =
+        extras(view, desired).filter(|m| m.external() && desired.adopt_mode == AdoptMode::ReplaceStopped);
     let first = stopped.max_by_key(|m| &m.peer_url);
-    first.or_else(|| extras(view, wish).max_by_key(|m| departure_order(view, m)))
+    first.or_else(|| extras(view, desired).max_by_key(|m| departure_order(view, m)))
 }
 
 /// The order of removal: dead before unknown before alive, from the site with most voters, the leader last.
@@ -392,7 +393,7 @@ fn departure_order(view: &View, m: &MemberView) -> (u8, usize, bool, std::cmp::R
 }
 
 /// One learner at a time: promote it, wait for it, or remove it.
-fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
+fn with_learner(view: &View, desired: &Desired, learner: &MemberView) -> Goal {
     let duplicate = view.voters().any(|m| m.slot == learner.slot);
     let different = view.checks.iter().any(|c| c.member == learner.id && !c.equal);
     let stuck =
@@ -408,18 +409,18 @@ fn with_learner(view: &View, wish: &Wish, learner: &MemberView) -> Goal {
     // It can never vote there, and while it is listed no other member can join.
     let far = |site: &SiteName| safety::too_far(view, site).is_some();
     let better = |slot: &Slot| open_slot(view, slot) && !far(&slot.site) && offer(view, slot).is_some();
-    let displaced = learner.site().is_some_and(far) && wish.slots.iter().any(better);
+    let displaced = learner.site().is_some_and(far) && desired.slots.iter().any(better);
     // It could not be promoted, and the restarts that gain space wait for it.
-    let full = space::is_full(view) && wish.exception.as_ref().is_none_or(|e| e.rule != Rule::I13);
+    let full = space::is_full(view) && desired.exception.as_ref().is_none_or(|e| e.rule != Rule::I13);
     let useless = duplicate || different || stuck || orphan || displaced || full;
-    if !wanted(wish, learner) || useless || learner.life.dead() {
+    if !wanted(desired, learner) || useless || learner.life.dead() {
         let (kind, operation) = remove(learner, OperationKind::DropLearner);
         return Goal::Step(kind, operation);
     }
     let n = view.voters().count();
-    let source = extras(view, wish).max_by_key(|m| (m.site() == learner.site(), departure_order(view, m)));
+    let source = extras(view, desired).max_by_key(|m| (m.site() == learner.site(), departure_order(view, m)));
     let operation = match source {
-        Some(source) if n >= wish.slots.len() => {
+        Some(source) if n >= desired.slots.len() => {
             Operation { kind: OperationKind::ReplaceLive, source: Some(source.id), new: Some(learner.id) }
         }
         _ => Operation { kind: OperationKind::ScaleUp, source: None, new: Some(learner.id) },
@@ -432,25 +433,25 @@ const ORPHAN_MS: u64 = 60_000;
 
 /// A dead voter is removed if there are more voters than desired, if its replacement is ready or joining, or if two are
 /// dead. Without a place for a new one it stays listed: the margin is the same.
-fn dead_voter(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
+fn dead_voter(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
     let dead = || view.voters().filter(|m| m.life.dead());
-    let first = dead().max_by_key(|m| (!wanted(wish, m), replacement_ready(view, wish, m), m.id))?;
+    let first = dead().max_by_key(|m| (!wanted(desired, m), replacement_ready(view, desired, m), m.id))?;
     let coming = view.learners().any(|l| l.life.alive());
-    let surplus = view.voters().count() > wish.slots.len();
-    let go = surplus || coming || replacement_ready(view, wish, first) || dead().count() >= 2;
+    let surplus = view.voters().count() > desired.slots.len();
+    let go = surplus || coming || replacement_ready(view, desired, first) || dead().count() >= 2;
     go.then(|| remove(first, OperationKind::ReplaceDead))
 }
 
-fn replacement_ready(view: &View, wish: &Wish, dead: &MemberView) -> bool {
+fn replacement_ready(view: &View, desired: &Desired, dead: &MemberView) -> bool {
     let free = |slot: &Slot| !view.voters().any(|m| m.id != dead.id && m.slot.as_ref() == Some(slot));
-    wish.slots.iter().filter(|slot| free(slot)).any(|slot| offer(view, slot).is_some())
+    desired.slots.iter().filter(|slot| free(slot)).any(|slot| offer(view, slot).is_some())
 }
 
 /// An even state is left backwards if the new voter became unreachable (rule I12), unless the next one can join.
-fn roll_back(view: &View, wish: &Wish) -> Option<(StepKind, Operation)> {
+fn roll_back(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
     let forward = || {
-        view.voters().count() >= wish.slots.len()
-            || wish.slots.iter().any(|slot| open_slot(view, slot) && offer(view, slot).is_some())
+        view.voters().count() >= desired.slots.len()
+            || desired.slots.iter().any(|slot| open_slot(view, slot) && offer(view, slot).is_some())
     };
     let operation = last_operation(view).filter(|o| match o.kind {
         OperationKind::ReplaceLive => true,
@@ -469,20 +470,20 @@ fn offer<'a>(view: &'a View, slot: &Slot) -> Option<&'a SlotOffer> {
 }
 
 /// The voter that has to be restarted before a site gets a member. Where that would pause writes, a sponsor replaces it.
-fn unread_roots<'a>(view: &'a View, wish: &Wish, site: &SiteName) -> Option<&'a MemberView> {
-    let sponsored = arithmetic(view).margin() <= 0 && trust::sponsors(view, wish, site).next().is_some();
+fn unread_roots<'a>(view: &'a View, desired: &Desired, site: &SiteName) -> Option<&'a MemberView> {
+    let sponsored = arithmetic(view).margin() <= 0 && trust::sponsors(view, desired, site).next().is_some();
     trust::distrusting(view, site).filter(|_| !sponsored)
 }
 
 /// Adds a learner for an open slot; at the site of the voter that will be removed, if there is one.
-fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal {
-    let open = wish.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
+fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) -> Goal {
+    let open = desired.slots.iter().filter(|slot| !view.voters().any(|m| m.slot.as_ref() == Some(*slot)));
     let resting = |slot: &Slot| view.backing_off.iter().find(|(s, _)| s == slot);
     let near = |slot: &Slot| extra.and_then(|m| m.site()) == Some(&slot.site);
     let best = open.min_by_key(|slot| {
         let ready = offer(view, slot).is_some() && resting(slot).is_none();
         let far = safety::too_far(view, &slot.site).is_some();
-        let strange = unread_roots(view, wish, &slot.site).is_some();
+        let strange = unread_roots(view, desired, &slot.site).is_some();
         (!ready, far, strange, !near(slot), view.voters_at(&slot.site), (*slot).clone())
     });
     let Some(slot) = best else { return Goal::Reached };
@@ -496,16 +497,16 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
         return Goal::Wait(view.hindrance(slot).cloned().unwrap_or_else(pause));
     }
     // Peer ports would refuse its learner, which would be removed after five minutes.
-    if let Some(m) = unread_roots(view, wish, &slot.site) {
-        let next = restart::next(view, wish).and_then(|next| view.member(next.member));
-        let reason = match next.filter(|next| n > 1 && !restart::has_margin(view, wish, next)) {
+    if let Some(m) = unread_roots(view, desired, &slot.site) {
+        let next = restart::next(view, desired).and_then(|next| view.member(next.member));
+        let reason = match next.filter(|next| n > 1 && !restart::has_margin(view, desired, next)) {
             Some(next) => {
                 let pause = Reason::new(Code::RestartPausesWrites).member(next.id).maybe_site(next.site());
-                pause.numbers(pause_s(wish), 0).place(slot.site.as_str())
+                pause.numbers(pause_s(desired), 0).place(slot.site.as_str())
             }
             None => Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()),
         };
-        return hand_over_to_restart(view, wish).unwrap_or(Goal::Wait(reason));
+        return hand_over_to_restart(view, desired).unwrap_or(Goal::Wait(reason));
     }
     // Unless q(n + 1) voters are connected etcd refuses every add (docs/design/etcd.md): trying would use up numbers.
     if n > 1 && arithmetic(view).alive < quorum(n + 1) {
@@ -515,7 +516,7 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
             .map_or(Goal::Reached, |m| Goal::Wait(missing(view, m)));
     }
     let operation = match extra {
-        Some(extra) if n >= wish.slots.len() => {
+        Some(extra) if n >= desired.slots.len() => {
             Operation { kind: OperationKind::ReplaceLive, source: Some(extra.id), new: None }
         }
         _ => Operation { kind: OperationKind::ScaleUp, source: None, new: None },
@@ -525,13 +526,18 @@ fn fill(view: &View, wish: &Wish, n: usize, extra: Option<&MemberView>) -> Goal 
 }
 
 /// How long writes pause when one of two voters is restarted, s: its start, and an election.
-fn pause_s(wish: &Wish) -> u64 {
-    5 + 2 * u64::from(wish.options.election_ms).div_ceil(1_000)
+fn pause_s(desired: &Desired) -> u64 {
+    5 + 2 * u64::from(desired.options.election_ms).div_ceil(1_000)
 }
 
 /// The verdict of the rules on a step that was not planned just now: a pending intent that is to be repeated.
-pub fn judge_step(view: &View, wish: &Wish, kind: &StepKind, operation: Operation) -> Result<(), Reason> {
-    Proposed { view, wish, kind, operation }.permitted()
+pub fn judge_step(
+    view: &View,
+    desired: &Desired,
+    kind: &StepKind,
+    operation: Operation,
+) -> Result<(), Reason> {
+    Proposed { view, desired, kind, operation }.permitted()
 }
 
 #[cfg(test)]

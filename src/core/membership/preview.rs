@@ -6,7 +6,9 @@ use std::sync::Arc;
 use crate::federation::layout::Layout;
 use crate::federation::observed::{ListedMember, MemberList, SiteObservation, SlotOffer, Version};
 use crate::federation::spec::Spec;
-use crate::federation::view::{Life, Maintenance, MemberView, Pending, SiteView, Space, Update, View, Wish};
+use crate::federation::view::{
+    Desired, Life, Maintenance, MemberView, Pending, SiteView, Space, Update, View,
+};
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::membership::safety::PROVEN_MS;
 use crate::node;
@@ -24,32 +26,32 @@ pub struct Draft<'a> {
 }
 
 /// View and desired state as they would be as soon as this site held the draft.
-pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
+pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desired) {
     let Draft { spec, digest, layout } = draft;
-    let (mut view, mut wish) = (view.clone(), wish.clone());
+    let (mut view, mut desired) = (view.clone(), desired.clone());
     let me = view.me.clone();
     if let Some(own) = view.sites.iter_mut().find(|site| site.name == me).and_then(|s| s.observation.as_mut())
     {
         Arc::make_mut(own).spec = Some(digest);
     }
     probed(&mut view);
-    wish.lost_members = spec.lost_members().collect();
-    wish.exception.clone_from(&spec.exception);
-    (wish.options.version, wish.update) = (crate::node::options(spec, None).version, Update::of(spec));
+    desired.lost_members = spec.lost_members().collect();
+    desired.exception.clone_from(&spec.exception);
+    (desired.options.version, desired.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
-        let listed = wish.lost_members.contains(&member.id);
+        let listed = desired.lost_members.contains(&member.id);
         member.life = match member.life {
             Life::Unknown(_) if listed => Life::DeadDeclared,
             Life::DeadDeclared if !listed => Life::Unknown(Code::PeerUnreachable),
             life => life,
         };
     }
-    let timing = wish.pending.as_ref().and_then(|pending| pending.timing);
-    wish.pending = (effective(&view) != Some(digest)).then(|| {
+    let timing = desired.pending.as_ref().and_then(|pending| pending.timing);
+    desired.pending = (effective(&view) != Some(digest)).then(|| {
         let sites: Vec<SiteName> = spec.sites().cloned().collect();
         let lost = |site: &&SiteName| {
             let mut here = view.members.iter().filter(|m| m.site() == Some(*site)).peekable();
-            here.peek().is_some() && here.all(|m| wish.lost_members.contains(&m.id))
+            here.peek().is_some() && here.all(|m| desired.lost_members.contains(&m.id))
         };
         let lost_sites = sites.iter().filter(lost).cloned().collect();
         let (slots, allow_single_voter) = (layout.slots.clone(), layout.allow_single_voter);
@@ -59,17 +61,17 @@ pub fn drafted(view: &View, wish: &Wish, draft: Draft<'_>) -> (View, Wish) {
         let adopts = spec.adopts().cloned();
         Pending { digest, sites, slots, allow_single_voter, lost_sites, timing, adopts, other_cluster }
     });
-    (view, wish)
+    (view, desired)
 }
 
 /// The desired state with another version, once every wait that ends by itself is over.
-pub fn with_version(wish: &Wish, version: &str) -> Wish {
+pub fn with_version(desired: &Desired, version: &str) -> Desired {
     let update =
-        Update { calm_ms: u64::MAX, allow_downgrade: wish.update.allow_downgrade, ..Update::default() };
-    let mut wish =
-        Wish { update, max_backup_age_s: None, maintenance: Maintenance::default(), ..wish.clone() };
-    wish.options.version = version.into();
-    wish
+        Update { calm_ms: u64::MAX, allow_downgrade: desired.update.allow_downgrade, ..Update::default() };
+    let mut desired =
+        Desired { update, max_backup_age_s: None, maintenance: Maintenance::default(), ..desired.clone() };
+    desired.options.version = version.into();
+    desired
 }
 
 /// Members of an idle cluster are probed rarely, so the rows of the connectivity matrix are old. A pending change makes
@@ -90,7 +92,7 @@ fn effective(view: &View) -> Option<Digest> {
 
 /// A federation that does not exist yet, as it will be when its seed has started: the planner does the rest. An
 /// external etcd takes the place of the seed; its number of members is only known at its site, so it has one here.
-pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
+pub fn unborn(draft: Draft<'_>) -> (View, Desired) {
     const SEED: MemberId = MemberId(1);
     const TERM: Term = Term(2);
     let Draft { spec, digest, layout } = draft;
@@ -164,7 +166,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         removed: Arc::default(),
         backing_off: Vec::new(),
     };
-    let wish = Wish {
+    let desired = Desired {
         generation: Generation(1),
         slots: crate::adopt::desired(spec.adopt_mode(), &layout.slots, Some(&view)),
         allow_single_voter: layout.allow_single_voter,
@@ -184,7 +186,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Wish) {
         update: Update::default(),
         maintenance: Maintenance::default(),
     };
-    (view, wish)
+    (view, desired)
 }
 
 #[cfg(test)]
@@ -206,8 +208,8 @@ mod tests {
         let story = Story::read(story);
         let layout = spec.layout().unwrap();
         let draft = Draft { spec, digest: Digest([7; 32]), layout: &layout };
-        let (view, wish) = drafted(&story.view(), &story.wish(), draft);
-        plan::plan(&view, &wish)
+        let (view, desired) = drafted(&story.view(), &story.desired(), draft);
+        plan::plan(&view, &desired)
     }
 
     fn kinds(steps: &[Planned]) -> Vec<&'static str> {
@@ -235,7 +237,7 @@ mod tests {
     #[test]
     fn a_calm_time_without_probes_holds_nothing_up() {
         let story = Story::read(THREE);
-        let (mut view, wish) = (story.view(), story.wish());
+        let (mut view, desired) = (story.view(), story.desired());
         for site in &mut view.sites {
             let observation = Arc::make_mut(site.observation.as_mut().unwrap());
             observation.links.iter_mut().for_each(|link| link.stale = true);
@@ -243,8 +245,8 @@ mod tests {
         let spec = spec(&["east", "north", "south"]);
         let layout = spec.layout().unwrap();
         let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-        let (view, wish) = drafted(&view, &wish, draft);
-        assert_eq!(plan::plan(&view, &wish).1, Decision::Done);
+        let (view, desired) = drafted(&view, &desired, draft);
+        assert_eq!(plan::plan(&view, &desired).1, Decision::Done);
     }
 
     #[test]
@@ -259,9 +261,9 @@ mod tests {
         let mut spec = spec(&["east", "north", "west"]);
         let layout = spec.layout().unwrap();
         let draft = |spec: &Spec| {
-            drafted(&view, &story.wish(), Draft { spec, digest: Digest([7; 32]), layout: &layout })
+            drafted(&view, &story.desired(), Draft { spec, digest: Digest([7; 32]), layout: &layout })
         };
-        let (seen, wish) = draft(&spec);
+        let (seen, desired) = draft(&spec);
         let held = |i: usize| seen.sites[i].observation.as_ref().unwrap().spec;
         assert_eq!([held(0), held(1)], [Some(Digest([7; 32])), Some(Digest([0; 32]))], "only here so far");
         assert!(matches!(seen.members[1].life, Life::Unknown(_)), "nobody declares it lost any more");
@@ -271,24 +273,24 @@ mod tests {
             [false, true],
             "who does not answer will not do so then"
         );
-        assert_eq!(wish.pending.unwrap().lost_sites, []);
+        assert_eq!(desired.pending.unwrap().lost_sites, []);
         spec.clusters[2].lost_members = Some(vec![MemberId(2)]);
-        let (seen, wish) = draft(&spec);
+        let (seen, desired) = draft(&spec);
         assert_eq!(seen.members[1].life, Life::DeadDeclared);
-        assert_eq!(wish.pending.unwrap().lost_sites, [SiteName::new("west").unwrap()]);
+        assert_eq!(desired.pending.unwrap().lost_sites, [SiteName::new("west").unwrap()]);
         for (id, other) in [(0xc, false), (0xd, true)] {
             let (cluster, cluster_id) = (SiteName::new("west").unwrap(), ClusterId(id));
             let adopt =
                 AdoptSpec { cluster, cluster_id, endpoints: Vec::new(), peer_ca: String::new(), mode: None };
-            let (_, wish) = draft(&Spec { adopt: Some(adopt), ..spec.clone() });
-            assert_eq!(wish.pending.unwrap().other_cluster, other);
+            let (_, desired) = draft(&Spec { adopt: Some(adopt), ..spec.clone() });
+            assert_eq!(desired.pending.unwrap().other_cluster, other);
         }
     }
 
     #[test]
     fn a_file_that_is_in_force_already_changes_nothing() {
         let story = Story::read(THREE);
-        let (mut view, wish) = (story.view(), story.wish());
+        let (mut view, desired) = (story.view(), story.desired());
         let spec = spec(&["east", "north", "west"]);
         let layout = spec.layout().unwrap();
         for site in &mut view.sites {
@@ -298,9 +300,9 @@ mod tests {
             (record.generation, record.effective) = (Generation(4), Some(Digest([7; 32])));
         }
         let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-        let (view, wish) = drafted(&view, &wish, draft);
-        assert_eq!(wish.pending, None);
-        assert_eq!(plan::plan(&view, &wish), (Vec::new(), Decision::Done));
+        let (view, desired) = drafted(&view, &desired, draft);
+        assert_eq!(desired.pending, None);
+        assert_eq!(plan::plan(&view, &desired), (Vec::new(), Decision::Done));
     }
 
     #[test]
@@ -333,8 +335,8 @@ mod tests {
         let layout = Layout { allow_single_voter: false, ..layout };
         let story = Story::read(THREE);
         let draft = Draft { spec: &one, digest: Digest([7; 32]), layout: &layout };
-        let (view, wish) = drafted(&story.view(), &story.wish(), draft);
-        let (_, end) = plan::plan(&view, &wish);
+        let (view, desired) = drafted(&story.view(), &story.desired(), draft);
+        let (_, end) = plan::plan(&view, &desired);
         assert_eq!(end.reason().map(|reason| reason.code), Some(Code::SingleVoterNotAllowed), "{end:?}");
     }
 
@@ -344,8 +346,8 @@ mod tests {
             let spec = spec(&sites);
             let layout = spec.layout().unwrap();
             let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-            let (view, wish) = unborn(draft);
-            let (steps, end) = plan::plan(&view, &wish);
+            let (view, desired) = unborn(draft);
+            let (steps, end) = plan::plan(&view, &desired);
             assert_eq!(end, Decision::Done, "{sites:?}: {steps:?}");
             let added =
                 steps.iter().filter(|p| matches!(p.step.kind, StepKind::Change(AddLearner { .. }))).count();
@@ -370,8 +372,8 @@ mod tests {
         let layout = spec(&["a", "b", "c"]).layout().unwrap();
         let spec = Spec { adopt: Some(adopt), ..spec(&["a", "b", "c"]) };
         let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-        let (view, wish) = unborn(draft);
-        let (steps, end) = plan::plan(&view, &wish);
+        let (view, desired) = unborn(draft);
+        let (steps, end) = plan::plan(&view, &desired);
         assert_eq!(end, Decision::Done, "{steps:?}");
         let added =
             steps.iter().filter(|p| matches!(p.step.kind, StepKind::Change(AddLearner { .. }))).count();

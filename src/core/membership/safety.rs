@@ -9,7 +9,7 @@ use crate::backup;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{AlarmKind, DataCheck};
 use crate::federation::spec::AdoptMode;
-use crate::federation::view::{Life, MemberView, View, Wish};
+use crate::federation::view::{Desired, Life, MemberView, View};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, concentration, quorum};
@@ -42,7 +42,7 @@ pub struct Proposed<'a> {
     /// The observed state.
     pub view: &'a View,
     /// The desired state.
-    pub wish: &'a Wish,
+    pub desired: &'a Desired,
     /// The step.
     pub kind: &'a StepKind,
     /// Its operation.
@@ -92,7 +92,7 @@ impl Proposed<'_> {
     /// Whether this step fills the gap of a dead voter whose removal the exception has permitted despite rule I13. With
     /// two minors the voters that are left could neither be restarted nor get a third one.
     fn refills(self) -> bool {
-        let exception = self.wish.exception.as_ref().filter(|e| e.rule == Rule::I13);
+        let exception = self.desired.exception.as_ref().filter(|e| e.rule == Rule::I13);
         let removed = exception.and_then(|e| e.operation.strip_prefix("ReplaceDead/")?.parse().ok());
         let last = |id| last_change(self.view).is_some_and(|change| change.kind.target() == Some(id));
         // An exception that was left in the spec must not excuse a later scale-up.
@@ -103,7 +103,7 @@ impl Proposed<'_> {
 
     /// Whether the exception in the CR names this rule and this operation.
     pub fn exempt(self, rule: Rule) -> bool {
-        self.wish
+        self.desired
             .exception
             .as_ref()
             .is_some_and(|e| e.rule == rule && e.operation == self.operation.to_string())
@@ -173,8 +173,8 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
         return Ok(());
     }
     // Scaling down from three to one begins with the first removal, so the flag is required there.
-    let to_one = then.voters == 1 || p.wish.slots.len() == 1;
-    if then.voters == 0 || (to_one && !single_voter_wanted(p.wish)) {
+    let to_one = then.voters == 1 || p.desired.slots.len() == 1;
+    if then.voters == 0 || (to_one && !single_voter_wanted(p.desired)) {
         return Err(about(Code::SingleVoterNotAllowed, m).numbers(then.voters as u64 + 1, 1));
     }
     // With all others alive there is fault tolerance left: of three or more voters one may always be missing.
@@ -184,8 +184,8 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     Ok(())
 }
 
-fn single_voter_wanted(wish: &Wish) -> bool {
-    wish.allow_single_voter && wish.slots.len() == 1
+fn single_voter_wanted(desired: &Desired) -> bool {
+    desired.allow_single_voter && desired.slots.len() == 1
 }
 
 /// I4: the loss of one site or zone must not stop writes, if the declared layout can guarantee that.
@@ -200,7 +200,7 @@ pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
         return Ok(());
     }
     for zones in [false, true] {
-        let Some(goal) = wished_concentration(p.wish, zones) else {
+        let Some(goal) = desired_concentration(p.desired, zones) else {
             continue;
         };
         let then = p.view.voters().filter(|m| m.id != *member);
@@ -223,15 +223,17 @@ pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
 }
 
 /// c of the declared layout; none if fewer than three domains are declared, where no bound is possible.
-fn wished_concentration(wish: &Wish, zones: bool) -> Option<i64> {
+fn desired_concentration(desired: &Desired, zones: bool) -> Option<i64> {
     let same = |a: &crate::id::Slot, b: &crate::id::Slot| a.site == b.site && (!zones || a.zone == b.zone);
-    let first = |i: usize, slot: &crate::id::Slot| !wish.slots.iter().take(i).any(|other| same(other, slot));
-    let domains = wish.slots.iter().enumerate().filter(|(i, slot)| first(*i, slot)).count();
+    let first =
+        |i: usize, slot: &crate::id::Slot| !desired.slots.iter().take(i).any(|other| same(other, slot));
+    let domains = desired.slots.iter().enumerate().filter(|(i, slot)| first(*i, slot)).count();
     if domains < 3 {
         return None;
     }
-    let heaviest = wish.slots.iter().map(|slot| wish.slots.iter().filter(|o| same(o, slot)).count()).max()?;
-    let spare = wish.slots.len() - quorum(wish.slots.len());
+    let heaviest =
+        desired.slots.iter().map(|slot| desired.slots.iter().filter(|o| same(o, slot)).count()).max()?;
+    let spare = desired.slots.len() - quorum(desired.slots.len());
     i64::try_from(heaviest).ok().zip(i64::try_from(spare).ok()).map(|(heaviest, spare)| heaviest - spare)
 }
 
@@ -360,25 +362,25 @@ fn doubles_leaders_domain(p: Proposed<'_>, joins: MemberId, leader: &MemberView)
     even_after
         && same_site
         && p.operation.kind == OperationKind::ReplaceLive
-        && transferee(p.view, p.wish, site).is_some()
+        && transferee(p.view, p.desired, site).is_some()
 }
 
-fn wanted(wish: &Wish, m: &MemberView) -> bool {
-    m.slot.as_ref().is_some_and(|slot| wish.slots.contains(slot))
+fn wanted(desired: &Desired, m: &MemberView) -> bool {
+    m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot))
 }
 
 /// The voters without a desired slot.
-pub fn leaving<'a>(view: &'a View, wish: &'a Wish) -> impl Iterator<Item = &'a MemberView> {
-    view.voters().filter(|m| !wanted(wish, m))
+pub fn leaving<'a>(view: &'a View, desired: &'a Desired) -> impl Iterator<Item = &'a MemberView> {
+    view.voters().filter(|m| !wanted(desired, m))
 }
 
 /// As many voters are removed as are desired: everything moves, and the majority must cross a balanced state. Then all
 /// new voters are added before the first old one is removed. That balanced state has more fault tolerance than one that
 /// is reached by turns, and until the first removal the move can be cancelled. A missing old voter is removed first,
 /// though.
-pub fn everything_moves(view: &View, wish: &Wish) -> bool {
-    let alive = leaving(view, wish).all(|m| m.life.alive());
-    alive && leaving(view, wish).count() == wish.slots.len()
+pub fn everything_moves(view: &View, desired: &Desired) -> bool {
+    let alive = leaving(view, desired).all(|m| m.life.alive());
+    alive && leaving(view, desired).count() == desired.slots.len()
 }
 
 /// The promotion that balances old and new voters: only removals follow, so leadership moves to a new voter first.
@@ -387,10 +389,10 @@ fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> boo
         let there = |m: &MemberView| m.slot.as_ref() == Some(slot) && (!m.learner || m.id == joins);
         p.view.members.iter().any(there)
     };
-    everything_moves(p.view, p.wish)
-        && p.wish.slots.iter().all(filled)
-        && !wanted(p.wish, leader)
-        && p.view.voters().any(|m| wanted(p.wish, m))
+    everything_moves(p.view, p.desired)
+        && p.desired.slots.iter().all(filled)
+        && !wanted(p.desired, leader)
+        && p.view.voters().any(|m| wanted(p.desired, m))
 }
 
 /// Whether a member can take leadership. Right after a change of its URL its site still reports the old one, and
@@ -402,13 +404,14 @@ pub(crate) fn may_lead(m: &MemberView) -> bool {
 
 /// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
 /// alone at its site if possible, not at `avoid`.
-pub fn transferee<'a>(view: &'a View, wish: &Wish, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
-    let target = everything_moves(view, wish) && view.voters().any(|m| wanted(wish, m));
-    let doubled = |m: &MemberView| wish.slots.iter().filter(|slot| m.site() == Some(&slot.site)).count() > 1;
+pub fn transferee<'a>(view: &'a View, desired: &Desired, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
+    let target = everything_moves(view, desired) && view.voters().any(|m| wanted(desired, m));
+    let doubled =
+        |m: &MemberView| desired.slots.iter().filter(|slot| m.site() == Some(&slot.site)).count() > 1;
     view.voters()
         .filter(|m| Some(m.id) != view.leader && may_lead(m))
-        .filter(|m| (avoid.is_none() || m.site() != avoid) && (!target || wanted(wish, m)))
-        .min_by_key(|m| (!wanted(wish, m), doubled(m), m.lag, m.id))
+        .filter(|m| (avoid.is_none() || m.site() != avoid) && (!target || wanted(desired, m)))
+        .min_by_key(|m| (!wanted(desired, m), doubled(m), m.lag, m.id))
 }
 
 /// I10 for the move itself: only to an alive voter with little lag.
@@ -458,14 +461,14 @@ pub fn i12_bounded_even_state(p: Proposed<'_>) -> Verdict {
 
 fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     let n = p.view.voters().count();
-    if n >= p.wish.slots.len() {
+    if n >= p.desired.slots.len() {
         // The next step is the removal of the source: all others must be alive.
         let source = p.operation.source;
         let missing = p.view.voters().find(|m| Some(m.id) != source && !m.life.alive());
         if let Some(m) = missing {
             return Err(about(Code::EvenStateUnprepared, m));
         }
-        if !everything_moves(p.view, p.wish) {
+        if !everything_moves(p.view, p.desired) {
             return Ok(());
         }
         // If everything moves, the remaining slots are filled before that removal.
@@ -474,7 +477,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     let taken = |slot: &crate::id::Slot| {
         p.view.members.iter().any(|m| m.slot.as_ref() == Some(slot) && (!m.learner || m.id == joins))
     };
-    let open = p.wish.slots.iter().filter(|slot| !taken(slot));
+    let open = p.desired.slots.iter().filter(|slot| !taken(slot));
     let ready = |slot: &&crate::id::Slot| {
         too_far(p.view, &slot.site).is_none()
             && p.view.heard(&slot.site).is_some_and(|o| o.offers.iter().any(|offer| offer.slot == **slot))
@@ -494,7 +497,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
 
 /// I13: membership changes only on a stable cluster.
 pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
-    let Proposed { view, wish, .. } = p;
+    let Proposed { view, desired, .. } = p;
     // The removal of a learner changes no quorum, and restarts wait for it.
     if matches!(p.kind, StepKind::Change(Remove { learner: true, .. })) {
         return rested(view);
@@ -510,7 +513,7 @@ pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
     {
         return Err(Reason::new(Code::MaintenanceRunning).site(&site.name));
     }
-    i13_spec_drift(view, wish)?;
+    i13_spec_drift(view, desired)?;
     fresh_matrix(view)?;
     rested(view)?;
     // Last, so that an exception for this alone hides no other condition.
@@ -533,8 +536,8 @@ pub fn mixed_versions(view: &View) -> Option<&MemberView> {
 }
 
 /// The reachable agents of the effective spec's sites must hold the same spec.
-pub fn i13_spec_drift(view: &View, wish: &Wish) -> Verdict {
-    match agreement::differing(view, wish) {
+pub fn i13_spec_drift(view: &View, desired: &Desired) -> Verdict {
+    match agreement::differing(view, desired) {
         Some((site, difference)) => Err(Reason::new(difference).site(&site.name)),
         None => Ok(()),
     }
@@ -635,7 +638,7 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     if let Some(other) = p.view.voters().find(|other| other.id != m.id && !other.life.alive()) {
         return Err(about(Code::UpdateWhileDegraded, other));
     }
-    let proven = p.wish.url_changes.iter().any(|(id, url, good)| *id == m.id && url == peer_url && *good);
+    let proven = p.desired.url_changes.iter().any(|(id, url, good)| *id == m.id && url == peer_url && *good);
     if proven { Ok(()) } else { Err(about(Code::UpdateUnproven, m)) }
 }
 
@@ -644,13 +647,13 @@ pub fn stopped_first(p: Proposed<'_>) -> Verdict {
     let StepKind::Change(Remove { member, .. }) = p.kind else {
         return Ok(());
     };
-    let kept = |m: &&MemberView| p.wish.adopt_mode != AdoptMode::Replace && m.external() && !m.life.dead();
+    let kept = |m: &&MemberView| p.desired.adopt_mode != AdoptMode::Replace && m.external() && !m.life.dead();
     p.view.member(*member).filter(kept).map_or(Ok(()), |m| Err(about(Code::AdoptMemberRuns, m)))
 }
 
 /// I17: a recent verified backup before a voter is removed; off where no backups are made.
 pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
-    let (Some(limit), StepKind::Change(Remove { learner: false, .. })) = (p.wish.max_backup_age_s, p.kind)
+    let (Some(limit), StepKind::Change(Remove { learner: false, .. })) = (p.desired.max_backup_age_s, p.kind)
     else {
         return Ok(());
     };
@@ -658,7 +661,7 @@ pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
     match (backup::age_s(p.view), leader.filter(|leader| leader.external())) {
         (Some(age), _) if age <= limit => Ok(()),
         // Only the agent of the leader takes backups.
-        (_, Some(leader)) if p.view.voters().any(|m| wanted(p.wish, m) && may_lead(m)) => {
+        (_, Some(leader)) if p.view.voters().any(|m| wanted(p.desired, m) && may_lead(m)) => {
             Err(about(Code::LeaderInTheWay, leader))
         }
         (age, _) => Err(Reason::new(Code::BackupTooOld).numbers(age.unwrap_or(u64::MAX), limit)),

@@ -14,7 +14,7 @@ use crate::federation::observed::{
 };
 use crate::federation::spec::{AdoptMode, Override};
 use crate::federation::view::{
-    LearnerTrack, Life, Maintenance, MemberView, SiteView, Space, Update, View, Wish,
+    Desired, LearnerTrack, Life, Maintenance, MemberView, SiteView, Space, Update, View,
 };
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot,
@@ -48,7 +48,7 @@ struct Actor {
 pub(crate) struct Story {
     actors: Vec<Actor>,
     leader: MemberId,
-    wish: Vec<Slot>,
+    desired_slots: Vec<Slot>,
     offers: Vec<Slot>,
     silent: Vec<SiteName>,
     drifted: Vec<SiteName>,
@@ -67,7 +67,7 @@ pub(crate) struct Story {
     /// Timers that would fit better, by their round-trip time in ms.
     retimed: Option<u32>,
     /// The effective options, if they are not those that all run with.
-    wished: Option<EtcdOptions>,
+    desired_options: Option<EtcdOptions>,
     /// Members that run with the effective options already.
     restarted: Vec<MemberId>,
     /// The measurements have been the same for long enough.
@@ -106,7 +106,7 @@ impl Story {
         let mut story = Self {
             actors: Vec::new(),
             leader: MemberId(1),
-            wish: Vec::new(),
+            desired_slots: Vec::new(),
             offers: Vec::new(),
             silent: Vec::new(),
             drifted: Vec::new(),
@@ -121,7 +121,7 @@ impl Story {
             removed: false,
             promoted: None,
             retimed: None,
-            wished: None,
+            desired_options: None,
             restarted: Vec::new(),
             steady: false,
             distances: Vec::new(),
@@ -143,7 +143,7 @@ impl Story {
     fn fact(&mut self, verb: &str, rest: &[&str]) {
         let sites = || rest.iter().map(|s| SiteName::new(s).unwrap()).collect::<Vec<_>>();
         match verb {
-            "wish" => self.wish = rest.iter().map(|s| slot(s)).collect(),
+            "wish" => self.desired_slots = rest.iter().map(|s| slot(s)).collect(),
             "member" => self.actors.push(Self::actor(rest, &mut self.leader)),
             "offer" => self.offers = rest.iter().map(|s| slot(s)).collect(),
             "silent" => self.silent = sites(),
@@ -163,7 +163,7 @@ impl Story {
             "retimed" => self.retimed = Some(rest[0].parse().unwrap()),
             "election" => {
                 let election_ms = rest[0].parse().unwrap();
-                self.wished = Some(EtcdOptions { election_ms, ..EtcdOptions::default() });
+                self.desired_options = Some(EtcdOptions { election_ms, ..EtcdOptions::default() });
             }
             "restarted" => self.restarted = rest.iter().map(|id| id.parse().unwrap()).collect(),
             "distance" => {
@@ -241,7 +241,10 @@ impl Story {
 
     fn sites(&self) -> BTreeSet<SiteName> {
         let actors = self.actors.iter().map(|a| a.slot.site.clone());
-        actors.chain(self.wish.iter().map(|s| s.site.clone())).chain(self.silent.iter().cloned()).collect()
+        actors
+            .chain(self.desired_slots.iter().map(|s| s.site.clone()))
+            .chain(self.silent.iter().cloned())
+            .collect()
     }
 
     fn me(&self) -> SiteName {
@@ -256,8 +259,8 @@ impl Story {
     }
 
     fn options_of(&self, member: MemberId) -> EtcdOptions {
-        let wished = self.wished.clone().filter(|_| self.restarted.contains(&member));
-        wished.unwrap_or_default()
+        let desired_options = self.desired_options.clone().filter(|_| self.restarted.contains(&member));
+        desired_options.unwrap_or_default()
     }
 
     fn distance_ms(&self, a: &SiteName, b: &SiteName) -> u32 {
@@ -447,12 +450,12 @@ impl Story {
     }
 
     /// The desired state.
-    pub(crate) fn wish(&self) -> Wish {
-        Wish {
+    pub(crate) fn desired(&self) -> Desired {
+        Desired {
             generation: Generation(1),
             slots: match self.adopt_mode {
-                AdoptMode::Replace => self.wish.clone(),
-                mode => crate::adopt::desired(mode, &self.wish, Some(&self.view())),
+                AdoptMode::Replace => self.desired_slots.clone(),
+                mode => crate::adopt::desired(mode, &self.desired_slots, Some(&self.view())),
             },
             allow_single_voter: self.single,
             lost_members: self.lost.clone(),
@@ -471,8 +474,8 @@ impl Story {
             }),
             retimed: self.retimed.map(|ms| crate::federation::view::Pending {
                 digest: Digest([0; 32]),
-                sites: self.wish.iter().map(|slot| slot.site.clone()).collect(),
-                slots: self.wish.clone(),
+                sites: self.desired_slots.iter().map(|slot| slot.site.clone()).collect(),
+                slots: self.desired_slots.clone(),
                 allow_single_voter: self.single,
                 lost_sites: Vec::new(),
                 timing: Some(crate::timing::Timing::from_rtt_us(ms * 1_000)),
@@ -484,7 +487,7 @@ impl Story {
             url_changes: Vec::new(),
             leader: self.steady.then(|| placement::better(&self.view())).flatten(),
             deadline_ms: 7_000,
-            options: self.wished.clone().unwrap_or_default(),
+            options: self.desired_options.clone().unwrap_or_default(),
             restarting: None,
             update: Update::default(),
             maintenance: Maintenance::default(),
@@ -502,7 +505,7 @@ impl Story {
 
     /// The verdict of the independent check on a step.
     pub(crate) fn check(&self, kind: &StepKind) -> Result<(), check::Violation> {
-        check::verify(&self.raw(), &self.me(), &self.wish(), kind, false)
+        check::verify(&self.raw(), &self.me(), &self.desired(), kind, false)
     }
 }
 
@@ -517,12 +520,12 @@ fn line(step: &Step) -> String {
 }
 
 fn answer(story: &Story, command: &str) -> String {
-    let (view, wish) = (story.view(), story.wish());
+    let (view, desired) = (story.view(), story.desired());
     let mut out = String::new();
     match command {
-        "next" => match plan::next(&view, &wish) {
+        "next" => match plan::next(&view, &desired) {
             Decision::Step(step) => {
-                let checked = check::verify(&story.raw(), &story.me(), &wish, &step.kind, step.overridden);
+                let checked = check::verify(&story.raw(), &story.me(), &desired, &step.kind, step.overridden);
                 writeln!(out, "{}", line(&step)).unwrap();
                 if let Err(violation) = checked {
                     writeln!(out, "CHECK REFUSES: {violation}").unwrap();
@@ -533,7 +536,7 @@ fn answer(story: &Story, command: &str) -> String {
             Decision::Done => writeln!(out, "done").unwrap(),
         },
         "plan" => {
-            let (steps, end) = plan::plan(&view, &wish);
+            let (steps, end) = plan::plan(&view, &desired);
             for planned in steps {
                 for wait in &planned.waits {
                     writeln!(out, "wait: {wait}").unwrap();

@@ -2,7 +2,7 @@
 //! stored: every agent derives the same from the view, and each restart takes the token of [`super::disruption`].
 
 use crate::federation::observed::{Alarm, AlarmKind};
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::membership::{alarm, disruption, window};
 use crate::reason::{Code, Reason};
 use crate::restart;
@@ -44,11 +44,11 @@ pub fn requested(view: &View, m: &MemberView) -> bool {
 }
 
 /// Whether its file is worth a defragmentation if so much of it holds data.
-fn fragmented(wish: &Wish, m: &MemberView, in_use: u64) -> bool {
+fn fragmented(desired: &Desired, m: &MemberView, in_use: u64) -> bool {
     let size = m.space.size;
     let free = size.saturating_sub(in_use);
     let rested = |rest_s| {
-        m.space.defragmented_s().is_none_or(|at| wish.maintenance.unix_s.saturating_sub(at) >= rest_s)
+        m.space.defragmented_s().is_none_or(|at| desired.maintenance.unix_s.saturating_sub(at) >= rest_s)
     };
     let full = m.options.as_ref().is_some_and(|options| at_least(size, 80, options.quota_bytes));
     (full && at_least(free, 20, size) && rested(FULL_REST_S))
@@ -57,29 +57,29 @@ fn fragmented(wish: &Wish, m: &MemberView, in_use: u64) -> bool {
 
 /// Whether a follower is going to be due once it reports as little data as the leader. All compact at the same time, but
 /// the leader's agent sees its own member first. Leadership would move at once, and again for the last of the others.
-fn follower_is_late(view: &View, wish: &Wish, leader: &MemberView) -> bool {
+fn follower_is_late(view: &View, desired: &Desired, leader: &MemberView) -> bool {
     let mut all = view.voters().filter(|m| m.space.volume.is_some());
-    all.any(|m| fragmented(wish, m, leader.space.in_use) && !fragmented(wish, m, m.space.in_use))
+    all.any(|m| fragmented(desired, m, leader.space.in_use) && !fragmented(desired, m, m.space.in_use))
 }
 
 /// The voters that are to be defragmented, in the order of their restarts.
-pub fn due<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
+pub fn due<'a>(view: &'a View, desired: &Desired) -> Vec<&'a MemberView> {
     // The restart of a single voter stops writes: only a window says when that is acceptable.
     let automatic =
-        wish.maintenance.defragments && (wish.slots.len() > 1 || wish.maintenance.opening.is_some());
-    let early = |m: &MemberView| view.leader == Some(m.id) && follower_is_late(view, wish, m);
+        desired.maintenance.defragments && (desired.slots.len() > 1 || desired.maintenance.opening.is_some());
+    let early = |m: &MemberView| view.leader == Some(m.id) && follower_is_late(view, desired, m);
     let due = |m: &&MemberView| {
         m.space.volume.is_some()
-            && (requested(view, m) || automatic && fragmented(wish, m, m.space.in_use) && !early(m))
+            && (requested(view, m) || automatic && fragmented(desired, m, m.space.in_use) && !early(m))
     };
     restart::leader_last(view, view.voters().filter(due))
 }
 
 /// What blocks the defragmentation of a voter. While etcd refuses writes, a requested one does not wait for missing voters.
-pub(crate) fn gate(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
+pub(crate) fn gate(view: &View, desired: &Desired, m: &MemberView) -> Result<(), Reason> {
     room(m)?;
     if !requested(view, m) {
-        window::open(view, wish)?;
+        window::open(view, desired)?;
     }
     if let Some(raised) = view.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
         return Err(alarm::reason(view, *raised));

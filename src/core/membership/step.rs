@@ -166,7 +166,7 @@ mod tests {
     fn steps_are_told_in_words() {
         let story =
             Story::read("wish east west\nmember 1 east leader\nmember 2 west\nmember 3 north learner");
-        let decision = plan::next(&story.view(), &story.wish());
+        let decision = plan::next(&story.view(), &story.desired());
         let step = decision.step().unwrap();
         let text = "Remove learner 3 [2/2 alive, quorum 2, margin 0 -> 2/2 alive, quorum 2, margin 0] (DropLearner/3)";
         assert_eq!(step.to_string(), text);

@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 
 use crate::backup;
 use crate::federation::observed::Version;
-use crate::federation::view::{MemberView, View, Wish};
+use crate::federation::view::{Desired, MemberView, View};
 use crate::id::MemberId;
 use crate::membership::{alarm, disruption, safety, window};
 use crate::reason::{Code, Reason};
@@ -69,50 +69,50 @@ fn about(code: Code, m: &MemberView) -> Reason {
 }
 
 /// The voters that are known to run another version than the spec names, in the order of their restarts.
-pub fn behind<'a>(view: &'a View, wish: &Wish) -> Vec<&'a MemberView> {
-    let other = |m: &&MemberView| runs(m).is_some_and(|version| *version != wish.options.version);
+pub fn behind<'a>(view: &'a View, desired: &Desired) -> Vec<&'a MemberView> {
+    let other = |m: &&MemberView| runs(m).is_some_and(|version| *version != desired.options.version);
     restart::leader_last(view, view.voters().filter(other))
 }
 
 /// Whether the spec names the minor that a member runs.
-pub fn is_patch(m: &MemberView, wish: &Wish) -> bool {
-    program(m) == Some(minor(&wish.options.version))
+pub fn is_patch(m: &MemberView, desired: &Desired) -> bool {
+    program(m) == Some(minor(&desired.options.version))
 }
 
 /// How many voters are alive with the version of the spec.
-pub fn done(view: &View, wish: &Wish) -> usize {
-    view.voters().filter(|m| m.life.alive() && runs(m) == Some(&wish.options.version)).count()
+pub fn done(view: &View, desired: &Desired) -> usize {
+    view.voters().filter(|m| m.life.alive() && runs(m) == Some(&desired.options.version)).count()
 }
 
 /// Whether a voter runs a newer minor than the spec names.
-pub fn goes_down(view: &View, wish: &Wish) -> bool {
-    view.voters().filter_map(program).any(|own| own > minor(&wish.options.version))
+pub fn goes_down(view: &View, desired: &Desired) -> bool {
+    view.voters().filter_map(program).any(|own| own > minor(&desired.options.version))
 }
 
 /// Whether a member runs an older minor than the spec names.
-pub fn is_older(m: &MemberView, wish: &Wish) -> bool {
-    program(m).is_some_and(|own| own < minor(&wish.options.version))
+pub fn is_older(m: &MemberView, desired: &Desired) -> bool {
+    program(m).is_some_and(|own| own < minor(&desired.options.version))
 }
 
 /// Whether the next restart is the point of no return of an upgrade: etcd raises the format of its data after the last one.
-pub fn is_last_chance(view: &View, wish: &Wish) -> bool {
-    let older = view.voters().filter(|m| is_older(m, wish));
-    older.count() == 1 && done(view, wish) + 1 == view.voters().count()
+pub fn is_last_chance(view: &View, desired: &Desired) -> bool {
+    let older = view.voters().filter(|m| is_older(m, desired));
+    older.count() == 1 && done(view, desired) + 1 == view.voters().count()
 }
 
 /// The next move, or what blocks it; none if there is nothing to change.
-pub fn next(view: &View, wish: &Wish) -> Option<Result<Move, Reason>> {
-    let (target, update) = (minor(&wish.options.version), &wish.update);
+pub fn next(view: &View, desired: &Desired) -> Option<Result<Move, Reason>> {
+    let (target, update) = (minor(&desired.options.version), &desired.update);
     let unwanted = |m: &MemberView| m.downgrading && storage(m) < Some(target);
     // No member can join while a downgrade is enabled. It is enabled again when that one is there.
-    let gap = view.voters().any(|m| m.life.dead()) || view.voters().count() < wish.slots.len();
+    let gap = view.voters().any(|m| m.life.dead()) || view.voters().count() < desired.slots.len();
     let in_the_way = |m: &MemberView| m.downgrading && gap;
     // That of an external etcd is left to its owner.
     if !view.voters().any(MemberView::external) && view.voters().any(|m| unwanted(m) || in_the_way(m)) {
-        return Some(agreed(view, wish).map(|()| Move::CancelDowngrade));
+        return Some(agreed(view, desired).map(|()| Move::CancelDowngrade));
     }
-    if let Some(first) = behind(view, wish).first() {
-        return Some(gate(view, wish, first));
+    if let Some(first) = behind(view, desired).first() {
+        return Some(gate(view, desired, first));
     }
     let settled = |m: &MemberView| storage(m) == Some(target) && !m.downgrading;
     let waits = view.voters().find(|m| !m.life.alive() || !settled(m)).filter(|_| update.begun)?;
@@ -120,42 +120,42 @@ pub fn next(view: &View, wish: &Wish) -> Option<Result<Move, Reason>> {
 }
 
 /// Refusals that need the operator come before waits, and the pause after both: a paused change shows them all.
-fn gate(view: &View, wish: &Wish, first: &MemberView) -> Result<Move, Reason> {
-    way(view, wish)?;
+fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reason> {
+    way(view, desired)?;
     served::accepted(view)?;
-    agreed(view, wish)?;
-    view.voters().try_for_each(|m| installed(view, wish, m))?;
-    let step = direction(view, wish)?.unwrap_or(Move::Restart(first.id));
-    calm(view, wish)?;
+    agreed(view, desired)?;
+    view.voters().try_for_each(|m| installed(view, desired, m))?;
+    let step = direction(view, desired)?.unwrap_or(Move::Restart(first.id));
+    calm(view, desired)?;
     // Before the backup, which has to be recent only when the window opens.
-    window::open(view, wish).map_err(|reason| reason.member(first.id).maybe_site(first.site()))?;
-    if let Some(limit) = wish.max_backup_age_s {
+    window::open(view, desired).map_err(|reason| reason.member(first.id).maybe_site(first.site()))?;
+    if let Some(limit) = desired.max_backup_age_s {
         let age = backup::age_s(view).unwrap_or(u64::MAX);
         if age > limit {
             return Err(Reason::new(Code::BackupTooOld).numbers(age, limit));
         }
     }
-    if wish.update.pause {
+    if desired.update.pause {
         return Err(about(Code::UpdatePaused, first));
     }
-    let retreats = goes_down(view, wish) && !view.voters().any(|m| m.downgrading);
-    let soaks = (done(view, wish) == 1 || is_last_chance(view, wish)) && !retreats;
-    let need_ms = view.settle_ms.max(if soaks { wish.update.soak_ms } else { 0 });
-    if wish.update.calm_ms < need_ms {
+    let retreats = goes_down(view, desired) && !view.voters().any(|m| m.downgrading);
+    let soaks = (done(view, desired) == 1 || is_last_chance(view, desired)) && !retreats;
+    let need_ms = view.settle_ms.max(if soaks { desired.update.soak_ms } else { 0 });
+    if desired.update.calm_ms < need_ms {
         return Err(about(Code::Soaking, first).numbers(0, need_ms.div_ceil(1_000)));
     }
     Ok(step)
 }
 
 /// What refuses the change whatever the sites have installed.
-pub fn refusal(view: &View, wish: &Wish) -> Option<Reason> {
-    let lasting = direction(view, wish).err().filter(|reason| reason.code != Code::StorageVersionPending);
-    way(view, wish).err().or(lasting).filter(|_| !behind(view, wish).is_empty())
+pub fn refusal(view: &View, desired: &Desired) -> Option<Reason> {
+    let lasting = direction(view, desired).err().filter(|reason| reason.code != Code::StorageVersionPending);
+    way(view, desired).err().or(lasting).filter(|_| !behind(view, desired).is_empty())
 }
 
 /// Whether any order of restarts leads to the version of the spec.
-fn way(view: &View, wish: &Wish) -> Result<(), Reason> {
-    let version = &wish.options.version;
+fn way(view: &View, desired: &Desired) -> Result<(), Reason> {
+    let version = &desired.options.version;
     for m in view.voters() {
         if m.external() {
             return Err(about(Code::AdoptUnfinished, m));
@@ -163,7 +163,7 @@ fn way(view: &View, wish: &Wish) -> Result<(), Reason> {
         let Some(own) = runs(m) else { continue };
         match minor(own).abs_diff(minor(version)) {
             // Its data may be converted before it fails, and no other member has them.
-            1 if view.voters().count() == 1 && wish.max_backup_age_s.is_none() => {
+            1 if view.voters().count() == 1 && desired.max_backup_age_s.is_none() => {
                 return Err(about(Code::UpgradeOfSingleVoter, m));
             }
             0 | 1 => {}
@@ -173,16 +173,16 @@ fn way(view: &View, wish: &Wish) -> Result<(), Reason> {
     Ok(())
 }
 
-fn agreed(view: &View, wish: &Wish) -> Result<(), Reason> {
-    safety::i13_spec_drift(view, wish)?;
-    if wish.pending.is_some() { Err(Code::StepsFirst.into()) } else { Ok(()) }
+fn agreed(view: &View, desired: &Desired) -> Result<(), Reason> {
+    safety::i13_spec_drift(view, desired)?;
+    if desired.pending.is_some() { Err(Code::StepsFirst.into()) } else { Ok(()) }
 }
 
 /// Whether the site of a voter has run the program of the spec, and that is a version to which members may change.
-fn installed(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
+fn installed(view: &View, desired: &Desired, m: &MemberView) -> Result<(), Reason> {
     let told = m.site().and_then(|site| view.heard(site)?.installed.as_ref());
-    let Some(told) = told.filter(|told| told.version == wish.options.version) else {
-        return Err(about(Code::VersionUnchecked, m).place(wish.options.version.clone()));
+    let Some(told) = told.filter(|told| told.version == desired.options.version) else {
+        return Err(about(Code::VersionUnchecked, m).place(desired.options.version.clone()));
     };
     let found = told.found.clone().map_err(|reason| reason.member(m.id).maybe_site(m.site()))?;
     let in_use = view.voters().any(|other| other.version == Some(found));
@@ -194,8 +194,8 @@ fn installed(view: &View, wish: &Wish, m: &MemberView) -> Result<(), Reason> {
 }
 
 /// Whether the data of all voters suit the program of the spec; else the move that makes them.
-fn direction(view: &View, wish: &Wish) -> Result<Option<Move>, Reason> {
-    let target = minor(&wish.options.version);
+fn direction(view: &View, desired: &Desired) -> Result<Option<Move>, Reason> {
+    let target = minor(&desired.options.version);
     let downgrading = view.voters().find(|m| m.downgrading);
     let Some(newer) = view.voters().find(|m| program(m) > Some(target)) else {
         if let Some(m) = downgrading {
@@ -210,8 +210,8 @@ fn direction(view: &View, wish: &Wish) -> Result<Option<Move>, Reason> {
         let raised = view.voters().find(|m| storage(m) > Some(target));
         return raised.map_or(Ok(None), |m| Err(about(Code::StorageVersionPending, m)));
     }
-    if !wish.update.allow_downgrade {
-        return Err(about(Code::DowngradeNotAllowed, newer).place(wish.options.version.clone()));
+    if !desired.update.allow_downgrade {
+        return Err(about(Code::DowngradeNotAllowed, newer).place(desired.options.version.clone()));
     }
     let stuck = |v: &Version| v.minor == FIRST_SOURCE_3_7.minor && *v < FIRST_SOURCE_3_7;
     match view.voters().find_map(|m| Some((m, m.version.filter(stuck)?))) {
@@ -222,52 +222,53 @@ fn direction(view: &View, wish: &Wish) -> Result<Option<Move>, Reason> {
 }
 
 /// Whether every voter is healthy, and nothing else is under way.
-fn calm(view: &View, wish: &Wish) -> Result<(), Reason> {
+fn calm(view: &View, desired: &Desired) -> Result<(), Reason> {
     if let Some(raised) = view.alarms.first() {
         return Err(alarm::reason(view, *raised));
     }
     disruption::calm(view)?;
-    membership_rests(view, wish)
+    membership_rests(view, desired)
 }
 
 /// Two minors freeze the membership (rule I13): its changes come before the first restart, or after the last.
-fn membership_rests(view: &View, wish: &Wish) -> Result<(), Reason> {
-    let as_wished = view.voters().count() == wish.slots.len() && safety::leaving(view, wish).next().is_none();
-    disruption::nothing_in_flight(view, !as_wished && safety::mixed_versions(view).is_none())
+fn membership_rests(view: &View, desired: &Desired) -> Result<(), Reason> {
+    let up_to_date =
+        view.voters().count() == desired.slots.len() && safety::leaving(view, desired).next().is_none();
+    disruption::nothing_in_flight(view, !up_to_date && safety::mixed_versions(view).is_none())
 }
 
 /// The version for a member that has none yet: that of the oldest voter, and the change reaches it in its turn. Within
 /// the same minor it gets that of the spec at once, unless that is paused or its site has found it unfit.
-pub fn for_new_member(view: &View, wish: &Wish, m: &MemberView) -> SmolStr {
-    let wanted = &wish.options.version;
+pub fn for_new_member(view: &View, desired: &Desired, m: &MemberView) -> SmolStr {
+    let wanted = &desired.options.version;
     let oldest = view.voters().filter(|m| m.life.alive()).filter_map(runs).min_by_key(|own| minor(own));
-    let waits = wish.update.pause
+    let waits = desired.update.pause
         || served::accepted(view).is_err()
-        || installed(view, wish, m).is_err_and(|reason| lasts(reason.code));
+        || installed(view, desired, m).is_err_and(|reason| lasts(reason.code));
     oldest.filter(|own| minor(own) != minor(wanted) || waits).unwrap_or(wanted).clone()
 }
 
 /// Another version for a voter whose etcd keeps exiting with the `granted` one: the rollback of a member that does not
 /// start. It is down already, so it needs no token.
-pub fn for_exited_member(view: &View, wish: &Wish, m: &MemberView, granted: &str) -> Option<SmolStr> {
-    let wanted = &wish.options.version;
+pub fn for_exited_member(view: &View, desired: &Desired, m: &MemberView, granted: &str) -> Option<SmolStr> {
+    let wanted = &desired.options.version;
     let alive = || view.voters().filter(|other| other.life.alive() && other.id != m.id);
     // During a downgrade its data may have missed the lower format.
     let format = alive().filter_map(storage).max().filter(|_| !alive().any(|m| m.downgrading))?;
     if minor(granted) < format {
-        return Some(for_new_member(view, wish, m));
+        return Some(for_new_member(view, desired, m));
     }
     let checked = match minor(wanted).checked_sub(format)? {
-        0 => installed(view, wish, m).is_ok(),
+        0 => installed(view, desired, m).is_ok(),
         1 => {
             let reversible =
-                wish.update.allow_downgrade || alive().any(|other| program(other) == Some(format));
-            let ready = agreed(view, wish).and_then(|()| membership_rests(view, wish)).is_ok();
-            reversible && ready && view.voters().all(|m| installed(view, wish, m).is_ok())
+                desired.update.allow_downgrade || alive().any(|other| program(other) == Some(format));
+            let ready = agreed(view, desired).and_then(|()| membership_rests(view, desired)).is_ok();
+            reversible && ready && view.voters().all(|m| installed(view, desired, m).is_ok())
         }
         _ => false,
     };
-    (checked && granted != wanted && !wish.update.pause && served::accepted(view).is_ok())
+    (checked && granted != wanted && !desired.update.pause && served::accepted(view).is_ok())
         .then(|| wanted.clone())
 }
 

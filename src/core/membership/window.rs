@@ -1,7 +1,7 @@
 //! Maintenance windows (docs/how-to/maintenance-windows.md). Work becomes due by the state of the members; a window
 //! only permits it.
 
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::membership::space;
 use crate::reason::{Code, Reason};
 
@@ -20,12 +20,12 @@ pub fn needed_s(view: &View) -> u64 {
 
 /// Whether a member may be restarted for planned work now. A full database waits for no window; during a
 /// hibernation everything waits for its end.
-pub fn open(view: &View, wish: &Wish) -> Result<(), Reason> {
-    if wish.maintenance.hibernates {
+pub fn open(view: &View, desired: &Desired) -> Result<(), Reason> {
+    if desired.maintenance.hibernates {
         return Err(Reason::new(Code::Hibernating).site(&view.me));
     }
-    match &wish.maintenance.opening {
-        Some(opening) if wish.maintenance.unix_s < opening.unix_s && !space::is_full(view) => {
+    match &desired.maintenance.opening {
+        Some(opening) if desired.maintenance.unix_s < opening.unix_s && !space::is_full(view) => {
             Err(Reason::new(Code::OutsideWindow).site(&view.me).place(opening.text.clone()))
         }
         _ => Ok(()),
@@ -44,10 +44,10 @@ mod tests {
     fn only_a_full_database_does_not_wait_for_the_window() {
         let permitted = |facts: &str, unix_s| {
             let story = Story::read(&format!("{THREE} {facts}"));
-            let mut wish = story.wish();
-            wish.maintenance.unix_s = unix_s;
-            wish.maintenance.opening = Some(Opening { unix_s: 100, text: "then".into() });
-            open(&story.view(), &wish).is_ok()
+            let mut desired = story.desired();
+            desired.maintenance.unix_s = unix_s;
+            desired.maintenance.opening = Some(Opening { unix_s: 100, text: "then".into() });
+            open(&story.view(), &desired).is_ok()
         };
         assert_eq!([permitted("", 99), permitted("", 100), permitted("", 101)], [false, true, true]);
         assert_eq!([permitted("alarm", 99), permitted("corrupt", 99)], [true, false]);

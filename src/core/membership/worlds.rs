@@ -42,7 +42,7 @@ fn slots(spread: Spread) -> impl Iterator<Item = String> {
 }
 
 /// All layouts, and for each voter the one in which another member replaces it at the same site.
-fn wishes(spread: Spread) -> Vec<String> {
+fn desired_states(spread: Spread) -> Vec<String> {
     let layouts = [1, 3, 5].into_iter().flat_map(spreads).map(|layout| slots(layout).collect::<Vec<_>>());
     let now: Vec<String> = slots(spread).collect();
     let replaced = (0..now.len()).filter(|_| now.len() % 2 == 1).map(|i| {
@@ -50,9 +50,9 @@ fn wishes(spread: Spread) -> Vec<String> {
         next[i] = next[i].replace('-', "-1");
         next
     });
-    let line = |wish: Vec<String>| {
-        let single = if wish.len() == 1 { "\nsingle" } else { "" };
-        format!("wish {}{single}", wish.join(" "))
+    let line = |desired: Vec<String>| {
+        let single = if desired.len() == 1 { "\nsingle" } else { "" };
+        format!("wish {}{single}", desired.join(" "))
     };
     layouts.chain(replaced).map(line).collect()
 }
@@ -66,16 +66,16 @@ fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) ->
     let learners: Vec<Option<(usize, usize)>> = learners.collect();
     let mut number = 0;
     for (voters, spread) in (1..=5).flat_map(|voters| spreads(voters).map(move |spread| (voters, spread))) {
-        let (places, wishes): (Vec<String>, _) = (slots(spread).collect(), wishes(spread));
+        let (places, desired_states): (Vec<String>, _) = (slots(spread).collect(), desired_states(spread));
         for leader in 0..voters {
             for code in 0..3_usize.pow(u32::try_from(voters - 1).unwrap()) {
                 for learner in &learners {
-                    for wish in &wishes {
+                    for desired in &desired_states {
                         number += 1;
                         if !mine(number) {
                             continue;
                         }
-                        let mut text = format!("{wish}\n{offers}\n");
+                        let mut text = format!("{desired}\n{offers}\n");
                         let mut rest = code;
                         for (i, place) in places.iter().enumerate() {
                             // The leader is alive; every other voter may be in any state.
@@ -114,8 +114,8 @@ impl Seen {
     fn look(&mut self, voters: usize, text: &str) {
         *self.by_size.entry(voters).or_default() += 1;
         let story = Story::read(text);
-        let (view, wish) = (story.view(), story.wish());
-        let first = plan::next(&view, &wish);
+        let (view, desired) = (story.view(), story.desired());
+        let first = plan::next(&view, &desired);
         let wrong = match &first {
             Decision::Step(step) => {
                 self.steps += 1;
@@ -136,7 +136,7 @@ impl Seen {
         if wrong {
             self.violations.push(format!("{first:?}\n{text}"));
         }
-        let (steps, end) = plan::plan(&view, &wish);
+        let (steps, end) = plan::plan(&view, &desired);
         self.longest = self.longest.max(steps.len());
         let alive = view.voters().filter(|m| m.life.alive()).count();
         let certain = view.members.iter().all(|m| m.life.alive() || m.life.dead());
@@ -198,7 +198,7 @@ fn without_a_quorum_nothing_is_ever_done() {
             let story = Story::read(text);
             let view = story.view();
             if view.voters().filter(|m| m.life.alive()).count() < quorum(voters) {
-                let decision = plan::next(&view, &story.wish());
+                let decision = plan::next(&view, &story.desired());
                 assert_eq!(
                     decision.reason().map(|r| r.code.name()),
                     Some("QuorumLost"),

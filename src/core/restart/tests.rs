@@ -8,12 +8,13 @@ use crate::membership::scenario::Story;
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
 
 /// Three healthy voters with the options of the spec; 1 leads.
-fn three() -> (View, Wish) {
+fn three() -> (View, Desired) {
     let story = Story::read(THREE);
-    let (view, mut wish) = (story.view(), story.wish());
-    wish.options = view.members[0].options.clone().unwrap();
-    (wish.maintenance.defragments, wish.maintenance.unix_s, wish.max_backup_age_s) = (true, 1_000_000, None);
-    (view, wish)
+    let (view, mut desired) = (story.view(), story.desired());
+    desired.options = view.members[0].options.clone().unwrap();
+    (desired.maintenance.defragments, desired.maintenance.unix_s, desired.max_backup_age_s) =
+        (true, 1_000_000, None);
+    (view, desired)
 }
 
 fn fragment(m: &mut MemberView) {
@@ -21,53 +22,53 @@ fn fragment(m: &mut MemberView) {
     m.space = Space { size: 200 << 20, in_use: 0, volume };
 }
 
-fn close_window(wish: &mut Wish) {
-    wish.maintenance.opening = Some(Opening { unix_s: u64::MAX, text: "later".into() });
+fn close_window(desired: &mut Desired) {
+    desired.maintenance.opening = Some(Opening { unix_s: u64::MAX, text: "later".into() });
 }
 
-fn words(view: &View, wish: &Wish) -> Vec<String> {
+fn words(view: &View, desired: &Desired) -> Vec<String> {
     let entry = |r: &Restart| {
         let waits =
             r.blocked_by.as_ref().map(|reason| format!(" {}", reason.code.name())).unwrap_or_default();
         format!("{} {:?}{waits}", r.member, r.cause)
     };
-    queue(view, wish).iter().map(entry).collect()
+    queue(view, desired).iter().map(entry).collect()
 }
 
 #[test]
 fn followers_go_by_priority_and_the_leader_is_the_last() {
-    let (mut view, mut wish) = three();
-    assert_eq!(next(&view, &wish), None);
-    wish.options.flags = vec!["log-level=debug".into()];
+    let (mut view, mut desired) = three();
+    assert_eq!(next(&view, &desired), None);
+    desired.options.flags = vec!["log-level=debug".into()];
     view.members.iter_mut().for_each(fragment);
     view.members[0].restart = true;
     view.members[2].restart = true;
     let followers = ["3 Site", "2 Options", "3 Options", "2 Defragmentation", "3 Defragmentation"];
     assert_eq!(
-        words(&view, &wish),
+        words(&view, &desired),
         [followers.as_slice(), &["1 Site", "1 Options", "1 Defragmentation"]].concat()
     );
 }
 
 #[test]
 fn a_closed_window_holds_back_only_what_is_not_urgent() {
-    let (mut view, mut wish) = three();
-    wish.options.flags = vec!["log-level=debug".into()];
-    close_window(&mut wish);
-    assert_eq!(next(&view, &wish), None);
+    let (mut view, mut desired) = three();
+    desired.options.flags = vec!["log-level=debug".into()];
+    close_window(&mut desired);
+    assert_eq!(next(&view, &desired), None);
     view.members[0].restart = true;
-    assert_eq!(words(&view, &wish)[..2], ["1 Site", "2 Options OutsideWindow"]);
-    assert_eq!(next(&view, &wish).map(|next| next.member), Some(MemberId(1)));
+    assert_eq!(words(&view, &desired)[..2], ["1 Site", "2 Options OutsideWindow"]);
+    assert_eq!(next(&view, &desired).map(|next| next.member), Some(MemberId(1)));
 }
 
 #[test]
 fn a_voter_that_is_not_alive_goes_first_and_one_that_does_not_answer_is_passed_over() {
-    let (mut view, wish) = three();
+    let (mut view, desired) = three();
     view.members.iter_mut().for_each(|m| m.restart = true);
     view.members[2].life = Life::Unknown(Code::LearnerUnreachable);
-    assert_eq!(next(&view, &wish).map(|next| next.member), Some(MemberId(3)));
+    assert_eq!(next(&view, &desired).map(|next| next.member), Some(MemberId(3)));
     view.members[2].version = None;
-    assert_eq!(next(&view, &wish).map(|next| next.member), Some(MemberId(2)));
+    assert_eq!(next(&view, &desired).map(|next| next.member), Some(MemberId(2)));
 }
 
 #[test]
@@ -92,73 +93,73 @@ fn the_soak_time_of_an_upgrade_holds_back_planned_work_behind_it() {
 
 #[test]
 fn a_patch_brings_the_other_options_and_another_minor_does_not() {
-    let (view, mut wish) = three();
-    wish.options.flags = vec!["log-level=debug".into()];
-    wish.options.version = "3.6.99".into();
-    assert!(words(&view, &wish).iter().all(|entry| entry.contains("Version")));
-    wish.options.version = "3.7".into();
-    assert_eq!(words(&view, &wish).len(), 6);
+    let (view, mut desired) = three();
+    desired.options.flags = vec!["log-level=debug".into()];
+    desired.options.version = "3.6.99".into();
+    assert!(words(&view, &desired).iter().all(|entry| entry.contains("Version")));
+    desired.options.version = "3.7".into();
+    assert_eq!(words(&view, &desired).len(), 6);
 }
 
 #[test]
 fn options_with_which_a_voter_has_exited_reach_no_other_one() {
-    let (mut view, mut wish) = three();
-    wish.options.flags = vec!["auth-token=jwt".into()];
+    let (mut view, mut desired) = three();
+    desired.options.flags = vec!["auth-token=jwt".into()];
     let west = view.sites.iter_mut().find(|site| site.name.as_str() == "west").unwrap();
     let west = std::sync::Arc::make_mut(west.observation.as_mut().unwrap());
     west.rejected = Some(Box::new(Rejected { member: MemberId(2), line: "no key".into() }));
     assert_eq!(
-        words(&view, &wish),
+        words(&view, &desired),
         ["2 Options OptionsRejected", "3 Options OptionsRejected", "1 Options OptionsRejected"]
     );
     // A site reports only on its own members.
     view.members[1].slot = view.members[2].slot.clone();
-    assert!(next(&view, &wish).is_some());
+    assert!(next(&view, &desired).is_some());
 }
 
 #[test]
 fn writes_pause_only_by_an_override_or_for_space_under_nospace() {
-    let (mut view, mut wish) = three();
+    let (mut view, mut desired) = three();
     view.members[2].life = Life::DeadAttested;
-    let may = |view: &View, wish: &Wish| has_margin(view, wish, &view.members[1]);
-    assert!(!may(&view, &wish));
+    let may = |view: &View, desired: &Desired| has_margin(view, desired, &view.members[1]);
+    assert!(!may(&view, &desired));
     let overriding =
         |rule, id| Some(Override { rule, operation: operation(MemberId(id)), by: "ann".to_owned() });
     for (exception, permitted) in
         [(overriding(Rule::I3, 2), true), (overriding(Rule::I3, 1), false), (overriding(Rule::I13, 2), false)]
     {
-        assert_eq!(may(&view, &Wish { exception, ..wish.clone() }), permitted);
+        assert_eq!(may(&view, &Desired { exception, ..desired.clone() }), permitted);
     }
     view.alarms = vec![Alarm { member: MemberId(1), kind: AlarmKind::NoSpace }];
-    assert!(!may(&view, &wish), "reads go on, and this restart gains no space");
-    wish.options.quota_bytes += 1;
-    assert!(may(&view, &wish));
+    assert!(!may(&view, &desired), "reads go on, and this restart gains no space");
+    desired.options.quota_bytes += 1;
+    assert!(may(&view, &desired));
     view.alarms.clear();
-    assert!(!may(&view, &wish));
+    assert!(!may(&view, &desired));
 }
 
 #[test]
 fn under_nospace_a_restart_that_lacks_the_margin_lets_the_others_pass() {
-    let (mut view, wish) = three();
+    let (mut view, desired) = three();
     view.members[1].restart = true;
     view.alarms.push(Alarm { member: MemberId(1), kind: AlarmKind::NoSpace });
-    assert_eq!(words(&view, &wish), ["2 Site"]);
+    assert_eq!(words(&view, &desired), ["2 Site"]);
     view.members[1].life = Life::Unknown(Code::LearnerLagging);
-    assert_eq!(words(&view, &wish), ["2 Site"], "its restart costs nothing");
+    assert_eq!(words(&view, &desired), ["2 Site"], "its restart costs nothing");
     view.members[1].life = Life::Alive;
     view.members.pop();
-    assert_eq!(words(&view, &wish), ["2 Site AlarmActive"]);
+    assert_eq!(words(&view, &desired), ["2 Site AlarmActive"]);
     view.members.pop();
     view.members[0].restart = true;
-    assert_eq!(words(&view, &wish), ["1 Site"]);
+    assert_eq!(words(&view, &desired), ["1 Site"]);
 }
 
 #[test]
 fn writes_do_not_pause_while_another_voter_is_starting() {
-    let (mut view, mut wish) = three();
+    let (mut view, mut desired) = three();
     view.alarms.push(Alarm { member: MemberId(1), kind: AlarmKind::NoSpace });
-    wish.options.quota_bytes += 1;
+    desired.options.quota_bytes += 1;
     std::sync::Arc::make_mut(view.sites[0].observation.as_mut().unwrap()).members[0].process =
         Process::Starting;
-    assert_eq!([0, 1].map(|at| may_pause_writes(&view, &wish, &view.members[at])), [true, false]);
+    assert_eq!([0, 1].map(|at| may_pause_writes(&view, &desired, &view.members[at])), [true, false]);
 }

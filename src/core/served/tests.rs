@@ -11,16 +11,16 @@ const AWAY: Life = Life::Unknown(Code::EtcdExits);
 /// Three voters with the `old` options, seen from east, whose member 1 leads. The spec has one more flag.
 struct Case {
     view: View,
-    wish: Wish,
+    desired: Desired,
     old: EtcdOptions,
 }
 
 fn case() -> Case {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let (view, mut wish) = (story.view(), story.wish());
+    let (view, mut desired) = (story.view(), story.desired());
     let old = common(view.members[0].options.as_ref().unwrap());
-    wish.options = EtcdOptions { flags: vec!["new=1".into()], ..old.clone() };
-    Case { view, wish, old }
+    desired.options = EtcdOptions { flags: vec!["new=1".into()], ..old.clone() };
+    Case { view, desired, old }
 }
 
 fn exit(member: u64) -> Rejected {
@@ -29,7 +29,7 @@ fn exit(member: u64) -> Rejected {
 
 impl Case {
     fn update(&mut self, at: usize) {
-        self.view.members[at].options = Some(self.wish.options.clone());
+        self.view.members[at].options = Some(self.desired.options.clone());
     }
 
     fn stop(&mut self, at: usize, life: Life) {
@@ -46,12 +46,12 @@ impl Case {
     }
 
     fn kept(&self, before: Option<&Served>, proven: bool) -> Option<Served> {
-        kept(&self.view, (SPEC, &self.wish.options), before, |_| proven)
+        kept(&self.view, (SPEC, &self.desired.options), before, |_| proven)
     }
 
     fn attempt(&self, served: Option<&Served>, with: &EtcdOptions) -> Option<Attempt> {
         let failing = Failing { member: MemberId(1), version: &with.version, options: Some(with) };
-        attempt(&self.view, &self.wish, served, failing)
+        attempt(&self.view, &self.desired, served, failing)
     }
 
     fn format(&mut self, at: usize, minor: u16) {
@@ -112,12 +112,12 @@ fn a_site_rejects_options_only_for_its_own_member() {
 #[test]
 fn a_new_member_gets_only_what_a_voter_runs_with() {
     let mut c = case();
-    c.wish.options.quota_bytes = 1;
+    c.desired.options.quota_bytes = 1;
     c.stop(2, AWAY);
-    let given = |c: &Case| for_new_member(&c.view, &c.wish, &c.view.members[2]);
+    let given = |c: &Case| for_new_member(&c.view, &c.desired, &c.view.members[2]);
     assert_eq!(given(&c).as_ref(), Some(&c.old));
     c.update(1);
-    assert_eq!(given(&c), Some(EtcdOptions { quota_bytes: c.old.quota_bytes, ..c.wish.options.clone() }));
+    assert_eq!(given(&c), Some(EtcdOptions { quota_bytes: c.old.quota_bytes, ..c.desired.options.clone() }));
     c.reject();
     assert_eq!(given(&c).as_ref(), Some(&c.old));
     c.stop(0, AWAY);
@@ -129,7 +129,7 @@ fn a_new_member_gets_only_what_a_voter_runs_with() {
 fn a_seed_gets_what_has_served_with_the_timers_of_the_spec() {
     let c = case();
     let wanted =
-        EtcdOptions { version: "3.9".into(), quota_bytes: 1, election_ms: 7, ..c.wish.options.clone() };
+        EtcdOptions { version: "3.9".into(), quota_bytes: 1, election_ms: 7, ..c.desired.options.clone() };
     assert_eq!(for_lone_member(None, &wanted), wanted);
     assert_eq!(for_lone_member(Some(&c.served(None)), &wanted), EtcdOptions { election_ms: 7, ..c.old });
 }
@@ -137,7 +137,7 @@ fn a_seed_gets_what_has_served_with_the_timers_of_the_spec() {
 #[test]
 fn a_failing_member_gets_the_earlier_and_the_new_options_in_turn() {
     let c = case();
-    let (served, new) = (c.served(Some(1)), &c.wish.options);
+    let (served, new) = (c.served(Some(1)), &c.desired.options);
     assert_eq!(c.attempt(Some(&served), new), Some(Attempt::Back(c.old.clone())));
     assert_eq!(c.attempt(Some(&served), &c.old), Some(Attempt::Forward(new.clone())));
     assert_eq!(c.attempt(None, &c.old), Some(Attempt::Forward(new.clone())));
@@ -147,7 +147,7 @@ fn a_failing_member_gets_the_earlier_and_the_new_options_in_turn() {
 #[test]
 fn a_failing_member_does_not_go_below_the_format_of_the_data() {
     let mut c = case();
-    let new = EtcdOptions { version: "3.7".into(), ..c.wish.options.clone() };
+    let new = EtcdOptions { version: "3.7".into(), ..c.desired.options.clone() };
     let served = c.served(None);
     c.format(0, 7);
     c.format(1, 6);
@@ -169,26 +169,26 @@ fn a_failing_member_gets_no_quota_or_version_that_has_not_passed_its_checks() {
         }
     };
     let old = case().old.version;
-    assert_eq!(forward(|c| c.wish.options.quota_bytes = 1, None), (old.clone(), false));
-    assert_eq!(forward(|c| c.wish.options.quota_bytes = 1 << 24, None), (old.clone(), true));
+    assert_eq!(forward(|c| c.desired.options.quota_bytes = 1, None), (old.clone(), false));
+    assert_eq!(forward(|c| c.desired.options.quota_bytes = 1 << 24, None), (old.clone(), true));
     assert_eq!(
-        forward(|c| (c.wish.options.quota_bytes, c.view.leader) = (1 << 24, None), None),
+        forward(|c| (c.desired.options.quota_bytes, c.view.leader) = (1 << 24, None), None),
         (old.clone(), false)
     );
-    assert_eq!(forward(|c| c.wish.options.version = "3.6.99".into(), None), (old.clone(), false));
-    assert_eq!(forward(|c| c.wish.options.version = "3.6.99".into(), Some(1)), ("3.6.99".into(), false));
-    assert_eq!(forward(|c| c.wish.options.version = "3.9".into(), Some(1)), (old, false));
+    assert_eq!(forward(|c| c.desired.options.version = "3.6.99".into(), None), (old.clone(), false));
+    assert_eq!(forward(|c| c.desired.options.version = "3.6.99".into(), Some(1)), ("3.6.99".into(), false));
+    assert_eq!(forward(|c| c.desired.options.version = "3.9".into(), Some(1)), (old, false));
 }
 
 #[test]
 fn a_voter_that_was_down_when_the_spec_changed_gets_no_refused_quota() {
     let mut c = case();
-    (c.view.members[1].space.size, c.wish.options.quota_bytes) = (1 << 20, 1);
+    (c.view.members[1].space.size, c.desired.options.quota_bytes) = (1 << 20, 1);
     c.stop(0, AWAY);
     let quota = |options: EtcdOptions| options.quota_bytes;
-    assert_eq!(quota(for_stopped_voter(&c.view, &c.wish, None, MemberId(1))), c.old.quota_bytes);
+    assert_eq!(quota(for_stopped_voter(&c.view, &c.desired, None, MemberId(1))), c.old.quota_bytes);
     let served = Served { options: EtcdOptions { quota_bytes: 7, ..c.old.clone() }, rejected: None };
-    assert_eq!(quota(for_stopped_voter(&c.view, &c.wish, Some(&served), MemberId(1))), 7);
+    assert_eq!(quota(for_stopped_voter(&c.view, &c.desired, Some(&served), MemberId(1))), 7);
     let Some(Attempt::Forward(forward)) = c.attempt(None, &c.old) else {
         panic!("the flag may be the repair")
     };

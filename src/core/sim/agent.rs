@@ -268,9 +268,9 @@ impl World {
             return;
         };
         if self.sites[s].rng.chance(self.options.questions)
-            && let Some(wish) = controller.wish()
+            && let Some(desired) = controller.desired()
         {
-            self.ask_illegal(s, view, &wish);
+            self.ask_illegal(s, view, &desired);
         }
         if !view.own_leads {
             return;
@@ -278,7 +278,7 @@ impl World {
         let decision = controller.decision();
         self.count(decision.reason().and_then(crate::reason::Reason::rule));
         if self.options.keep_views > self.views.len() {
-            self.views.extend(controller.wish().map(|wish| (view.clone(), wish)));
+            self.views.extend(controller.desired().map(|desired| (view.clone(), desired)));
         }
         if self.trace.is_some() && agent.noted.as_ref() != Some(decision) {
             let text = match decision {

@@ -88,7 +88,7 @@ impl World {
         let status = backup::status(view);
         if agent.controller.record().hibernated.is_some() {
             let sealed =
-                hibernation::sealed(&hibernation::stopped(view), agent.controller.wish()?.slots.len());
+                hibernation::sealed(&hibernation::stopped(view), agent.controller.desired()?.slots.len());
             sealed
                 .filter(|seal| backup::restores(view, *seal) && self.truth.quorum_at + HEARD_MS < self.now)?;
             // A site has woken, and its message is on the way.

@@ -7,7 +7,7 @@ use super::invariants::unsettled;
 use super::rng::Rng;
 use super::scenario::{BEGIN_MS, Scenario};
 use super::world::{Event, Options, Violation, World};
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::reason::Rule;
 
 /// Percentage of histories in which one site lies.
@@ -48,7 +48,7 @@ pub struct Report {
     /// Acknowledged writes.
     pub writes: usize,
     /// Views for the benchmark.
-    pub views: Vec<(View, Wish)>,
+    pub views: Vec<(View, Desired)>,
 }
 
 /// The faults of a seed.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::world::World;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::{DirFacts, IncarnationState, OutsideMark};
-use crate::federation::view::{Life, View, Wish};
+use crate::federation::view::{Desired, Life, View};
 use crate::id::{IncarnationId, Index, MemberId, Seq, Slot};
 use crate::identity::{Evidence, Start, decide};
 use crate::intent::record::Witness;
@@ -19,14 +19,14 @@ const OPERATION: Operation = Operation { kind: OperationKind::ReplaceLive, sourc
 
 impl World {
     /// Asks one rule, drawn at random, about a step that it must refuse in the present view.
-    pub fn ask_illegal(&mut self, s: usize, view: &View, wish: &Wish) {
+    pub fn ask_illegal(&mut self, s: usize, view: &View, desired: &Desired) {
         let rule = Rule::ALL[usize::try_from(self.sites[s].rng.below(18)).unwrap_or(0)];
         let verdict = match rule {
             Rule::I5 => self.start_on_older_directory(s),
             Rule::I7 => self.second_vote(s),
             Rule::I14 => step_while_unknown(view),
             Rule::I18 => self.lower_number(s),
-            _ => illegal_step(rule, view, wish),
+            _ => illegal_step(rule, view, desired),
         };
         match verdict {
             None => {}
@@ -196,10 +196,10 @@ fn complete_rows(view: &mut View) {
 
 /// A step that breaks this rule and, as far as possible, no other.
 #[expect(clippy::too_many_lines, reason = "one arm per rule")]
-fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reason>> {
+fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(), Reason>> {
     let mut v = calm(view)?;
-    let mut wish = wish.clone();
-    wish.exception = None;
+    let mut desired = desired.clone();
+    desired.exception = None;
     let leader = v.leader?;
     let follower = v.members.iter().find(|m| m.id != leader).map(|m| m.id);
     let slot = v.members.first()?.slot.clone()?;
@@ -251,7 +251,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
             if v.voters().count() % 2 == 0 {
                 return None;
             }
-            wish.slots.truncate(v.voters().count());
+            desired.slots.truncate(v.voters().count());
             StepKind::Change(Promote { member: learner.id })
         }
         Rule::I3 => {
@@ -266,10 +266,11 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
                 a.site() == b.site()
             };
             let spread = v.members.len() == 3 && !v.members.iter().skip(1).any(|m| same(m, &v.members[0]));
-            let wished =
-                |name: &crate::id::SiteName| wish.slots.iter().filter(|slot| slot.site == *name).count() == 1;
-            let apart = spread && !same(&v.members[1], &v.members[2]) && wish.slots.len() == 3;
-            if !apart || !wish.slots.iter().all(|slot| wished(&slot.site)) {
+            let is_desired = |name: &crate::id::SiteName| {
+                desired.slots.iter().filter(|slot| slot.site == *name).count() == 1
+            };
+            let apart = spread && !same(&v.members[1], &v.members[2]) && desired.slots.len() == 3;
+            if !apart || !desired.slots.iter().all(|slot| is_desired(&slot.site)) {
                 return None;
             }
             let goes = v.members.iter().skip(1).find(|m| m.id != leader)?.id;
@@ -298,7 +299,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
         }
         Rule::I10 => {
             if v.voters().count() < 4 {
-                return Some(judge_step(&v, &wish, &StepKind::MoveLeader { to: MemberId(1) }, OPERATION));
+                return Some(judge_step(&v, &desired, &StepKind::MoveLeader { to: MemberId(1) }, OPERATION));
             }
             remove(leader)
         }
@@ -329,7 +330,7 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
                 .iter_mut()
                 .filter_map(|s| s.observation.as_mut())
                 .for_each(|o| Arc::make_mut(o).backup_age_s = Some(9_999));
-            wish.max_backup_age_s = Some(60);
+            desired.max_backup_age_s = Some(60);
             if v.voters().count() != 4 {
                 return None;
             }
@@ -341,5 +342,5 @@ fn illegal_step(rule: Rule, view: &View, wish: &Wish) -> Option<Result<(), Reaso
     };
     complete_rows(&mut v);
     complete_checks(&mut v);
-    Some(judge_step(&v, &wish, &kind, OPERATION))
+    Some(judge_step(&v, &desired, &kind, OPERATION))
 }

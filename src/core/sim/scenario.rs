@@ -27,7 +27,7 @@ use crate::node::etcd_name;
 pub const BEGIN_MS: u64 = 10_000;
 
 /// The first change or loss happens so long after the start.
-const WISH_MS: u64 = 2_000;
+const SPEC_CHANGE_MS: u64 = 2_000;
 
 /// The sites, and the specs that the user applies.
 #[derive(Debug, Clone)]
@@ -209,7 +209,7 @@ impl World {
         }
         world.schedule(500, Event::Write);
         if world.scenario.wanted.is_some() {
-            world.schedule(WISH_MS, Event::Apply(usize::MAX));
+            world.schedule(SPEC_CHANGE_MS, Event::Apply(usize::MAX));
         }
         if world.scenario.loses {
             let lost = usize::try_from(seed % world.sites.len() as u64).unwrap_or(0);
@@ -221,7 +221,7 @@ impl World {
             } else {
                 super::faults::Fault::LoseVolume(lost)
             };
-            world.schedule(WISH_MS, Event::Strike(fault));
+            world.schedule(SPEC_CHANGE_MS, Event::Strike(fault));
         }
         world
     }

@@ -14,7 +14,7 @@ use super::setup::Setup;
 use super::site::{Site, Volume};
 use super::truth::Truth;
 use crate::controller::Input;
-use crate::federation::view::{View, Wish};
+use crate::federation::view::{Desired, View};
 use crate::id::{FederationKey, SiteName};
 use crate::reason::Rule;
 
@@ -164,7 +164,7 @@ pub struct World {
     /// The readable log, if wanted.
     pub trace: Option<Vec<String>>,
     /// Views for the benchmark.
-    pub views: Vec<(View, Wish)>,
+    pub views: Vec<(View, Desired)>,
     pub(super) healed: bool,
     pub(super) notes: super::operator::Notes,
     pub(super) clients: Rng,

@@ -10,7 +10,7 @@ fn site(name: &str) -> SiteName {
 }
 
 /// East and west vote, and have not read the root of north, which has a learner.
-fn joining() -> (View, Wish) {
+fn joining() -> (View, Desired) {
     let story =
         Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner");
     let mut view = story.view();
@@ -20,7 +20,7 @@ fn joining() -> (View, Wish) {
     for told in &mut view.sites {
         Arc::make_mut(told.observation.as_mut().unwrap()).sponsoring = true;
     }
-    (view, story.wish())
+    (view, story.desired())
 }
 
 fn read_north(view: &mut View, at: usize) {
@@ -30,9 +30,9 @@ fn read_north(view: &mut View, at: usize) {
 #[test]
 fn a_sponsor_is_a_site_with_a_voter_that_all_voters_trust() {
     let found = |change: fn(&mut View)| {
-        let ((mut view, wish), north) = (joining(), site("north"));
+        let ((mut view, desired), north) = (joining(), site("north"));
         change(&mut view);
-        sponsors(&view, &wish, &north).map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        sponsors(&view, &desired, &north).map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(found(|_| {}), "east west");
     assert_eq!(found(|view| view.members[1].life = Life::DeadDeclared), "east");
@@ -45,10 +45,10 @@ fn a_sponsor_is_a_site_with_a_voter_that_all_voters_trust() {
         found(|view| Arc::make_mut(view.sites[1].observation.as_mut().unwrap()).sponsoring = false),
         ""
     );
-    let (view, mut wish) = joining();
-    assert_eq!(sponsors(&view, &wish, &site("west")).collect::<Vec<_>>(), [&site("east")]);
-    wish.adopts = Some(site("east"));
-    assert_eq!(sponsors(&view, &wish, &site("north")).count(), 0);
+    let (view, mut desired) = joining();
+    assert_eq!(sponsors(&view, &desired, &site("west")).collect::<Vec<_>>(), [&site("east")]);
+    desired.adopts = Some(site("east"));
+    assert_eq!(sponsors(&view, &desired, &site("north")).count(), 0);
 }
 
 #[test]

@@ -58,12 +58,12 @@ pub enum Error {
         source: std::io::Error,
     },
     /// There is no backup to restore.
-    #[error("{place} holds no backup{wish}")]
+    #[error("{place} holds no backup{requested}")]
     Nothing {
         /// The location.
         place: String,
         /// Which backup was requested, or what was found instead.
-        wish: String,
+        requested: String,
     },
     /// etcd no longer has the changes after a revision.
     #[error("the changes after revision {after} are not available: {why}")]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::store::{self, Object, Store, Survey};
 use jiff::Timestamp;
 use quorate_snapshot::artefact::{Artefact, Name};
-use quorate_snapshot::catalogue::{Listed, Plan, Wish, plans};
+use quorate_snapshot::catalogue::{Listed, Plan, RestorePoint, plans};
 use quorate_snapshot::chain::Chain;
 use quorate_snapshot::manifest::{Entry, Segment, live};
 use quorate_snapshot::restore::Refused;
@@ -86,8 +86,8 @@ impl Place {
         self.others.iter().filter(move |other| other.created.is_none() || other.created > newest)
     }
 
-    fn nothing(&self, wish: String) -> Error {
-        Error::Nothing { place: self.store.url().to_owned(), wish }
+    fn nothing(&self, requested: String) -> Error {
+        Error::Nothing { place: self.store.url().to_owned(), requested }
     }
 
     /// Opens one file.
@@ -102,7 +102,12 @@ impl Place {
             .await
     }
 
-    async fn chain(&self, plan: &Plan<'_>, wish: Wish, meter: &Arc<dyn Meter>) -> Result<Chain, Error> {
+    async fn chain(
+        &self,
+        plan: &Plan<'_>,
+        restore_point: RestorePoint,
+        meter: &Arc<dyn Meter>,
+    ) -> Result<Chain, Error> {
         meter.total(plan.full.size + plan.deltas.iter().map(|file| file.size).sum::<u64>());
         let mut deltas = Vec::new();
         for file in &plan.deltas {
@@ -111,7 +116,7 @@ impl Place {
         let full = self.artefact(plan.full, meter).await?;
         let mut hashes =
             std::iter::once(plan.full).chain(plan.deltas.iter().copied()).filter_map(|file| file.hash);
-        let hash = hashes.rfind(|hash| wish.until().is_none_or(|until| hash.revision <= until));
+        let hash = hashes.rfind(|hash| restore_point.until().is_none_or(|until| hash.revision <= until));
         Ok(Chain { full, deltas, hash })
     }
 
@@ -121,15 +126,15 @@ impl Place {
     pub async fn with<T: Send + 'static>(
         &self,
         name: Option<&str>,
-        wish: Wish,
+        restore_point: RestorePoint,
         meter: &Arc<dyn Meter>,
         work_on: impl Fn(&Chain) -> Result<T, Refused> + Send + Sync + 'static,
     ) -> Result<Result<T, Refused>, Error> {
         let (_, files) = self.backup(name)?;
-        let plans = plans(files, wish);
+        let plans = plans(files, restore_point);
         let work_on = Arc::new(work_on);
         for (number, plan) in plans.iter().enumerate() {
-            let mut chain = self.chain(plan, wish, meter).await?;
+            let mut chain = self.chain(plan, restore_point, meter).await?;
             loop {
                 let on = Arc::clone(&work_on);
                 let (done, back) = work(move || (on(&chain), chain)).await;
@@ -145,7 +150,7 @@ impl Place {
                 let last = chain.deltas.last().map(|last| last.name.clone());
                 if damaged.is_none()
                     || damaged != last
-                    || wish.until().is_some()
+                    || restore_point.until().is_some()
                     || !meter.without(&format!("{error}; it is the last one and left out"))
                 {
                     return Ok(done);
@@ -153,10 +158,10 @@ impl Place {
                 chain.deltas.pop();
             }
         }
-        Err(self.nothing(match wish {
-            Wish::Latest => String::new(),
-            Wish::Revision(revision) => format!(" that begins at or before revision {revision}"),
-            Wish::Time(_) => " that is old enough".into(),
+        Err(self.nothing(match restore_point {
+            RestorePoint::Latest => String::new(),
+            RestorePoint::Revision(revision) => format!(" that begins at or before revision {revision}"),
+            RestorePoint::Time(_) => " that is old enough".into(),
         }))
     }
 }

@@ -19,7 +19,7 @@ use quorate_link::etcd::remembered::Compactions;
 use quorate_link::store::Store;
 use quorate_snapshot::artefact::Artefact;
 use quorate_snapshot::bolt::Db;
-use quorate_snapshot::catalogue::Wish;
+use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::manifest::Entry;
 use quorate_snapshot::mvcc;
@@ -101,10 +101,10 @@ async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
     let mut proven = 0;
     for entry in entries {
         let segment = entry.segment.unwrap();
-        let wish = Wish::Revision(segment.last_rev);
-        let built = backup.with(None, wish, &quiet, move |chain| {
+        let restore_point = RestorePoint::Revision(segment.last_rev);
+        let built = backup.with(None, restore_point, &quiet, move |chain| {
             let file = tempfile::tempfile().unwrap();
-            let built = chain.build(&file, wish.until())?;
+            let built = chain.build(&file, restore_point.until())?;
             let leases = chain.deltas.last().map(Artefact::sidecar).transpose()?.flatten();
             if let Some(sidecar) = leases.filter(|sidecar| sidecar.rev == built.revision) {
                 let db = Db::open(&file, file.metadata().unwrap().len()).unwrap();
@@ -311,7 +311,7 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
         };
         let backup = Place::open(place.to_str().unwrap()).await.unwrap();
         let quiet: Arc<dyn Meter> = Arc::new(Quiet);
-        let built = backup.with(None, Wish::Latest, &quiet, |chain| {
+        let built = backup.with(None, RestorePoint::Latest, &quiet, |chain| {
             let file = tempfile::tempfile().unwrap();
             let built = chain.build(&file, None)?;
             let db = Db::open(&file, file.metadata().unwrap().len()).unwrap();
@@ -328,11 +328,12 @@ async fn the_first_format_is_still_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-1");
     let place = Place::open(folder.to_str().unwrap()).await.unwrap();
     let quiet: Arc<dyn Meter> = Arc::new(Quiet);
-    let hash = place.with(Some("6f0c8d1e-0000-4000-8000-000000000001"), Wish::Latest, &quiet, |chain| {
-        let file = tempfile::tempfile().unwrap();
-        chain.build(&file, None)?;
-        Ok(inspect(&file)?.hash)
-    });
+    let hash =
+        place.with(Some("6f0c8d1e-0000-4000-8000-000000000001"), RestorePoint::Latest, &quiet, |chain| {
+            let file = tempfile::tempfile().unwrap();
+            chain.build(&file, None)?;
+            Ok(inspect(&file)?.hash)
+        });
     let hash = hash.await.unwrap().unwrap();
     assert_eq!((hash.hash, hash.revision), (3_857_910_194, 412));
 }

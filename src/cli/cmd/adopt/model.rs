@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{PlanLine, plan_lines};
 use quorate_core::federation::observed::{DataCheck, Link, SiteObservation, SlotOffer};
-use quorate_core::federation::view::{Life, Maintenance, MemberView, SiteView, Space, Update, View, Wish};
+use quorate_core::federation::view::{Desired, Life, Maintenance, MemberView, SiteView, Space, Update, View};
 use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::membership::plan;
 use quorate_core::membership::safety;
@@ -20,7 +20,7 @@ const LONG_MS: u64 = 60_000;
 
 pub(super) fn plan(seen: &Seen, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
     let view = view(seen, wanted, site);
-    let (steps, _) = plan::plan(&view, &wish(wanted));
+    let (steps, _) = plan::plan(&view, &desired(wanted));
     let mut lines = plan_lines(&steps);
     for line in &mut lines {
         // The URLs of this model are not real: other sites choose their own.
@@ -32,8 +32,8 @@ pub(super) fn plan(seen: &Seen, wanted: &Manifest, site: &SiteName) -> Vec<PlanL
     lines
 }
 
-fn wish(wanted: &Manifest) -> Wish {
-    Wish {
+fn desired(wanted: &Manifest) -> Desired {
+    Desired {
         generation: Generation(1),
         slots: wanted.layout.slots.clone(),
         allow_single_voter: wanted.layout.allow_single_voter,

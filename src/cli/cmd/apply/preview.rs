@@ -74,16 +74,16 @@ impl Preview {
     ) -> Self {
         let Manifest { key, spec, digest, layout, paused: _, workloads: _ } = manifest;
         let draft = Draft { spec: &spec, digest, layout: &layout };
-        let alive = report.and_then(|report| report.view.as_ref().zip(report.wish.as_ref()));
-        let (view, wish) = match alive {
-            Some((view, wish)) => preview::drafted(view, wish, draft),
+        let alive = report.and_then(|report| report.view.as_ref().zip(report.desired.as_ref()));
+        let (view, desired) = match alive {
+            Some((view, desired)) => preview::drafted(view, desired, draft),
             None => preview::unborn(draft),
         };
-        let (steps, end) = plan::plan(&view, &wish);
-        let plan = [condition::plan_lines(&steps), progress::plan(&key, &view, &wish)].concat();
+        let (steps, end) = plan::plan(&view, &desired);
+        let plan = [condition::plan_lines(&steps), progress::plan(&key, &view, &desired)].concat();
         // A version that is effective already does not hold up other changes.
-        let other = alive.is_some_and(|(_, now)| now.options.version != wish.options.version);
-        let end = match upgrade::refusal(&view, &wish) {
+        let other = alive.is_some_and(|(_, now)| now.options.version != desired.options.version);
+        let end = match upgrade::refusal(&view, &desired) {
             Some(reason) if other => Decision::Refuse(reason),
             _ => end,
         };

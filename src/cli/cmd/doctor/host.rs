@@ -196,7 +196,7 @@ mod tests {
         let report = FederationReport {
             status: fixture(|_| {}),
             view: None,
-            wish: None,
+            desired: None,
             earlier: Vec::new(),
             effective: Some(Arc::new(serde_json::from_value(spec).unwrap())),
             own_digest: None,

@@ -43,7 +43,7 @@ fn from(text: &str) -> Result<u64, String> {
 
 pub(super) async fn run(args: Args) -> Outcome {
     new(&args.file)?;
-    let (path, at, until) = (args.file.clone(), args.keep_from, args.source.wish().until());
+    let (path, at, until) = (args.file.clone(), args.keep_from, args.source.restore_point().until());
     let compact = move |chain: &Chain| {
         whole(&path, |file| {
             let all = tempfile::tempfile().map_err(Error::from)?;

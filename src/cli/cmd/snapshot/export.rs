@@ -33,7 +33,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     new(&args.file)?;
-    let until = args.source.wish().until();
+    let until = args.source.restore_point().until();
     let path = args.file.clone();
     let export = move |chain: &Chain| {
         whole(&path, |file| {

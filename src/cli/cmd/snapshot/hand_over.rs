@@ -59,7 +59,7 @@ pub(super) async fn run(mut args: Args) -> Outcome {
     // A final snapshot is restored without a question, so it must not be cut short.
     let end = if args.is_final { args.source.revision.take() } else { None };
     let bar = if args.is_final { Bar::strict("reading") } else { Bar::start("reading") };
-    let until = args.source.wish().until();
+    let until = args.source.restore_point().until();
     let build = move |chain: &Chain| {
         let folder = std::env::temp_dir();
         let file = tempfile::tempfile().map_err(Refused::folder(&folder))?;

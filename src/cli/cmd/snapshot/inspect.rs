@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_link::backup::place;
 use quorate_link::backup::remote::Meter;
-use quorate_snapshot::catalogue::Wish;
+use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::inspect::{Facts, inspect};
 use serde_json::json;
 
@@ -37,7 +37,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { source, output } = args;
     let path = Path::new(source.name());
-    let bare = if path.is_file() && source.wish() == Wish::Latest {
+    let bare = if path.is_file() && source.restore_point() == RestorePoint::Latest {
         let meter: Arc<dyn Meter> = Arc::new(Bar::start("reading"));
         place::file(path, &meter).map_err(failed)?.full.database().cloned()
     } else {

@@ -10,7 +10,7 @@ use quorate_link::backup::place::Place;
 use quorate_link::backup::prune::{Old, Prune};
 use quorate_link::backup::remote::Meter;
 use quorate_link::store::Store;
-use quorate_snapshot::catalogue::{Wish, plans};
+use quorate_snapshot::catalogue::{RestorePoint, plans};
 use quorate_snapshot::retention::Keep;
 use serde_json::json;
 
@@ -60,11 +60,13 @@ pub(super) async fn run(args: Args) -> Outcome {
         let text = format!("{url}: {name:?} is a backup of etcd-backup-restore, which quorate never changes");
         return Err(Failure::message(Exit::Usage, text));
     };
-    let newest = plans(files, Wish::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
+    let newest =
+        plans(files, RestorePoint::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
     // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
     let scratch = Arc::new(Scratch::new(Bar::strict("verifying")));
     let meter: Arc<dyn Meter> = scratch.clone();
-    let verified = place.with(Some(name), Wish::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
+    let verified =
+        place.with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
     let damaged = |refused| Failure::new(Exit::Usage, anyhow::Error::new(refused).context(url.clone()));
     let built = verified.await.map_err(failed)?.map_err(damaged)?;
     drop(meter);

@@ -69,7 +69,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     let (folder, wal) = (args.data_dir.clone(), args.wal_dir.clone());
     let (until, bump, token) =
-        (args.source.wish().until(), args.bump_revision, args.initial_cluster_token.clone());
+        (args.source.restore_point().until(), args.bump_revision, args.initial_cluster_token.clone());
     let done = args.source.with(Bar::start("restoring"), move |chain| {
         let whom = |known: &[inspect::Member]| {
             let (members, name) = match (&members, &name) {

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use quorate_link::backup::place::{self, Other, Place};
 use quorate_link::backup::remote::Meter;
 use quorate_link::backup::work;
-use quorate_snapshot::catalogue::Wish;
+use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::inspect::{Facts, inspect};
 use quorate_snapshot::restore::Refused;
@@ -46,11 +46,11 @@ impl Source {
         Self { place, of, revision: None, at: None }
     }
 
-    pub(super) fn wish(&self) -> Wish {
+    pub(super) fn restore_point(&self) -> RestorePoint {
         match (self.revision, self.at) {
-            (Some(revision), _) => Wish::Revision(revision),
-            (None, Some(at)) => Wish::Time(at.as_second()),
-            (None, None) => Wish::Latest,
+            (Some(revision), _) => RestorePoint::Revision(revision),
+            (None, Some(at)) => RestorePoint::Time(at.as_second()),
+            (None, None) => RestorePoint::Latest,
         }
     }
 
@@ -78,7 +78,7 @@ impl Source {
         } else {
             let place = Place::open(&self.place).await.map_err(failed)?;
             self.warn(&place)?;
-            place.with(self.of.as_deref(), self.wish(), &meter, on).await.map_err(failed)?
+            place.with(self.of.as_deref(), self.restore_point(), &meter, on).await.map_err(failed)?
         };
         done.map_err(|refused| self.refused(refused, size.load(Ordering::Relaxed)))
     }
@@ -133,7 +133,7 @@ impl Source {
 
     /// Builds the database in a temporary file.
     pub(in super::super) async fn database(&self, bar: Bar) -> Result<(File, Built), Failure> {
-        let until = self.wish().until();
+        let until = self.restore_point().until();
         self.with(bar, move |chain| {
             let folder = std::env::temp_dir();
             let file = tempfile::tempfile().map_err(Refused::folder(&folder))?;

@@ -6,7 +6,7 @@ use super::next;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::EtcdOptions;
 use crate::federation::observed::{DataCheck, Link, ListedMember, MemberList, SiteObservation, SlotOffer};
-use crate::federation::view::{LearnerTrack, Life, MemberView, SiteView, Space, Update, View, Wish};
+use crate::federation::view::{Desired, LearnerTrack, Life, MemberView, SiteView, Space, Update, View};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::intent::LastChange;
 use crate::membership::quorum::{Domain, at_risk};
@@ -73,36 +73,36 @@ const MAX_STEPS: usize = 64;
 
 /// `next`, iterated on a model in which every step succeeds, every wait ends, and every site that is reachable, or was
 /// never asked before, does its part: for display.
-pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
+pub fn plan(view: &View, desired: &Desired) -> (Vec<Planned>, Decision) {
     let mut model = view.clone();
-    let mut wish = wish.clone();
+    let mut desired = desired.clone();
     let mut steps = Vec::new();
-    let mut waits: Vec<Reason> = next(view, &wish).reason().cloned().into_iter().collect();
+    let mut waits: Vec<Reason> = next(view, &desired).reason().cloned().into_iter().collect();
     // Any site may ask what will happen, not only the executor.
     model.own_leads = model.leader.is_some();
     // Restarts have their own lines (`crate::progress`).
     for m in &mut model.members {
         (m.space.volume, m.restart) = (None, false);
     }
-    wish.update = Update::default();
+    desired.update = Update::default();
     for options in model.members.iter_mut().filter_map(|m| m.options.as_mut()) {
         // A refused quota stays the end of the plan.
         *options = EtcdOptions {
-            version: wish.options.version.clone(),
+            version: desired.options.version.clone(),
             quota_bytes: options.quota_bytes,
-            ..wish.options.beside(options)
+            ..desired.options.beside(options)
         };
     }
     loop {
-        settle(&mut model, &mut wish);
-        match next(&model, &wish) {
+        settle(&mut model, &mut desired);
+        match next(&model, &desired) {
             Decision::Step(step) if steps.len() < MAX_STEPS => {
                 let target = step.kind.target();
                 let place = match &step.kind {
                     StepKind::Change(AddLearner { slot, .. }) => Some(slot.clone()),
                     _ => target.and_then(|id| model.member(id)).and_then(|m| m.slot.clone()),
                 };
-                apply(&mut model, &mut wish, &step);
+                apply(&mut model, &mut desired, &step);
                 steps.push(Planned {
                     waits: std::mem::take(&mut waits),
                     place,
@@ -111,7 +111,7 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
                     step: *step,
                 });
             }
-            Decision::Wait(reason) if assume(&mut model, &wish, &reason) => {
+            Decision::Wait(reason) if assume(&mut model, &desired, &reason) => {
                 if !waits.contains(&reason) {
                     waits.push(reason);
                 }
@@ -123,16 +123,16 @@ pub fn plan(view: &View, wish: &Wish) -> (Vec<Planned>, Decision) {
 
 /// Lets another site do what the plan waits for: hold the new spec, offer its slot. A site that has become unreachable
 /// does nothing. True if the model changed.
-fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
+fn assume(model: &mut View, desired: &Desired, reason: &Reason) -> bool {
     match reason.code {
         Code::ActivationPending | Code::SpecDrift => {
             let own = model.site(&model.me).and_then(|site| site.observation.as_ref()?.spec);
-            let Some(digest) = wish.pending.as_ref().map(|pending| pending.digest).or(own) else {
+            let Some(digest) = desired.pending.as_ref().map(|pending| pending.digest).or(own) else {
                 return false;
             };
             let mut sites: Vec<SiteName> = model.voters().filter_map(|m| m.site().cloned()).collect();
-            sites.extend(wish.slots.iter().map(|slot| slot.site.clone()));
-            sites.extend(wish.pending.iter().flat_map(|pending| pending.sites.iter().cloned()));
+            sites.extend(desired.slots.iter().map(|slot| slot.site.clone()));
+            sites.extend(desired.pending.iter().flat_map(|pending| pending.sites.iter().cloned()));
             let mut moved = false;
             for site in sites {
                 if let Some(o) = willing(model, &site).filter(|o| o.spec != Some(digest)) {
@@ -144,7 +144,7 @@ fn assume(model: &mut View, wish: &Wish, reason: &Reason) -> bool {
         }
         Code::SlotNotReady | Code::EvenStateUnprepared => {
             let taken = |slot: &&Slot| model.members.iter().any(|m| m.slot.as_ref() == Some(*slot));
-            let open = wish.slots.iter().filter(|slot| Some(&slot.site) == reason.site.as_ref());
+            let open = desired.slots.iter().filter(|slot| Some(&slot.site) == reason.site.as_ref());
             let open: Vec<Slot> = open.filter(|slot| !taken(slot)).cloned().collect();
             let mut moved = false;
             for slot in open {
@@ -184,9 +184,9 @@ fn willing<'a>(model: &'a mut View, name: &SiteName) -> Option<&'a mut SiteObser
 }
 
 /// Lets everything happen that only needs time. Which members are alive stays as it is.
-fn settle(model: &mut View, wish: &mut Wish) {
+fn settle(model: &mut View, desired: &mut Desired) {
     model.since_change_ms = model.settle_ms; // enough for I13, too little for a roll-back
-    wish.restarting = None;
+    desired.restarting = None;
     model.freed.clear();
     model.backing_off.clear();
     model.open = None;
@@ -244,7 +244,7 @@ fn complete_rows(model: &mut View, members: &[MemberId]) {
 }
 
 /// The model after a step that succeeded.
-fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
+fn apply(model: &mut View, desired: &mut Desired, step: &Step) {
     match &step.kind {
         StepKind::Change(AddLearner { slot, peer_url, incarnation }) => {
             let id = MemberId(model.members.iter().map(|m| m.id.0).max().unwrap_or(0).wrapping_add(1));
@@ -265,7 +265,7 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
                 certificates_good: true,
                 incarnation: Some(*incarnation),
                 linked_ms: safety::PROVEN_MS,
-                options: Some(wish.options.clone()),
+                options: Some(desired.options.clone()),
                 moves_to: None,
                 restart: false,
                 admitted: false,
@@ -282,20 +282,20 @@ fn apply(model: &mut View, wish: &mut Wish, step: &Step) {
             model.checks.retain(|c| c.member != *member);
         }
         StepKind::Change(UpdateUrl { member, .. }) => {
-            wish.url_changes.retain(|(id, _, _)| id != member);
+            desired.url_changes.retain(|(id, _, _)| id != member);
         }
         StepKind::MoveLeader { to } => {
             model.leader = Some(*to);
             // The agent of the next leader measures again which voter should lead.
-            wish.leader = None;
+            desired.leader = None;
         }
         StepKind::ActivateSpec { generation, .. } => {
-            wish.generation = *generation;
-            if let Some(pending) = wish.pending.take() {
-                wish.slots = pending.slots;
-                wish.allow_single_voter = pending.allow_single_voter;
+            desired.generation = *generation;
+            if let Some(pending) = desired.pending.take() {
+                desired.slots = pending.slots;
+                desired.allow_single_voter = pending.allow_single_voter;
             }
-            wish.retimed = None;
+            desired.retimed = None;
         }
         StepKind::Snapshot => {
             for site in &mut model.sites {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 /// The first step or reason in a story, as text, after a change to the view.
 fn first(facts: &str, change: impl FnOnce(&mut View)) -> String {
     let story = Story::read(facts);
-    let (mut view, wish) = (story.view(), story.wish());
+    let (mut view, desired) = (story.view(), story.desired());
     change(&mut view);
-    match next(&view, &wish) {
+    match next(&view, &desired) {
         Decision::Step(step) => format!("{} {}", step.kind, step.operation),
         Decision::Wait(reason) | Decision::Refuse(reason) => reason.code.name().to_owned(),
         Decision::Done => "Done".to_owned(),
@@ -38,7 +38,7 @@ const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\n
 fn a_spec_becomes_effective_with_a_quorum_of_voters_and_most_of_its_own_sites() {
     let waits = |facts: &str| {
         let story = Story::read(&format!("{THREE}\n{facts}"));
-        let Decision::Wait(reason) = next(&story.view(), &story.wish()) else { panic!("{facts}") };
+        let Decision::Wait(reason) = next(&story.view(), &story.desired()) else { panic!("{facts}") };
         assert_eq!(reason.code, Code::ActivationPending);
         (reason.site.unwrap().to_string(), reason.have, reason.need)
     };
@@ -81,9 +81,9 @@ fn the_dead_wait_for_a_promotion_that_is_possible() {
 #[test]
 fn a_move_that_has_begun_to_remove_ends_before_another_spec_counts() {
     let moving = "member 1 a leader\nmember 2 b\nmember 3 c\nmember 4 d\npending a b c\nremoved";
-    let begun = |wish: &str, operation| {
+    let begun = |desired: &str, operation| {
         let remove = IntentKind::Change(Remove { member: MemberId(99), learner: false });
-        let step = first(&format!("wish {wish}\n{moving}"), |view| changed(view, remove, operation, None));
+        let step = first(&format!("wish {desired}\n{moving}"), |view| changed(view, remove, operation, None));
         step.split(' ').next().unwrap().to_owned()
     };
     assert_eq!(begun("a b c", OperationKind::ReplaceLive), "Remove");
@@ -142,7 +142,7 @@ fn a_learner_that_is_too_far_makes_room_for_one_that_could_vote() {
 fn a_voter_is_replaced_by_the_learner_at_its_own_site() {
     let facts = "wish a y-1 c\nmember 1 a leader\nmember 2 x\nmember 3 y\nmember 4 y-1 learner";
     let story = Story::read(facts);
-    let Decision::Step(step) = next(&story.view(), &story.wish()) else { panic!("it is promoted") };
+    let Decision::Step(step) = next(&story.view(), &story.desired()) else { panic!("it is promoted") };
     assert_eq!((step.operation.source, step.operation.new), (Some(MemberId(3)), Some(MemberId(4))));
 }
 
@@ -151,10 +151,10 @@ fn an_even_state_is_left_backwards_only_for_a_new_voter_that_stays_away() {
     let four = "wish a b d\nmember 1 a leader\nmember 2 b\nmember 3 c\nmember 4 d unknown";
     let back = |facts: &str, operation, change: fn(&mut View)| {
         let story = Story::read(facts);
-        let (mut view, wish) = (story.view(), story.wish());
+        let (mut view, desired) = (story.view(), story.desired());
         changed(&mut view, IntentKind::Change(Promote { member: MemberId(4) }), operation, Some(4));
         change(&mut view);
-        roll_back(&view, &wish).map(|(kind, _)| kind.to_string())
+        roll_back(&view, &desired).map(|(kind, _)| kind.to_string())
     };
     let live = OperationKind::ReplaceLive;
     assert_eq!(back(four, live, |_| {}).as_deref(), Some("Remove 4"));
@@ -174,13 +174,13 @@ fn nobody_joins_where_it_is_not_trusted_or_was_just_dropped() {
         west.trusts = ["east", "west"].map(|site| SiteName::new(site).unwrap()).to_vec();
     };
     assert_eq!(first(two, strange), "PeerRootsUnread");
-    let north = Slot { site: SiteName::new("north").unwrap(), ..Story::read(two).wish().slots.remove(0) };
+    let north = Slot { site: SiteName::new("north").unwrap(), ..Story::read(two).desired().slots.remove(0) };
     assert_eq!(first(two, |view| view.backing_off = vec![(north, 500)]), "JoinBackoff");
     // The plan foresees that this is resolved, and names what it waits for.
     let story = Story::read(two);
-    let (mut view, wish) = (story.view(), story.wish());
+    let (mut view, desired) = (story.view(), story.desired());
     strange(&mut view);
-    let (steps, end) = plan(&view, &wish);
+    let (steps, end) = plan(&view, &desired);
     assert_eq!((steps.len(), end), (2, Decision::Done));
     assert_eq!(steps[0].waits.first().map(|reason| reason.code), Some(Code::PeerRootsUnread));
 }
@@ -189,10 +189,10 @@ fn nobody_joins_where_it_is_not_trusted_or_was_just_dropped() {
 fn a_plan_goes_on_to_the_end() {
     let planned = |facts: &str, changes: &[u64]| {
         let story = Story::read(facts);
-        let (view, mut wish) = (story.view(), story.wish());
+        let (view, mut desired) = (story.view(), story.desired());
         let url = |id: &u64| (MemberId(*id), PeerUrl(format!("https://new-{id}:2380").into()), true);
-        wish.url_changes = changes.iter().map(url).collect();
-        let (steps, end) = plan(&view, &wish);
+        desired.url_changes = changes.iter().map(url).collect();
+        let (steps, end) = plan(&view, &desired);
         assert_eq!(end, Decision::Done);
         steps.iter().map(|planned| planned.step.kind.name()).collect::<Vec<_>>().join(" ")
     };
@@ -222,7 +222,7 @@ fn under_nospace_the_leader_still_hands_over_only_to_a_follower_that_has_caught_
         let story = Story::read(&format!("wish east west north\nmember 1 east leader alarm\n{followers}"));
         let mut view = story.view();
         view.members[0].restart = true;
-        hand_over_to_restart(&view, &story.wish()).is_some()
+        hand_over_to_restart(&view, &story.desired()).is_some()
     };
     assert_eq!([safety::TRANSFEREE_LAG, safety::TRANSFEREE_LAG + 1].map(hands_over), [true, false]);
 }
@@ -232,7 +232,7 @@ fn under_nospace_a_learner_stays_only_if_the_freeze_is_overridden() {
     let step = |rule: &str| {
         let story = Story::read(&format!("{THREE} learner alarm\noverride {rule} ScaleUp/3"));
         let view = story.view();
-        let Goal::Step(kind, _) = with_learner(&view, &story.wish(), &view.members[2]) else {
+        let Goal::Step(kind, _) = with_learner(&view, &story.desired(), &view.members[2]) else {
             panic!("{rule}")
         };
         kind.name()
@@ -248,7 +248,7 @@ fn only_the_restart_of_one_of_two_voters_needs_an_override_which_names_its_pause
         let mut view = story.view();
         let last = view.members.last_mut().unwrap();
         (last.restart, last.options.as_mut().unwrap().trusts) = (true, vec![SiteName::new("east").unwrap()]);
-        next(&view, &story.wish()).reason().map(|reason| (reason.code, reason.have))
+        next(&view, &story.desired()).reason().map(|reason| (reason.code, reason.have))
     };
     assert_eq!(waits("member 2 west"), Some((Code::RestartPausesWrites, 11)));
     assert_eq!(waits(""), Some((Code::PeerRootsUnread, 0)));

@@ -13,12 +13,13 @@ const OPERATION: Operation = Operation { kind: OperationKind::ScaleUp, source: N
 type Rule = fn(Proposed<'_>) -> Verdict;
 
 /// The verdict of a rule on a step in a good world after a change to that world.
-fn verdict(rule: Rule, kind: &StepKind, change: impl FnOnce(&mut View, &mut Wish)) -> Result<(), Code> {
+fn verdict(rule: Rule, kind: &StepKind, change: impl FnOnce(&mut View, &mut Desired)) -> Result<(), Code> {
     let story =
         Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner");
-    let (mut view, mut wish) = (story.view(), story.wish());
-    change(&mut view, &mut wish);
-    rule(Proposed { view: &view, wish: &wish, kind, operation: OPERATION }).map_err(|reason| reason.code)
+    let (mut view, mut desired) = (story.view(), story.desired());
+    change(&mut view, &mut desired);
+    rule(Proposed { view: &view, desired: &desired, kind, operation: OPERATION })
+        .map_err(|reason| reason.code)
 }
 
 fn third(view: &mut View) -> &mut MemberView {
@@ -86,9 +87,9 @@ fn a_learner_with_a_wrong_url_is_added_again_and_never_updated() {
     let url = PeerUrl("https://new:2380".into());
     let update = StepKind::Change(UpdateUrl { member: MemberId(3), peer_url: url.clone() });
     let said = |learner| {
-        verdict(i16_updates_are_for_voters, &update, |view, wish| {
+        verdict(i16_updates_are_for_voters, &update, |view, desired| {
             third(view).learner = learner;
-            wish.url_changes = vec![(MemberId(3), url.clone(), true)];
+            desired.url_changes = vec![(MemberId(3), url.clone(), true)];
         })
     };
     assert_eq!([said(false), said(true)], [Ok(()), Err(Code::UpdateOfLearner)]);
@@ -97,9 +98,9 @@ fn a_learner_with_a_wrong_url_is_added_again_and_never_updated() {
 /// The verdict of a rule on a step in a story.
 fn judged(facts: &str, kind: &StepKind, operation: OperationKind, rule: Rule) -> Verdict {
     let story = Story::read(facts);
-    let (view, wish) = (story.view(), story.wish());
+    let (view, desired) = (story.view(), story.desired());
     let operation = Operation { kind: operation, source: None, new: None };
-    rule(Proposed { view: &view, wish: &wish, kind, operation })
+    rule(Proposed { view: &view, desired: &desired, kind, operation })
 }
 
 #[test]
@@ -113,9 +114,9 @@ fn an_exception_is_for_one_rule_and_one_operation() {
         let story = Story::read(&format!(
             "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\n{facts}"
         ));
-        let (view, wish) = (story.view(), story.wish());
+        let (view, desired) = (story.view(), story.desired());
         let operation = Operation { kind: operation, source: None, new: None };
-        let step = Proposed { view: &view, wish: &wish, kind, operation };
+        let step = Proposed { view: &view, desired: &desired, kind, operation };
         (step.exempt(crate::reason::Rule::I13), step.exempt(crate::reason::Rule::I3), step.needs_exception())
     };
     let (calm, restless) = ("override I13 ScaleUp", "override I13 ScaleUp\nelections 2");
@@ -144,7 +145,8 @@ fn a_missing_quorum_names_who_is_missing() {
 
 #[test]
 fn what_a_layout_promises_is_counted_from_three_domains_on() {
-    let promised = |wish: &str| wished_concentration(&Story::read(&format!("wish {wish}")).wish(), false);
+    let promised =
+        |desired: &str| desired_concentration(&Story::read(&format!("wish {desired}")).desired(), false);
     assert_eq!([promised("a a-1 b"), promised("a b c"), promised("a b c d e")], [None, Some(0), Some(-1)]);
 }
 
@@ -153,7 +155,12 @@ fn a_removal_may_keep_a_concentration_that_no_other_removal_would_end() {
     let story = Story::read("wish a b c\nmember 1 a leader\nmember 2 a-1\nmember 3 b\nmember 4 b-1");
     let kind = &StepKind::Change(Remove { member: MemberId(4), learner: false });
     assert_eq!(
-        i4_domain_bound(Proposed { view: &story.view(), wish: &story.wish(), kind, operation: OPERATION }),
+        i4_domain_bound(Proposed {
+            view: &story.view(),
+            desired: &story.desired(),
+            kind,
+            operation: OPERATION
+        }),
         Ok(())
     );
 }
@@ -189,7 +196,7 @@ fn only_corruption_excuses_a_voter_that_is_not_ready() {
 #[test]
 fn only_the_freed_url_has_to_rest() {
     let url = PeerUrl("https://north:2380".into());
-    let slot = crate::id::Slot { ordinal: 1, ..Story::read("wish north").wish().slots.remove(0) };
+    let slot = crate::id::Slot { ordinal: 1, ..Story::read("wish north").desired().slots.remove(0) };
     let add = StepKind::Change(AddLearner {
         slot,
         peer_url: url.clone(),
@@ -242,7 +249,7 @@ fn leadership_leaves_the_site_that_is_about_to_have_two_voters() {
 fn leadership_goes_to_a_close_voter_with_a_future() {
     let next = |facts: &str| {
         let story = Story::read(&format!("wish a b c\nmember 1 a leader\n{facts}"));
-        transferee(&story.view(), &story.wish(), None).map(|m| m.id.0)
+        transferee(&story.view(), &story.desired(), None).map(|m| m.id.0)
     };
     assert_eq!(next("member 2 x\nmember 3 b lag=9"), Some(3));
     assert_eq!(next("member 2 x"), Some(2), "better than nobody");
@@ -277,10 +284,10 @@ fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live
     let url = PeerUrl("https://new:2380".into());
     let update = StepKind::Change(UpdateUrl { member: MemberId(2), peer_url: url.clone() });
     let said = |missing: usize| {
-        verdict(i16_updates_are_for_voters, &update, |view, wish| {
+        verdict(i16_updates_are_for_voters, &update, |view, desired| {
             third(view).learner = false;
             view.members[missing].life = Life::Unknown(Code::PeerUnreachable);
-            wish.url_changes = vec![(MemberId(2), url.clone(), true)];
+            desired.url_changes = vec![(MemberId(2), url.clone(), true)];
         })
     };
     assert_eq!([said(1), said(2)], [Ok(()), Err(Code::UpdateWhileDegraded)]);
@@ -298,11 +305,11 @@ fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
     assert_eq!(said(2, OperationKind::RollBack), Err(Code::DivergentData));
     assert_eq!(said(3, OperationKind::ScaleDown), Err(Code::DivergentData));
     let story = Story::read(facts);
-    let (mut view, wish) = (story.view(), story.wish());
+    let (mut view, desired) = (story.view(), story.desired());
     view.members[2].list = None;
     let kind = &StepKind::Change(Remove { member: MemberId(3), learner: false });
     let operation = Operation { kind: OperationKind::RollBack, source: None, new: None };
-    let reason = settled(Proposed { view: &view, wish: &wish, kind, operation }).unwrap_err();
+    let reason = settled(Proposed { view: &view, desired: &desired, kind, operation }).unwrap_err();
     assert_eq!(reason.code, Code::NotSettled);
 }
 
@@ -340,9 +347,9 @@ fn an_external_leader_is_in_the_way_of_a_backup_only_if_a_desired_voter_can_lead
         verdict(
             i17_backup_first,
             &StepKind::Change(Remove { member: MemberId(1), learner: false }),
-            |view, wish| {
+            |view, desired| {
                 view.members[0].slot = Some(crate::id::Slot::external(&view.me, MemberId(1)));
-                (view.members[1].lag, wish.max_backup_age_s) = (Some(lag), Some(60));
+                (view.members[1].lag, desired.max_backup_age_s) = (Some(lag), Some(60));
             },
         )
     };

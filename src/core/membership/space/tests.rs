@@ -14,21 +14,21 @@ const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\n
 
 struct Case {
     view: View,
-    wish: Wish,
+    desired: Desired,
 }
 
 /// Every member has a database of this size, a quota of 1,000 MB, and a large volume.
 fn case(facts: &str, size: u64, in_use: u64) -> Case {
     let story = Story::read(facts);
-    let (mut view, mut wish) = (story.view(), story.wish());
+    let (mut view, mut desired) = (story.view(), story.desired());
     let volume = Some(VolumeUse { size: 10_000 * MB, free: 9_000 * MB, defragmented_s: None });
     for m in &mut view.members {
         m.space = Space { size, in_use, volume };
         m.options.iter_mut().for_each(|options| options.quota_bytes = 1_000 * MB);
     }
-    (wish.options.quota_bytes, wish.maintenance.defragments, wish.maintenance.unix_s) =
+    (desired.options.quota_bytes, desired.maintenance.defragments, desired.maintenance.unix_s) =
         (1_000 * MB, true, NOW_S);
-    Case { view, wish }
+    Case { view, desired }
 }
 
 impl Case {
@@ -47,11 +47,11 @@ impl Case {
     }
 
     fn close(&mut self) {
-        self.wish.maintenance.opening = Some(Opening { unix_s: NOW_S + 1, text: "soon".into() });
+        self.desired.maintenance.opening = Some(Opening { unix_s: NOW_S + 1, text: "soon".into() });
     }
 
     fn next(&self) -> String {
-        let queue = crate::restart::queue(&self.view, &self.wish);
+        let queue = crate::restart::queue(&self.view, &self.desired);
         let next = queue.iter().find(|restart| restart.cause == crate::restart::Cause::Defragmentation);
         next.map_or_else(String::new, |next| {
             next.blocked_by.as_ref().map_or_else(|| next.member.to_string(), words)
@@ -59,7 +59,7 @@ impl Case {
     }
 
     fn plan(&self) -> String {
-        match plan::next(&self.view, &self.wish) {
+        match plan::next(&self.view, &self.desired) {
             Decision::Step(step) => step.kind.to_string(),
             decision => decision.reason().map_or_else(String::new, words),
         }
@@ -102,7 +102,7 @@ fn nothing_is_restarted_while_a_check_fails() {
     assert_eq!(next("unknown alarm"), "HealthUnproven 3", "only a requested one goes on without a voter");
     let with = |change: fn(&mut Case)| case(THREE, 100 * MB, MB).with(change).next();
     assert_eq!(with(Case::close), "OutsideWindow 0");
-    assert_eq!(with(|c| c.wish.maintenance.defragments = false), "");
+    assert_eq!(with(|c| c.desired.maintenance.defragments = false), "");
     assert_eq!(with(|c| c.view.members[1].space.volume = None), "3", "an older supervisor");
     assert_eq!(with(|c| c.volume(1).free = MB + (128 << 20)), "2");
     assert_eq!(with(|c| c.volume(1).free = MB + (128 << 20) - 1), "3");
@@ -112,7 +112,7 @@ fn nothing_is_restarted_while_a_check_fails() {
 #[test]
 fn a_request_needs_neither_free_pages_nor_a_window_and_counts_once() {
     let asked = || case(THREE, MB, MB).with(Case::close).with(|c| c.request(3));
-    assert_eq!(asked().with(|c| c.wish.maintenance.defragments = false).next(), "3");
+    assert_eq!(asked().with(|c| c.desired.maintenance.defragments = false).next(), "3");
     assert_eq!(asked().with(|c| c.volume(2).defragmented_s = Some(1)).next(), "");
     assert_eq!(asked().with(|c| c.view.sites[1].age_ms = Some(60_000)).next(), "");
 }
@@ -121,7 +121,7 @@ fn a_request_needs_neither_free_pages_nor_a_window_and_counts_once() {
 fn a_single_voter_is_defragmented_only_in_a_window() {
     let single = || case("wish east\nsingle\nmember 1 east leader", 100 * MB, 0);
     assert_eq!(single().next(), "");
-    assert_eq!(single().with(Case::close).with(|c| c.wish.maintenance.unix_s += 1).next(), "1");
+    assert_eq!(single().with(Case::close).with(|c| c.desired.maintenance.unix_s += 1).next(), "1");
 }
 
 #[test]
@@ -139,8 +139,9 @@ fn the_leader_hands_over_last_even_if_the_alarm_blocks_another_step() {
 #[test]
 fn another_quota_has_to_fit_every_volume_and_every_database() {
     let said = |wanted, change: fn(&mut Case)| {
-        let case = case(THREE, 400 * MB, 400 * MB).with(change).with(|c| c.wish.options.quota_bytes = wanted);
-        let restarts = disruption::due(&case.view, &case.wish.options, MemberId(2)).is_some();
+        let case =
+            case(THREE, 400 * MB, 400 * MB).with(change).with(|c| c.desired.options.quota_bytes = wanted);
+        let restarts = disruption::due(&case.view, &case.desired.options, MemberId(2)).is_some();
         (case.plan(), restarts)
     };
     let (fits, small) = ((String::new(), true), |c: &mut Case| c.volume(2).size = 1_000 * MB);

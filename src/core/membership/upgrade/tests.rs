@@ -14,19 +14,19 @@ fn version(text: &str) -> Version {
 /// Members 1 (the leader), 2 and 3 with these versions, data of the oldest one, and every check passed.
 struct Case {
     view: View,
-    wish: Wish,
+    desired: Desired,
 }
 
 fn case(runs: [&str; 3], wanted: &str) -> Case {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
-    let (mut view, mut wish) = (story.view(), story.wish());
+    let (mut view, mut desired) = (story.view(), story.desired());
     for (m, own) in view.members.iter_mut().zip(runs) {
         m.options.as_mut().unwrap().version = own.into();
         (m.version, m.storage) = (Some(version(own)), runs.map(version).into_iter().min());
     }
-    wish.options.version = wanted.into();
-    wish.update = Update { soak_ms: 60_000, calm_ms: 60_000, ..Update::default() };
-    let mut case = Case { view, wish };
+    desired.options.version = wanted.into();
+    desired.update = Update { soak_ms: 60_000, calm_ms: 60_000, ..Update::default() };
+    let mut case = Case { view, desired };
     for site in 0..3 {
         case.finds(site, Ok(version(wanted)));
     }
@@ -36,7 +36,7 @@ fn case(runs: [&str; 3], wanted: &str) -> Case {
 impl Case {
     /// The sites are east, north, west.
     fn finds(&mut self, site: usize, found: Result<Version, Reason>) {
-        let version = self.wish.options.version.clone();
+        let version = self.desired.options.version.clone();
         let told = Arc::make_mut(self.view.sites[site].observation.as_mut().unwrap());
         told.installed = Some(Box::new(Installed { version, found, asks: false }));
     }
@@ -59,7 +59,7 @@ impl Case {
 
     /// The move, or the reason with its member.
     fn next(&self) -> String {
-        match next(&self.view, &self.wish) {
+        match next(&self.view, &self.desired) {
             None => "nothing".to_owned(),
             Some(Ok(step)) => format!("{step:?}"),
             Some(Err(reason)) => format!("{:?} {}", reason.code, reason.member.map_or(0, |id| id.0)),
@@ -74,7 +74,7 @@ const AWAY: Life = Life::Unknown(Code::Starting);
 fn each_check_alone_holds_up_the_first_restart() {
     let said = |change: fn(&mut Case)| case(OLD, "3.7").with(change).next();
     assert_eq!(said(|_| {}), "Restart(2)");
-    assert_eq!(said(|c| c.wish.options.version = "3.7.9".into()), "VersionUnchecked 1");
+    assert_eq!(said(|c| c.desired.options.version = "3.7.9".into()), "VersionUnchecked 1");
     assert_eq!(said(|c| c.finds(1, Err(Code::EtcdMissing.into()))), "EtcdMissing 3");
     assert_eq!(said(|c| c.finds(2, Ok(version("3.7.3")))), "VersionUnsafe 2");
     assert_eq!(said(|c| c.finds(2, Ok(version("3.7.4")))), "Restart(2)");
@@ -85,18 +85,18 @@ fn each_check_alone_holds_up_the_first_restart() {
         said(|c| c.view.alarms.push(Alarm { member: MemberId(3), kind: AlarmKind::NoSpace })),
         "AlarmActive 3"
     );
-    assert_eq!(said(|c| drop(c.wish.slots.pop())), "StepsFirst 0");
-    assert_eq!(said(|c| c.wish.slots[0].ordinal = 1), "StepsFirst 0");
-    assert_eq!(said(|c| c.wish.slots.push(c.wish.slots[0].clone())), "StepsFirst 0");
-    assert_eq!(said(|c| c.wish.pending = Story::read("pending east").wish().pending), "StepsFirst 0");
+    assert_eq!(said(|c| drop(c.desired.slots.pop())), "StepsFirst 0");
+    assert_eq!(said(|c| c.desired.slots[0].ordinal = 1), "StepsFirst 0");
+    assert_eq!(said(|c| c.desired.slots.push(c.desired.slots[0].clone())), "StepsFirst 0");
+    assert_eq!(said(|c| c.desired.pending = Story::read("pending east").desired().pending), "StepsFirst 0");
     assert_eq!(said(|c| c.format(5, false)), "StorageVersionPending 1");
     assert_eq!(said(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
-    assert_eq!(said(|c| c.wish.update.pause = true), "UpdatePaused 2");
-    assert_eq!(said(|c| c.wish.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
-    assert_eq!(said(|c| c.wish.update.calm_ms = c.view.settle_ms), "Restart(2)");
+    assert_eq!(said(|c| c.desired.update.pause = true), "UpdatePaused 2");
+    assert_eq!(said(|c| c.desired.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
+    assert_eq!(said(|c| c.desired.update.calm_ms = c.view.settle_ms), "Restart(2)");
     let backed = |age_s| {
         let change = |c: &mut Case| {
-            c.wish.max_backup_age_s = Some(900);
+            c.desired.max_backup_age_s = Some(900);
             Arc::make_mut(c.view.sites[0].observation.as_mut().unwrap()).backup_age_s = Some(age_s);
         };
         case(OLD, "3.7").with(change).next()
@@ -108,11 +108,11 @@ fn each_check_alone_holds_up_the_first_restart() {
 fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
     let asked = |version, allow_downgrade| {
         let mut case = case(OLD, version);
-        case.wish.options.version = "3.6".into();
-        case.wish.max_backup_age_s = Some(900);
-        case.wish.update = Update { pause: true, allow_downgrade, ..Update::default() };
-        case.wish.maintenance.hibernates = true;
-        case.wish = preview::with_version(&case.wish, version);
+        case.desired.options.version = "3.6".into();
+        case.desired.max_backup_age_s = Some(900);
+        case.desired.update = Update { pause: true, allow_downgrade, ..Update::default() };
+        case.desired.maintenance.hibernates = true;
+        case.desired = preview::with_version(&case.desired, version);
         case.next()
     };
     assert_eq!(asked("3.7", false), "Restart(2)");
@@ -122,33 +122,33 @@ fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
 
 #[test]
 fn the_soak_time_follows_the_first_member_and_precedes_the_point_of_no_return() {
-    let said = |runs, wanted| case(runs, wanted).with(|c| c.wish.update.calm_ms -= 1).next();
+    let said = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.calm_ms -= 1).next();
     assert_eq!(said(["3.6", "3.6.17", "3.6"], "3.6.17"), "Soaking 3");
     assert_eq!(said(["3.6", "3.6.17", "3.6.17"], "3.6.17"), "Restart(1)");
     assert_eq!(said(["3.6", "3.7", "3.7"], "3.7"), "Soaking 1");
     assert_eq!(said(["3.6", "3.7", "3.7"], "3.6"), "Restart(2)", "a rollback does not wait");
     let lowered = case(["3.7", "3.6", "3.7"], "3.6").with(|c| c.format(6, true));
-    assert_eq!(lowered.with(|c| c.wish.update.calm_ms -= 1).next(), "Soaking 3");
-    let last = |case: Case| is_last_chance(&case.view, &case.wish);
+    assert_eq!(lowered.with(|c| c.desired.update.calm_ms -= 1).next(), "Soaking 3");
+    let last = |case: Case| is_last_chance(&case.view, &case.desired);
     assert!(!last(case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.stop(2, AWAY))));
 }
 
 #[test]
 fn a_change_is_over_when_every_voter_is_back_with_the_new_format() {
     let said =
-        |change: fn(&mut Case)| case(OLD, "3.6").with(|c| c.wish.update.begun = true).with(change).next();
+        |change: fn(&mut Case)| case(OLD, "3.6").with(|c| c.desired.update.begun = true).with(change).next();
     assert_eq!(said(|_| {}), "nothing");
     assert_eq!(said(|c| c.view.members[2].life = AWAY), "HealthUnproven 3");
     assert_eq!(said(|c| c.format(5, false)), "StorageVersionPending 1");
     assert_eq!(said(|c| c.format(6, true)), "StorageVersionPending 1");
     assert_eq!(case(OLD, "3.6").with(|c| c.stop(2, AWAY)).next(), "nothing");
     let away = case(OLD, "3.6").with(|c| c.view.members[2].life = AWAY);
-    assert_eq!(done(&away.view, &away.wish), 2);
+    assert_eq!(done(&away.view, &away.desired), 2);
 }
 
 #[test]
 fn a_downgrade_needs_the_permission_and_lowered_data() {
-    let allowed = |runs, wanted| case(runs, wanted).with(|c| c.wish.update.allow_downgrade = true);
+    let allowed = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.allow_downgrade = true);
     assert_eq!(case(OLD, "3.5").next(), "DowngradeNotAllowed 1");
     assert_eq!(case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.format(6, true)).next(), "CancelDowngrade");
     assert_eq!(allowed(["3.6.1"; 3], "3.5").next(), "EnableDowngrade");
@@ -159,7 +159,7 @@ fn a_downgrade_needs_the_permission_and_lowered_data() {
         |wanted, change: fn(&mut Case)| allowed(OLD, wanted).with(|c| c.format(5, true)).with(change).next();
     assert_eq!(lowered("3.5", |_| {}), "Restart(2)");
     assert_eq!(lowered("3.6", |_| {}), "CancelDowngrade");
-    assert_eq!(lowered("3.6", |c| c.wish.update.allow_downgrade = false), "CancelDowngrade");
+    assert_eq!(lowered("3.6", |c| c.desired.update.allow_downgrade = false), "CancelDowngrade");
     assert_eq!(lowered("3.5", |c| c.stop(2, Life::DeadAttested)), "CancelDowngrade");
     assert_eq!(lowered("3.5", |c| drop(c.view.members.pop())), "CancelDowngrade");
     assert_eq!(allowed(OLD, "3.5").with(|c| c.stop(2, Life::DeadAttested)).next(), "HealthUnproven 3");
@@ -168,7 +168,7 @@ fn a_downgrade_needs_the_permission_and_lowered_data() {
 
 #[test]
 fn a_preview_refuses_only_what_no_wait_can_end() {
-    let refused = |case: Case| refusal(&case.view, &case.wish).map(|reason| reason.code);
+    let refused = |case: Case| refusal(&case.view, &case.desired).map(|reason| reason.code);
     assert_eq!(refused(case(["3.5"; 3], "3.7")), Some(Code::UpgradeSkipsMinor));
     assert_eq!(refused(case(OLD, "3.5")), Some(Code::DowngradeNotAllowed));
     assert_eq!(refused(case(OLD, "3.7").with(|c| c.format(5, false))), None);
@@ -178,11 +178,11 @@ fn a_preview_refuses_only_what_no_wait_can_end() {
 #[test]
 fn a_new_member_gets_no_version_that_could_not_join_or_was_not_wanted_yet() {
     let given = |wanted, change: fn(&mut Case)| {
-        let Case { view, wish } = case(OLD, wanted).with(|c| c.stop(2, AWAY)).with(change);
-        for_new_member(&view, &wish, &view.members[2])
+        let Case { view, desired } = case(OLD, wanted).with(|c| c.stop(2, AWAY)).with(change);
+        for_new_member(&view, &desired, &view.members[2])
     };
     assert_eq!([given("3.7", |_| {}), given("3.6.17", |_| {})], ["3.6", "3.6.17"]);
-    assert_eq!(given("3.6.17", |c| c.wish.update.pause = true), "3.6");
+    assert_eq!(given("3.6.17", |c| c.desired.update.pause = true), "3.6");
     assert_eq!(given("3.6.17", |c| c.finds(1, Err(Code::EtcdMissing.into()))), "3.6");
     assert_eq!(given("3.6.17", |c| c.finds(1, Err(Code::VersionUnchecked.into()))), "3.6.17");
     assert_eq!(given("3.6.17", |c| c.view.sites[1].observation = None), "3.6.17");
@@ -191,8 +191,8 @@ fn a_new_member_gets_no_version_that_could_not_join_or_was_not_wanted_yet() {
 #[test]
 fn an_exited_member_gets_the_version_of_the_spec_only_if_that_starts_and_was_checked() {
     let given = |runs, granted, wanted, change: fn(&mut Case)| {
-        let Case { view, wish } = case(runs, wanted).with(change).with(|c| c.stop(2, AWAY));
-        for_exited_member(&view, &wish, &view.members[2], granted).unwrap_or_default()
+        let Case { view, desired } = case(runs, wanted).with(change).with(|c| c.stop(2, AWAY));
+        for_exited_member(&view, &desired, &view.members[2], granted).unwrap_or_default()
     };
     assert_eq!(given(OLD, "3.7", "3.6", |_| {}), "3.6");
     let outdated = |c: &mut Case| (c.view.members[1].life, c.view.members[1].downgrading) = (AWAY, true);
@@ -200,17 +200,17 @@ fn an_exited_member_gets_the_version_of_the_spec_only_if_that_starts_and_was_che
     assert_eq!(given(OLD, "3.5", "3.5", |_| {}), "3.6", "the format was raised without it");
     assert_eq!(given(OLD, "3.6", "3.7", |_| {}), "3.7");
     let last = ["3.7", "3.7", "3.6"];
-    assert_eq!(given(last, "3.6", "3.7", |c| c.wish.update.allow_downgrade = true), "3.7");
+    assert_eq!(given(last, "3.6", "3.7", |c| c.desired.update.allow_downgrade = true), "3.7");
     let none = [
         given(OLD, "3.6", "3.6", |_| {}),
         given(OLD, "3.6", "3.5", |_| {}),
         given(["3.5"; 3], "3.5", "3.7", |_| {}),
         given(last, "3.6", "3.7", |_| {}),
-        given(OLD, "3.7", "3.6", |c| c.wish.update.pause = true),
+        given(OLD, "3.7", "3.6", |c| c.desired.update.pause = true),
         given(OLD, "3.7", "3.6", |c| c.format(6, true)),
         given(OLD, "3.7", "3.6", |c| c.finds(1, Err(Code::EtcdMissing.into()))),
         given(OLD, "3.6", "3.7", |c| c.finds(0, Err(Code::EtcdMissing.into()))),
-        given(OLD, "3.6", "3.7", |c| drop(c.wish.slots.pop())),
+        given(OLD, "3.6", "3.7", |c| drop(c.desired.slots.pop())),
     ];
     assert_eq!(none, [""; 9]);
 }
@@ -219,19 +219,21 @@ fn an_exited_member_gets_the_version_of_the_spec_only_if_that_starts_and_was_che
 #[test]
 fn two_minors_freeze_neither_the_hand_over_nor_the_backup_of_the_upgrade() {
     let step = |change: fn(&mut Case)| {
-        let leaving =
-            |c: &mut Case| (c.wish.slots, c.wish.allow_single_voter) = (c.wish.slots[..1].to_vec(), true);
-        let Case { view, wish } = case(["3.6", "3.7", "3.7"], "3.7").with(leaving).with(change);
-        plan::next(&view, &wish).step().map(|step| step.kind.name())
+        let leaving = |c: &mut Case| {
+            (c.desired.slots, c.desired.allow_single_voter) = (c.desired.slots[..1].to_vec(), true)
+        };
+        let Case { view, desired } = case(["3.6", "3.7", "3.7"], "3.7").with(leaving).with(change);
+        plan::next(&view, &desired).step().map(|step| step.kind.name())
     };
     assert_eq!(step(|_| {}), Some("MoveLeader"));
-    assert_eq!(step(|c| c.wish.max_backup_age_s = Some(900)), Some("Snapshot"));
-    assert_eq!(step(|c| c.wish.update.pause = true), None);
+    assert_eq!(step(|c| c.desired.max_backup_age_s = Some(900)), Some("Snapshot"));
+    assert_eq!(step(|c| c.desired.update.pause = true), None);
 }
 
 #[test]
 fn a_pause_of_the_upgrade_does_not_hide_why_the_membership_waits() {
-    let Case { view, mut wish } = case(["3.6", "3.7", "3.7"], "3.7");
-    (wish.slots, wish.allow_single_voter, wish.update.pause) = (wish.slots[..1].to_vec(), true, true);
-    assert_eq!(plan::next(&view, &wish).reason().map(|reason| reason.code), Some(Code::MixedVersions));
+    let Case { view, mut desired } = case(["3.6", "3.7", "3.7"], "3.7");
+    (desired.slots, desired.allow_single_voter, desired.update.pause) =
+        (desired.slots[..1].to_vec(), true, true);
+    assert_eq!(plan::next(&view, &desired).reason().map(|reason| reason.code), Some(Code::MixedVersions));
 }
