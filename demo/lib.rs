@@ -61,7 +61,7 @@ impl Stage {
         let zero = story.begin_to_count();
         for site in &mesh.sites {
             let role = if site.name == self.spare { "spare" } else { "in the spec" };
-            story.say(&format!("agent of {:<6} up at {} ({role})", site.name, site.address));
+            story.announce(&format!("agent of {:<6} up at {} ({role})", site.name, site.address));
         }
         Ok(zero)
     }
@@ -69,7 +69,7 @@ impl Stage {
     /// Starts to poll the agents, and to print their events.
     fn watch(&self) -> Watch {
         let story = self.story.clone();
-        Watch::start(&self.mesh, FEDERATION).with_events(&self.mesh, move |line| story.say(line))
+        Watch::start(&self.mesh, FEDERATION).with_events(&self.mesh, move |line| story.announce(line))
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
     let statuses =
         watch.until("three settled voters", SETTLED, |now| settled(now, sites, sites.len())).await?;
     let status = statuses.values().next().context("no status")?;
-    story.say("three settled voters");
+    story.announce("three settled voters");
     story.more(table(status).trim_start_matches('\n'));
     story.line(&suggestions(stage)?);
 
@@ -54,7 +54,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
             let _ = write!(std::io::stdout(), "\r\x1b[K  {line}");
             let _ = std::io::stdout().flush();
         } else if second % LOG_LINE_EVERY == 0 {
-            story.say(&line);
+            story.announce(&line);
         }
     }
     Ok(ExitCode::SUCCESS)

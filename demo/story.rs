@@ -42,7 +42,7 @@ impl Story {
     }
 
     /// An event, with the current time.
-    pub(crate) fn say(&self, text: &str) {
+    pub(crate) fn announce(&self, text: &str) {
         let time = self.seconds(self.clock.elapsed());
         self.line(&format!("{time:7.2} s  {text}"));
     }

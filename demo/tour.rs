@@ -127,8 +127,8 @@ impl<'a> Tour<'a> {
         format!("{} ms (at {:.2} s)", gap.ms(), self.stage.story.seconds(gap.from))
     }
 
-    fn say(&self, text: &str) {
-        self.stage.story.say(text);
+    fn announce(&self, text: &str) {
+        self.stage.story.announce(text);
     }
 
     /// Waits for the first acknowledgement after `then`.
@@ -179,7 +179,7 @@ impl<'a> Tour<'a> {
         self.acknowledged(&self.application.writer, Duration::ZERO, QUORATE).await?;
         let first = self.application.writer.first().context("no acknowledged write")?;
         self.figures.quorate_ms = ms(first.saturating_sub(self.zero));
-        self.say(&format!(
+        self.announce(&format!(
             "first acknowledged write, {} ms after the last agent was up",
             self.figures.quorate_ms
         ));
@@ -187,7 +187,10 @@ impl<'a> Tour<'a> {
         self.figures.voters_ms = ms(self.now().saturating_sub(self.zero));
         let gap = self.application.writer.longest_gap(first, self.now());
         self.figures.planned("growth", gap);
-        self.say(&format!("three settled voters; longest gap between acknowledged writes {}", self.gap(gap)));
+        self.announce(&format!(
+            "three settled voters; longest gap between acknowledged writes {}",
+            self.gap(gap)
+        ));
         self.show_members();
         Ok(())
     }
@@ -205,7 +208,7 @@ impl<'a> Tour<'a> {
         let old = member_ids(&statuses, name);
         let at = self.now();
         wipe(&self.stage.mesh, site)?;
-        self.say(&format!("killed etcd of {name} (member {}) and removed its data", join(&old)));
+        self.announce(&format!("killed etcd of {name} (member {}) and removed its data", join(&old)));
         self.settled(&format!("a new member at {name}, and three settled voters"), &old).await?;
         let took = ms(self.now().saturating_sub(at));
         // The gap of the kill itself does not count as planned; the failover measures it, compared with a bare etcd.
@@ -223,7 +226,7 @@ impl<'a> Tour<'a> {
         let election =
             if leader { format!(", after {} ms for the election", own.ms()) } else { String::new() };
         let gap = self.gap(gap);
-        self.say(&format!("three settled voters {took} ms after the loss; longest gap {gap}{election}"));
+        self.announce(&format!("three settled voters {took} ms after the loss; longest gap {gap}{election}"));
         self.show_members();
         Ok(())
     }
@@ -246,7 +249,11 @@ impl<'a> Tour<'a> {
         self.acknowledged(&self.application.writer, self.now() + writer::DEADLINE, FAILOVER).await?;
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.planned("leader move", gap);
-        self.say(&format!("{} transferred the leadership to {to}; longest gap {}", from.name, self.gap(gap)));
+        self.announce(&format!(
+            "{} transferred the leadership to {to}; longest gap {}",
+            from.name,
+            self.gap(gap)
+        ));
         Ok(())
     }
 
@@ -256,7 +263,7 @@ impl<'a> Tour<'a> {
         self.stage.story.chapter("the leader's site fails and returns, compared with a bare etcd cluster");
         let running = mesh.run.of(sites.first().context("no sites")?, Kind::Etcd);
         let timers = Timers::of(running.first().context("no etcd runs")?);
-        self.say(&format!(
+        self.announce(&format!(
             "bare etcd with the same timers: heartbeat {} ms, election {} ms",
             timers.heartbeat, timers.election
         ));
@@ -268,7 +275,7 @@ impl<'a> Tour<'a> {
             self.figures.failover_gaps_ms.push(gap.ms());
             let (number, bare_gap) = self.kill_bare(&bare, &bare_writer).await?;
             self.figures.failover_bare_gaps_ms.push(bare_gap.ms());
-            self.say(&format!(
+            self.announce(&format!(
                 "round {round} of {ROUNDS}: site {site} killed and back, gap {} ms; bare-{number} killed, gap {} ms",
                 gap.ms(),
                 bare_gap.ms()
@@ -288,12 +295,12 @@ impl<'a> Tour<'a> {
         let old = member_ids(&self.watch.statuses(), &site.name);
         let at = self.now();
         mesh.run.kill_site(&site.name)?;
-        self.say(&format!("killed the agent and the supervisor of {}, the leader's site", site.name));
+        self.announce(&format!("killed the agent and the supervisor of {}, the leader's site", site.name));
         mesh.gone(site, &[Kind::Agent, Kind::Member, Kind::Etcd], FAILOVER).await?;
         self.acknowledged(&self.application.writer, at + IN_FLIGHT, FAILOVER).await?;
         mesh.start(site)?;
         mesh.up(site, UP).await?;
-        self.say(&format!("{} is back", site.name));
+        self.announce(&format!("{} is back", site.name));
         self.settled(
             &format!("{} to resume with its data, and three settled voters", site.name),
             &BTreeSet::new(),
@@ -337,19 +344,19 @@ impl<'a> Tour<'a> {
         let lists = member_lists(&voters).await?;
         let proof = verify(&voters, self.figures.acknowledged).await?;
         self.figures.lost = proof.lost;
-        self.say(&format!(
+        self.announce(&format!(
             "{} acknowledged keys read through each of {} voters: {} lost",
             self.figures.acknowledged,
             voters.len(),
             proof.lost
         ));
-        self.say(&format!(
+        self.announce(&format!(
             "HashKV {:08x} at revision {} on all voters; members {lists}",
             proof.hash, proof.revision
         ));
         let ids = self.watch.cluster_ids();
         self.figures.cluster_ids = ids.len();
-        self.say(&format!("cluster ids ever seen: {}", join(&ids)));
+        self.announce(&format!("cluster ids ever seen: {}", join(&ids)));
         Ok(proof.lost == 0 && ids.len() == 1)
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_core::backup::told;
+use quorate_core::backup::reports;
 use quorate_core::condition::Status;
 use quorate_core::id::Epoch;
 use quorate_link::etcd::EtcdClient;
@@ -29,8 +29,8 @@ const BUMP: i64 = 1_000_000_000;
 
 /// The number of sites that hold a backup, and its last revision: the lowest that a site with a member reports.
 fn saved(now: &Statuses) -> (usize, u64) {
-    let said = |status: &Status| (status.backup.sites.len(), status.backup.revision.unwrap_or_default());
-    now.values().filter(|status| !status.members.is_empty()).map(said).min().unwrap_or_default()
+    let reported = |status: &Status| (status.backup.sites.len(), status.backup.revision.unwrap_or_default());
+    now.values().filter(|status| !status.members.is_empty()).map(reported).min().unwrap_or_default()
 }
 
 impl Tour<'_> {
@@ -47,7 +47,7 @@ impl Tour<'_> {
         };
         let (_, revision) = saved(&self.watch.statuses());
         self.figures.backup_sites = sites.saturating_sub(1);
-        self.say(&format!(
+        self.announce(&format!(
             "{sites} sites hold a full snapshot and incremental backups up to revision {revision}, without any configuration"
         ));
         Ok(())
@@ -57,7 +57,7 @@ impl Tour<'_> {
     async fn holders(&self) -> Option<usize> {
         let client = Client::new(self.stage.mesh.sites.first()?.socket());
         let view = client.view(mesh::NAMESPACE, FEDERATION).await.ok()??.view?;
-        Some(told(&view).filter(|(_, copies)| copies.chain.is_some() && copies.last > copies.full).count())
+        Some(reports(&view).filter(|(_, copies)| copies.chain.is_some() && copies.last > copies.full).count())
     }
 
     /// A client of the first member of a site that responds.
@@ -122,12 +122,14 @@ impl Tour<'_> {
         }
         writer.stop().await;
         let lived = survivor.status().await?.header.revision;
-        self.say(&format!("their data are lost; {third} has data up to revision {lived}, but no quorum"));
+        self.announce(&format!(
+            "their data are lost; {third} has data up to revision {lived}, but no quorum"
+        ));
 
         let at = self.now();
         let epoch = old.epoch.next();
         let restore = format!("  restore: {{mode: Snapshot, confirm: {uid}/{epoch}}}\n");
-        self.say(&format!("applied in all sites: {}", restore.trim()));
+        self.announce(&format!("applied in all sites: {}", restore.trim()));
         let again = async {
             loop {
                 // Only the restored etcd has such a high revision, and it answers a barrier only with quorum.
@@ -149,11 +151,11 @@ impl Tour<'_> {
         self.figures.dr_loss_revisions = lived - recovered;
         let proof = verify(&self.home.voters(VOTERS, FAILOVER).await?, promised).await?;
         self.figures.dr_hash_ok = proof.lost == 0;
-        self.say(&format!(
+        self.announce(&format!(
             "{third} served revision {recovered} again after {} ms; lost: {} revisions, and {} of {promised} writes that were backed up",
             self.figures.dr_ms, self.figures.dr_loss_revisions, proof.lost
         ));
-        self.say(&format!("HashKV {:08x} on all three voters", proof.hash));
+        self.announce(&format!("HashKV {:08x} on all three voters", proof.hash));
         self.show_members();
         Ok(proof.lost == 0)
     }

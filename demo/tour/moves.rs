@@ -30,7 +30,7 @@ impl Tour<'_> {
         self.figures.swap_ms = took;
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.planned("swap", gap);
-        self.say(&format!(
+        self.announce(&format!(
             "three settled voters, and the data of {leaves} archived, {took} ms after the manifest was applied; longest gap {}",
             self.gap(gap)
         ));
@@ -52,9 +52,9 @@ impl Tour<'_> {
         self.left(&third).await?;
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.planned("two sites", gap);
-        self.say(&format!("two voters at {first}, one at {fourth}; longest gap {}", self.gap(gap)));
+        self.announce(&format!("two voters at {first}, one at {fourth}; longest gap {}", self.gap(gap)));
         self.show_members();
-        self.say_risk();
+        self.print_risk();
 
         self.calm(&self.application.writer, CALM).await?;
         let at = self.now();
@@ -67,7 +67,7 @@ impl Tour<'_> {
         let gap = self.application.writer.longest_gap(at, self.now());
         self.figures.move_gap_ms = gap.ms();
         self.figures.planned("move", gap);
-        self.say(&format!(
+        self.announce(&format!(
             "everything is at {third} and {second} {} ms after the manifest was applied; longest gap {}; six voters for {} ms",
             self.figures.move_ms,
             self.gap(gap),
@@ -87,7 +87,7 @@ impl Tour<'_> {
         let manifest = mesh::with_etcd(mesh::spread(FEDERATION, shape), self.stage.minor);
         self.stage.mesh.sites.iter().try_for_each(|site| site.apply(FEDERATION, &manifest))?;
         let words: Vec<String> = shape.iter().map(|(site, voters)| format!("{voters} at {site}")).collect();
-        self.say(&format!("applied in all sites: {}", words.join(", ")));
+        self.announce(&format!("applied in all sites: {}", words.join(", ")));
         let (begun, ended) = (Cell::new(None), Cell::new(None));
         let good = |statuses: &super::Statuses| {
             let most = statuses.values().map(|status| status.arithmetic.voters).max();
@@ -125,11 +125,11 @@ impl Tour<'_> {
     }
 
     /// Prints the condition `QuorumAtRisk`, which every layout over two sites has (docs/design/rules.md).
-    fn say_risk(&self) {
+    fn print_risk(&self) {
         let statuses = self.watch.statuses();
         let mut conditions = statuses.values().flat_map(|status| &status.conditions);
         if let Some(risk) = conditions.find(|c| c.kind == ConditionType::QuorumAtRisk) {
-            self.say(&format!("{:?}={:?}: {}", risk.kind, risk.status, risk.message));
+            self.announce(&format!("{:?}={:?}: {}", risk.kind, risk.status, risk.message));
         }
     }
 }

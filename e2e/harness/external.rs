@@ -182,6 +182,6 @@ pub fn file() -> String {
 
 /// The output of `quorate adopt -o json`.
 pub fn report(output: &Output) -> Result<serde_json::Value> {
-    let said = || String::from_utf8_lossy(&output.stderr).into_owned();
-    serde_json::from_slice(&output.stdout).with_context(said)
+    let reported = || String::from_utf8_lossy(&output.stderr).into_owned();
+    serde_json::from_slice(&output.stdout).with_context(reported)
 }

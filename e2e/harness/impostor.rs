@@ -201,7 +201,7 @@ impl Impostor {
             Ok(answers) => answers.into_inner(),
             Err(status) => return Some(status),
         };
-        let say = async {
+        let send = async {
             for message in messages {
                 if queue.send(SyncMessage { message: Some(message) }).await.is_err() {
                     break;
@@ -209,7 +209,7 @@ impl Impostor {
             }
             tokio::time::sleep(patience).await;
         };
-        let hear = async {
+        let receive = async {
             loop {
                 match answers.message().await {
                     Ok(Some(_)) => {}
@@ -219,8 +219,8 @@ impl Impostor {
             }
         };
         tokio::select! {
-            status = hear => Some(status),
-            () = say => None,
+            status = receive => Some(status),
+            () = send => None,
         }
     }
 

@@ -38,8 +38,8 @@ impl Namespace {
             match unshare.stdin(Stdio::null()).output() {
                 Ok(output) if output.status.success() => return Ok(way),
                 Ok(output) => {
-                    let said = String::from_utf8_lossy(&output.stderr);
-                    let _ = write!(complaints, "; with {}: {}", way.flags().join(" "), said.trim());
+                    let text = String::from_utf8_lossy(&output.stderr);
+                    let _ = write!(complaints, "; with {}: {}", way.flags().join(" "), text.trim());
                 }
                 Err(error) => {
                     let _ = write!(complaints, "; unshare: {error}");

@@ -61,8 +61,8 @@ impl Namespace {
             .spawn()
             .context("cannot start `unshare` (util-linux)")?;
         let mut word = [0; 5];
-        let said = holder.stdout.take().context("no output")?;
-        if std::io::Read::read_exact(&mut { said }, &mut word).is_err() {
+        let text = holder.stdout.take().context("no output")?;
+        if std::io::Read::read_exact(&mut { text }, &mut word).is_err() {
             let _ = holder.wait();
             bail!("cannot make a network namespace: these tests need root");
         }

@@ -117,10 +117,10 @@ pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
         Ok((count("succeeded") + count("failed") > 0).then(|| count("succeeded") > 0))
     });
     let succeeded = ended.await?;
-    let said = cluster.kubectl(&["logs", "job/drill", "-n", SYSTEM, "--all-containers"]).await?;
-    ensure!(succeeded, "the drill failed: {said}");
+    let text = cluster.kubectl(&["logs", "job/drill", "-n", SYSTEM, "--all-containers"]).await?;
+    ensure!(succeeded, "the drill failed: {text}");
     // The Job first: it is collected as soon as its CronJob is gone.
     cluster.kubectl(&["delete", "job/drill", "cronjob/etcd-drill", "-n", SYSTEM]).await?;
-    let begin = said.find('{').context("the drill has printed no result")?;
-    Ok(serde_json::from_str(&said[begin..])?)
+    let begin = text.find('{').context("the drill has printed no result")?;
+    Ok(serde_json::from_str(&text[begin..])?)
 }

@@ -110,7 +110,7 @@ impl Case {
         eprintln!("{:.0?}: the case has ended", clock.elapsed());
         if result.is_err() {
             for cluster in &clusters {
-                eprintln!("{}", cluster.told().await);
+                eprintln!("{}", cluster.diagnostics().await);
             }
         }
         let ended = async {

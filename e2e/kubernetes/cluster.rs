@@ -258,7 +258,7 @@ impl Cluster {
     }
 
     /// Diagnostics after a failure: pods, events, and the end of the agents' logs.
-    pub(crate) async fn told(&self) -> String {
+    pub(crate) async fn diagnostics(&self) -> String {
         let mut text = format!("-- {}\n", self.name);
         let looks: [&[&str]; 5] = [
             &["get", "pods,services,endpointslices,pvc", "-A", "-o", "wide"],
@@ -269,7 +269,7 @@ impl Cluster {
         ];
         for look in looks {
             match self.kubectl(look).await {
-                Ok(said) => text.push_str(&said),
+                Ok(output) => text.push_str(&output),
                 Err(error) => text.push_str(&error.to_string()),
             }
         }

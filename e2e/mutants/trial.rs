@@ -64,17 +64,17 @@ impl Trials {
     pub(crate) fn run(
         &self,
         woven: &Woven,
-        tell: impl FnMut(usize, bool) -> Result<(), Failure> + Send,
+        report: impl FnMut(usize, bool) -> Result<(), Failure> + Send,
     ) -> Result<(), Failure> {
-        let (numbers, tell) = (woven.numbers(), Mutex::new((0, tell)));
+        let (numbers, report) = (woven.numbers(), Mutex::new((0, report)));
         side_by_side(numbers.len(), |i| {
             let caught = self.caught(numbers[i], woven.origin(numbers[i]).0)?;
-            let mut tell = lock(&tell);
-            tell.0 += 1;
-            if tell.0 % 50 == 0 {
-                eprintln!("{} of {}", tell.0, numbers.len());
+            let mut report = lock(&report);
+            report.0 += 1;
+            if report.0 % 50 == 0 {
+                eprintln!("{} of {}", report.0, numbers.len());
             }
-            (tell.1)(numbers[i], caught)
+            (report.1)(numbers[i], caught)
         })
     }
 

@@ -98,7 +98,7 @@ struct ClientUrls {
 impl ClientUrls {
     /// A learner lists none. The list of another site's member counts only without a recent one from a local voter.
     fn learn(&mut self, all: &[(MemberId, String)], own: bool) {
-        if all.is_empty() || !own && self.own.is_some_and(|told| told.elapsed() < NEWER) {
+        if all.is_empty() || !own && self.own.is_some_and(|since| since.elapsed() < NEWER) {
             return;
         }
         self.own = own.then(Clock::start);
@@ -317,7 +317,7 @@ impl EtcdPorts {
     }
 
     /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
-    pub fn told(&self, slot: &Slot, sample: &Sample) {
+    pub fn take_supervisor_sample(&self, slot: &Slot, sample: &Sample) {
         self.endpoints.lock().learn(&sample.clients, true);
         let mut clients = self.own.lock();
         clients.retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);

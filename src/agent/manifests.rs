@@ -90,7 +90,7 @@ pub struct Folder {
     places: BTreeMap<FederationKey, Place>,
     deleted: BTreeSet<FederationKey>,
     /// Deletions reported since the start.
-    told: BTreeSet<FederationKey>,
+    reported: BTreeSet<FederationKey>,
     /// How many reads in a row did not find a federation.
     absent: BTreeMap<FederationKey, u32>,
     texts: BTreeMap<PathBuf, Vec<u8>>,
@@ -172,8 +172,8 @@ impl Folder {
         let look = Look { folder, entries, described, unclear };
         let mut changes = Changes { changed: self.changed(folder), deleted: Vec::new() };
         self.judge(look, &mut problems);
-        changes.deleted.extend(self.deleted.difference(&self.told).cloned());
-        self.told.clone_from(&self.deleted);
+        changes.deleted.extend(self.deleted.difference(&self.reported).cloned());
+        self.reported.clone_from(&self.deleted);
         if folder.is_some() {
             self.note(problems);
         }
@@ -207,13 +207,13 @@ impl Folder {
             .map(|(key, place)| (key.clone(), place.clone()))
             .collect();
         for (key, place) in &absent {
-            let said = look.folder.is_some() && self.found.deleted.contains(key);
+            let logged = look.folder.is_some() && self.found.deleted.contains(key);
             let verdict = if place.together {
                 Err(Doubt::AllAtOnce)
             } else {
                 deletion::vanished(place.folder, absent.len(), look)
             };
-            if let (Err(doubt), false) = (verdict, said) {
+            if let (Err(doubt), false) = (verdict, logged) {
                 if let Some(place) = self.places.get_mut(key) {
                     place.together |= doubt == Doubt::AllAtOnce;
                 }
@@ -230,7 +230,7 @@ impl Folder {
             }
             let looks = self.absent.entry(key.clone()).or_default();
             *looks += 1;
-            if said || *looks >= LOOKS {
+            if logged || *looks >= LOOKS {
                 self.absent.remove(key);
                 self.places.remove(key);
                 self.known.remove(key);
@@ -454,10 +454,10 @@ mod tests {
         fs::create_dir(&folder).unwrap();
         write("readme.txt", "hello");
         assert_eq!(deleted(&mut look), Vec::<String>::new());
-        let says = |look: &Folder, words: &str| {
+        let reports = |look: &Folder, words: &str| {
             ["a.yaml", "b.yaml"].iter().all(|file| look.problems()[&folder.join(file)].contains(words))
         };
-        assert!(says(&look, "another one than before"), "{:?}", look.problems());
+        assert!(reports(&look, "another one than before"), "{:?}", look.problems());
         assert_eq!(deleted(&mut open()), Vec::<String>::new(), "nor for an agent that starts now");
         fs::remove_dir_all(&folder).unwrap();
         fs::rename(&aside, &folder).unwrap();
@@ -467,7 +467,7 @@ mod tests {
             fs::rename(folder.join(format!("{name}.yaml")), root.path().join(name)).unwrap();
         }
         assert_eq!(deleted(&mut look), Vec::<String>::new());
-        assert!(says(&look, "at once"), "{:?}", look.problems());
+        assert!(reports(&look, "at once"), "{:?}", look.problems());
         // One of them is explicitly deleted.
         fs::rename(root.path().join("a"), folder.join("a.yaml.deleted")).unwrap();
         assert_eq!(deleted(&mut look), ["etcd/a"]);

@@ -73,7 +73,7 @@ impl Registry {
         let (spec, mut declared) =
             (Declared { spec: Arc::new(spec), digest, paused }, self.declared.lock().await);
         declared.insert(key.clone(), spec.clone());
-        self.federation(&key).await.tell(Input::Spec(Some(spec))).await;
+        self.federation(&key).await.send(Input::Spec(Some(spec))).await;
     }
 
     /// The manifest of a federation was deleted here. Without a task there is nothing to stop.
@@ -89,12 +89,12 @@ impl Registry {
     async fn withdraw(&self, key: &FederationKey, input: Input) {
         let mut declared = self.declared.lock().await;
         declared.remove(key);
-        self.tell(key, input).await;
+        self.send(key, input).await;
     }
 
     /// Reconciles a federation now, at an operator's request.
     pub async fn reconcile(&self, key: &FederationKey) {
-        self.tell(key, Input::Reconcile).await;
+        self.send(key, Input::Reconcile).await;
     }
 
     /// Backs a federation up now, at an operator's request; none without backups here.
@@ -104,21 +104,21 @@ impl Registry {
 
     /// Has all sites of a federation check a version of etcd.
     pub async fn check(&self, key: &FederationKey, version: &str) {
-        self.tell(key, Input::Check(version.into())).await;
+        self.send(key, Input::Check(version.into())).await;
     }
 
     /// Has a federation compacted and defragmented, and its NOSPACE alarm ended.
     pub async fn reclaim(&self, key: &FederationKey) {
-        self.tell(key, Input::Reclaim).await;
+        self.send(key, Input::Reclaim).await;
     }
 
     fn handle(&self, key: &FederationKey) -> Option<Handle> {
         self.running.lock().get(key).map(|running| running.handle.clone())
     }
 
-    async fn tell(&self, key: &FederationKey, input: Input) {
+    async fn send(&self, key: &FederationKey, input: Input) {
         if let Some(handle) = self.handle(key) {
-            handle.tell(input).await;
+            handle.send(input).await;
         }
     }
 
@@ -170,7 +170,7 @@ impl Registry {
             self.running.lock().remove(key);
             let spec = declared.get(key)?.clone();
             let handle = self.federation(key).await;
-            handle.tell(Input::Spec(Some(spec))).await;
+            handle.send(Input::Spec(Some(spec))).await;
             Some(handle)
         }
         .boxed()

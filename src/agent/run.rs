@@ -170,7 +170,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     // Messages of peers are accepted from the start: a federation that has their state goes idle immediately.
     mesh.opening(true);
     let router = peers::router(Arc::clone(&mesh), None, drain.clone());
-    hear(mesh_listener, tls.clone(), Admit::AnyAgent, router, &drain);
+    serve_mesh(mesh_listener, tls.clone(), Admit::AnyAgent, router, &drain);
     mesh.read_unscoped();
     mesh.start(&drain);
     // On Kubernetes a change of the chart's values replaces the pod.
@@ -223,7 +223,7 @@ pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Dr
     expire_backups(config, drain);
     let keeper = Keeper::new(Arc::clone(config), executable.to_owned(), drain.clone());
     let router = peers::router(mesh, Some(keeper), drain.clone());
-    hear(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, drain);
+    serve_mesh(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, drain);
     Ok(())
 }
 
@@ -303,7 +303,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
 }
 
 /// Starts the gRPC server for other agents.
-fn hear(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, drain: &Drain) {
+fn serve_mesh(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, drain: &Drain) {
     let (limits, counters) = (Limits::default(), Arc::default());
     drain.spawn(transport::serve(listener, tls, admit, router, limits, counters, drain.clone()));
 }

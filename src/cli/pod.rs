@@ -143,8 +143,8 @@ impl Pod {
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        let message = format!("kubectl cannot {} in {self}: {said}", args.first().unwrap_or(&"run"));
+        let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        let message = format!("kubectl cannot {} in {self}: {text}", args.first().unwrap_or(&"run"));
         Err(Failure::message(Exit::Unreachable, message)
             .hint("`kubectl config get-contexts` lists contexts; --agents names the namespace and release of the agents"))
     }

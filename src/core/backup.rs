@@ -24,5 +24,6 @@ pub use saver::{Now, Outcome, Plan, Reading, Round};
 pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets};
 pub use status::{
-    age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, restores, status, told, wanted,
+    age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores, status,
+    wanted,
 };

@@ -10,7 +10,7 @@ pub use crate::federation::ballot::{Ballot, Source};
 use crate::federation::distance;
 use crate::federation::layout::{Layout, default_zone};
 use crate::federation::member::{Incarnation, IncarnationState};
-use crate::federation::observed::{Heard, Seeded, SiteObservation};
+use crate::federation::observed::{AgedObservation, Seeded, SiteObservation};
 use crate::federation::spec::Spec;
 use crate::id::{Digest, Epoch, Generation, PeerUrl, SiteName, Slot, Uid};
 use crate::intent::record::{Activated, Record};
@@ -74,7 +74,7 @@ pub struct Situation<'a> {
     /// The local record.
     pub record: &'a Record,
     /// The received observations, by site.
-    pub heard: &'a [(SiteName, Heard)],
+    pub observations: &'a [(SiteName, AgedObservation)],
     /// Whether to wait for distances that are not measured yet. Two sites that do not reach each other must not block a
     /// bootstrap permanently, so the caller gives up after [`MEASURING_MS`].
     pub measuring: bool,
@@ -82,13 +82,17 @@ pub struct Situation<'a> {
 
 impl Situation<'_> {
     pub(crate) fn observation(&self, site: &SiteName) -> Option<&SiteObservation> {
-        self.heard.iter().find(|(name, _)| name == site).map(|(_, heard)| heard.observation.as_ref())
+        self.observations
+            .iter()
+            .find(|(name, _)| name == site)
+            .map(|(_, received)| received.observation.as_ref())
     }
 
     /// The declared sites, and the seed's site of every lower ballot that any site voted for: that seed may be running,
     /// and only a vote of its own site fences it. Sites that are skipped by name do not vote.
     pub(crate) fn voting_sites(&self) -> Vec<SiteName> {
-        let seeds = self.heard.iter().flat_map(|(_, heard)| heard.observation.record.seeds.iter());
+        let seeds =
+            self.observations.iter().flat_map(|(_, received)| received.observation.record.seeds.iter());
         // Also those of the last effective spec: a site that the new one leaves out may still serve the old cluster.
         let effective = self.record.effective.iter().flat_map(|effective| effective.spec.sites());
         let all = self.spec.sites().chain(&self.record.seeds).chain(seeds).chain(effective);
@@ -101,7 +105,7 @@ impl Situation<'_> {
 }
 
 /// Milliseconds without a message after which a site is unreachable during a ballot; the same 5 s as for `alive`.
-pub(crate) const HEARD_MS: u64 = 5_000;
+pub(crate) const REACHABLE_MS: u64 = 5_000;
 
 /// The first pings of a link take two seconds; this is long enough for links that come up one after the other.
 pub const MEASURING_MS: u64 = 10_000;
@@ -158,7 +162,7 @@ fn beside_backups(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reason> {
 /// The bootstrap of the local epoch, as reported by a site that is bound to the same uid.
 fn learned(s: Situation<'_>) -> Option<Seeded> {
     let uid = s.record.uid?;
-    let records = s.heard.iter().map(|(_, heard)| &heard.observation.record);
+    let records = s.observations.iter().map(|(_, received)| &received.observation.record);
     records
         .filter(|r| r.uid == Some(uid))
         .filter_map(|r| r.seeded)
@@ -172,14 +176,15 @@ pub(crate) fn joinable(s: Situation<'_>) -> Option<Joining> {
     }
     // Only with a leader's list that contains no member of the local site: otherwise this site has lost its record and
     // is not a new one.
-    let claims = s.heard.iter().filter(|(_, heard)| heard.age_ms < HEARD_MS);
-    let claim = claims.filter_map(|(_, heard)| heard.observation.leader.as_ref()).max_by_key(|c| c.term)?;
+    let claims = s.observations.iter().filter(|(_, received)| received.age_ms < REACHABLE_MS);
+    let claim =
+        claims.filter_map(|(_, received)| received.observation.leader.as_ref()).max_by_key(|c| c.term)?;
     let name = &s.record.federation.name;
     let ours = |url: &PeerUrl| url.slot(name).is_some_and(|(site, _)| site == *s.me);
     if claim.list.iter().any(|m| ours(&m.peer_url)) {
         return None;
     }
-    let records = s.heard.iter().map(|(_, heard)| &heard.observation.record);
+    let records = s.observations.iter().map(|(_, received)| &received.observation.record);
     records
         .filter(|r| r.effective == Some(s.digest))
         .filter_map(|r| {
@@ -193,20 +198,21 @@ pub(crate) fn agrees(s: Situation<'_>, site: &SiteName) -> Result<(), Reason> {
     if site == s.me {
         return Ok(());
     }
-    let heard = s.heard.iter().find(|(name, heard)| name == site && heard.age_ms < HEARD_MS);
-    let Some((_, heard)) = heard else {
+    let reachable =
+        s.observations.iter().find(|(name, received)| name == site && received.age_ms < REACHABLE_MS);
+    let Some((_, received)) = reachable else {
         return Err(Reason::new(Code::WaitingForClusters).site(site));
     };
-    let Some(digest) = heard.observation.spec else {
+    let Some(digest) = received.observation.spec else {
         return Err(Reason::new(Code::WaitingForClusters).site(site));
     };
     if digest != s.digest {
         return Err(Reason::new(Code::SpecMismatch).site(site));
     }
-    if heard.observation.record.missing {
-        return Err(Reason::new(missing(s.heard, s.record.uid.is_some())).site(site));
+    if received.observation.record.missing {
+        return Err(Reason::new(missing(s.observations, s.record.uid.is_some())).site(site));
     }
-    match (heard.observation.record.uid, s.record.uid) {
+    match (received.observation.record.uid, s.record.uid) {
         (Some(theirs), Some(mine)) if theirs != mine => Err(Reason::new(Code::BallotConflict).site(site)),
         _ => Ok(()),
     }
@@ -214,9 +220,9 @@ pub(crate) fn agrees(s: Situation<'_>, site: &SiteName) -> Result<(), Reason> {
 
 /// The reason code for a site that has data but no record of them: it can be rebuilt from other sites, or no site has
 /// one. `bound`: the local record exists.
-pub fn missing(heard: &[(SiteName, Heard)], bound: bool) -> Code {
-    let others = heard.iter().any(|(_, heard)| {
-        let record = &heard.observation.record;
+pub fn missing(observations: &[(SiteName, AgedObservation)], bound: bool) -> Code {
+    let others = observations.iter().any(|(_, received)| {
+        let record = &received.observation.record;
         record.uid.is_some() && !record.missing
     });
     if bound || others { Code::NoRecord } else { Code::VolumesWithoutRecord }

@@ -233,12 +233,12 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
 }
 
 /// The endpoints for clients. Learners accept no writes and are left out. A member that will be removed comes last, so that
-/// clients use others while it still serves. `told` are the client URLs as a member lists them.
-pub fn endpoints(view: &View, desired: &Desired, told: &[(MemberId, String)]) -> Vec<String> {
+/// clients use others while it still serves. `reported` are the client URLs as a member lists them.
+pub fn endpoints(view: &View, desired: &Desired, reported: &[(MemberId, String)]) -> Vec<String> {
     let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
     let leaves = |id: MemberId| safety::leaving(view, desired).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
-        told.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();
+        reported.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();
     all.sort();
     all.into_iter().map(|(_, url)| url.clone()).collect()
 }
@@ -343,7 +343,7 @@ fn missing(view: &View, arithmetic: String) -> String {
         format!("member {}{site}: {state}{}", m.id, reason.map(|r| format!(" ({r})")).unwrap_or_default())
     });
     // Without quorum the member list cannot be read: the members that the sites report are listed instead.
-    let told = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| {
+    let reported = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| {
         let member = |m: &LocalMember| {
             let id = m.member?;
             let lost = if m.state == IncarnationState::Lost { "its data are lost, " } else { "" };
@@ -351,8 +351,9 @@ fn missing(view: &View, arithmetic: String) -> String {
         };
         o.members.iter().filter_map(member)
     });
-    let silent = view.sites.iter().filter(|s| !s.heard()).map(|s| format!("site {}: unreachable", s.name));
-    let mut all: Vec<String> = if view.list.is_some() { listed.collect() } else { told.collect() };
+    let silent =
+        view.sites.iter().filter(|s| !s.reachable()).map(|s| format!("site {}: unreachable", s.name));
+    let mut all: Vec<String> = if view.list.is_some() { listed.collect() } else { reported.collect() };
     all.extend(silent);
     if all.is_empty() { arithmetic } else { format!("{arithmetic}; {}", all.join("; ")) }
 }
@@ -373,8 +374,9 @@ fn process_words(process: &Process) -> String {
 
 /// A fault of some site's host that blocks a member, as its agent reports it now.
 fn hindrance(view: &View) -> Option<&Reason> {
-    let heard = view.sites.iter().filter(|site| site.heard()).filter_map(|site| site.observation.as_ref());
-    heard.flat_map(|o| &o.hindered).map(|hindrance| &hindrance.reason).next()
+    let reachable =
+        view.sites.iter().filter(|site| site.reachable()).filter_map(|site| site.observation.as_ref());
+    reachable.flat_map(|o| &o.hindered).map(|hindrance| &hindrance.reason).next()
 }
 
 fn members_ready(view: &View, desired: &Desired) -> Condition {
@@ -441,7 +443,7 @@ fn spec_agreed(view: &View, desired: &Desired) -> Condition {
 
 /// The site that the deletion of the local `FederatedEtcd` waits for.
 fn deletion_waits(view: &View) -> Option<Reason> {
-    let deleted = |site: &SiteName| view.heard(site).is_some_and(|o| o.deleted);
+    let deleted = |site: &SiteName| view.reachable(site).is_some_and(|o| o.deleted);
     if !deleted(&view.me) {
         return None;
     }
@@ -452,7 +454,7 @@ fn deletion_waits(view: &View) -> Option<Reason> {
 /// A reaches B, B reaches C, A does not reach C. Only recent reports of reachable sites count, so that neither an
 /// unreachable site nor a dead member is taken for a broken link; `None` if there is no such pair.
 fn non_transitive(view: &View) -> Option<(&SiteName, &SiteName)> {
-    let rows = || view.sites.iter().filter(|site| site.heard()).filter_map(|s| s.observation.as_deref());
+    let rows = || view.sites.iter().filter(|site| site.reachable()).filter_map(|s| s.observation.as_deref());
     let fresh = |o: &SiteObservation, id: MemberId| o.link(id).filter(|link| !link.stale).cloned();
     // All sites lose a member that dies, but not at the same moment: one missed probe is enough to report nothing.
     let good =
@@ -477,7 +479,7 @@ fn peers_reachable(view: &View) -> Condition {
         condition.message = format!("{} (not {to})", condition.message);
         return condition;
     }
-    match view.sites.iter().find(|site| !site.heard()) {
+    match view.sites.iter().find(|site| !site.reachable()) {
         Some(site) => {
             let reason = Reason::new(Code::PeerUnreachable).site(&site.name);
             if let Some(age) = site.age_ms {
@@ -631,39 +633,39 @@ mod tests {
         view
     }
 
-    fn told(view: &View) -> (String, String) {
+    fn reported(view: &View) -> (String, String) {
         let condition = peers_reachable(view);
         (condition.reason, condition.message)
     }
 
     #[test]
     fn one_broken_link_is_told_apart_from_a_silent_site_and_a_dead_member() {
-        assert_eq!(told(&view(&[])).0, "AllHeard");
+        assert_eq!(reported(&view(&[])).0, "AllHeard");
         // East does not reach west, and north reaches both.
-        let (reason, message) = told(&view(&[("east", 2, 3)]));
+        let (reason, message) = reported(&view(&[("east", 2, 3)]));
         assert_eq!(reason, "NonTransitivePartition");
         assert_eq!(message, "NonTransitivePartition: site east reaches some sites but not others (not west)");
         // A miss or two are none.
-        assert_eq!(told(&view(&[("east", 2, 2)])).0, "AllHeard");
+        assert_eq!(reported(&view(&[("east", 2, 2)])).0, "AllHeard");
         // Nobody reaches it: it is down, not cut off. The others notice a moment later.
-        assert_eq!(told(&view(&[("east", 2, 3), ("north", 2, 3)])).0, "AllHeard");
-        assert_eq!(told(&view(&[("east", 2, 3), ("north", 2, 1)])).0, "AllHeard");
+        assert_eq!(reported(&view(&[("east", 2, 3), ("north", 2, 3)])).0, "AllHeard");
+        assert_eq!(reported(&view(&[("east", 2, 3), ("north", 2, 1)])).0, "AllHeard");
         // A site that is silent says nothing of its links now.
         let mut silent = view(&[("east", 2, 3)]);
-        let mut heard = |age_ms| {
+        let mut reachable = |age_ms| {
             silent.sites.iter_mut().find(|s| s.name.as_str() == "north").unwrap().age_ms = age_ms;
-            told(&silent)
+            reported(&silent)
         };
-        assert_eq!(heard(Some(60_000)).0, "PeerUnreachable");
-        assert!(heard(Some(60_000)).1.ends_with("no message from the agent of site north for 60000 ms"));
-        assert_eq!(heard(None).1, "no message from the agent of site north yet");
+        assert_eq!(reachable(Some(60_000)).0, "PeerUnreachable");
+        assert!(reachable(Some(60_000)).1.ends_with("no message from the agent of site north for 60000 ms"));
+        assert_eq!(reachable(None).1, "no message from the agent of site north yet");
     }
 
     #[test]
     fn whose_settings_are_not_known_is_named() {
         let story = Story::read(STORY);
         let mut view = story.view();
-        let told = |view: &View| {
+        let reported = |view: &View| {
             let condition = members_updated(view, &story.desired());
             (condition.status, condition.message)
         };
@@ -671,20 +673,21 @@ mod tests {
             .iter_mut()
             .for_each(|member| member.version = Some(Version { major: 3, minor: 6, patch: 16 }));
         assert_eq!(
-            told(&view),
+            reported(&view),
             (ConditionStatus::True, "members run with the effective settings".to_owned())
         );
         view.members[1].version = None;
         let message = "the version and settings of member 2 at site west are not known";
-        assert_eq!(told(&view), (ConditionStatus::False, message.to_owned()));
+        assert_eq!(reported(&view), (ConditionStatus::False, message.to_owned()));
     }
 
     #[test]
     fn clients_go_to_voters_and_to_those_that_leave_last() {
-        let told: Vec<(MemberId, String)> = (1..=5).map(|n| (MemberId(n), format!("https://{n}"))).collect();
+        let reported: Vec<(MemberId, String)> =
+            (1..=5).map(|n| (MemberId(n), format!("https://{n}"))).collect();
         let urls = |facts: &str| {
             let story = Story::read(facts);
-            endpoints(&story.view(), &story.desired(), &told).join(" ")
+            endpoints(&story.view(), &story.desired(), &reported).join(" ")
         };
         let members = "member 1 east leader\nmember 2 west\nmember 3 north\nmember 4 south learner";
         assert_eq!(urls(&format!("wish east west north\n{members}")), "https://1 https://2 https://3");

@@ -7,8 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::federation::observed::Heard;
-use crate::federation::view::HEARD_MS;
+use crate::federation::observed::AgedObservation;
+use crate::federation::view::REACHABLE_MS;
 use crate::id::SiteName;
 use crate::intent::record::Record;
 
@@ -95,20 +95,21 @@ pub fn judge(
     here: bool,
     record: &Record,
     parts: &[SiteName],
-    heard: &[(SiteName, Heard)],
+    observations: &[(SiteName, AgedObservation)],
 ) -> Deletion {
     if !here {
         return Deletion::No;
     }
     let others = || parts.iter().filter(|site| *site != me);
     let fresh = |site: &SiteName| {
-        let (_, heard) = heard.iter().find(|(name, heard)| name == site && heard.age_ms < HEARD_MS)?;
-        Some(&heard.observation)
+        let (_, received) =
+            observations.iter().find(|(name, received)| name == site && received.age_ms < REACHABLE_MS)?;
+        Some(&received.observation)
     };
-    let said = |site: &SiteName| fresh(site).filter(|o| o.deleted);
+    let reported = |site: &SiteName| fresh(site).filter(|o| o.deleted);
     // A site that has concluded it had reports of all sites, including this one; some may be switched off since.
     let concluded = |site: &SiteName| {
-        said(site)
+        reported(site)
             .is_some_and(|o| o.record.deleted && o.record.uid == record.uid && o.record.epoch == record.epoch)
     };
     // That site still has it, or has it again: an earlier conclusion is void.
@@ -118,7 +119,7 @@ pub fn judge(
     if others().any(concluded) {
         return Deletion::Everywhere;
     }
-    match others().find(|site| said(site).is_none()) {
+    match others().find(|site| reported(site).is_none()) {
         Some(site) => Deletion::Waits(site.clone()),
         None => Deletion::Everywhere,
     }
@@ -176,7 +177,7 @@ mod tests {
     }
 
     /// The reports of sites: `here`, `deleted`, `silent` (deleted, but unreachable now) or `stopped`.
-    fn heard(said: &[(&str, &str)]) -> Vec<(SiteName, Heard)> {
+    fn observed(text: &[(&str, &str)]) -> Vec<(SiteName, AgedObservation)> {
         let one = |(name, word): &(&str, &str)| {
             let record = Record { deleted: *word == "stopped", ..record() };
             let observation = SiteObservation {
@@ -186,14 +187,14 @@ mod tests {
                 ..SiteObservation::empty(site(name))
             };
             let age_ms = if *word == "silent" { 60_000 } else { 0 };
-            (site(name), Heard { observation: Arc::new(observation), age_ms })
+            (site(name), AgedObservation { observation: Arc::new(observation), age_ms })
         };
-        said.iter().map(one).collect()
+        text.iter().map(one).collect()
     }
 
-    fn judged(here: bool, said: &[(&str, &str)]) -> Deletion {
+    fn judged(here: bool, text: &[(&str, &str)]) -> Deletion {
         let parts: Vec<SiteName> = ["east", "north", "west"].map(site).to_vec();
-        judge(&site("east"), here, &record(), &parts, &heard(said))
+        judge(&site("east"), here, &record(), &parts, &observed(text))
     }
 
     #[test]
@@ -202,14 +203,14 @@ mod tests {
         assert_eq!(judged(true, &all), Deletion::Everywhere);
         assert_eq!(judged(false, &all), Deletion::No);
         for word in ["here", "silent"] {
-            let said = [("north", "deleted"), ("west", word)];
-            assert_eq!(judged(true, &said), Deletion::Waits(site("west")));
+            let text = [("north", "deleted"), ("west", word)];
+            assert_eq!(judged(true, &text), Deletion::Waits(site("west")));
         }
         assert_eq!(judged(true, &[("north", "deleted")]), Deletion::Waits(site("west")), "never heard");
-        let said = [("north", "stopped"), ("west", "silent")];
-        assert_eq!(judged(true, &said), Deletion::Everywhere, "north has heard west");
-        let said = [("north", "stopped"), ("west", "here")];
-        assert_eq!(judged(true, &said), Deletion::Waits(site("west")), "it was declared again there since");
+        let text = [("north", "stopped"), ("west", "silent")];
+        assert_eq!(judged(true, &text), Deletion::Everywhere, "north has heard west");
+        let text = [("north", "stopped"), ("west", "here")];
+        assert_eq!(judged(true, &text), Deletion::Waits(site("west")), "it was declared again there since");
         assert_eq!(judged(true, &[("north", "here"), ("west", "deleted")]), Deletion::Waits(site("north")));
     }
 

@@ -418,7 +418,7 @@ fn links(status: &Status, view: &View) -> Vec<Finding> {
     };
     let hosted = |slot: Option<&Slot>, site: &SiteView| slot.is_some_and(|slot| slot.site == site.name);
     let mut found = Vec::new();
-    for site in view.sites.iter().filter(|site| site.heard()) {
+    for site in view.sites.iter().filter(|site| site.reachable()) {
         let Some(observation) = &site.observation else { continue };
         // A site without a member need not reach any other.
         if !members.iter().any(|(_, slot, _)| hosted(*slot, site)) {

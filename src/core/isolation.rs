@@ -164,7 +164,7 @@ pub struct IsolationStatus {
 /// The sites with members, each with its observation if that is recent.
 fn hosts(view: &View) -> impl Iterator<Item = (&SiteName, Option<&SiteObservation>)> {
     let members = view.members.iter().filter(|m| !m.life.dead() && !m.external());
-    members.filter_map(|m| m.site()).map(|site| (site, view.heard(site)))
+    members.filter_map(|m| m.site()).map(|site| (site, view.reachable(site)))
 }
 
 /// The status; none without members.
@@ -187,7 +187,7 @@ pub fn status(view: &View) -> Option<IsolationStatus> {
 
 /// Whether etcd's authentication is enabled, as the agent of the leader has read it.
 pub fn authentication(view: &View) -> Option<bool> {
-    view.heard(view.site_of(view.leader?)?)?.admission.as_ref()?.authentication
+    view.reachable(view.site_of(view.leader?)?)?.admission.as_ref()?.authentication
 }
 
 /// A reachable site to whose members local applications may be led, and which does not trust the CA of a user yet.

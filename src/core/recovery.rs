@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::backup::{Copies, earlier};
-use crate::ballot::{Ballot, BallotMove, HEARD_MS, Joining, Situation, Source, agrees, joinable};
+use crate::ballot::{Ballot, BallotMove, Joining, REACHABLE_MS, Situation, Source, agrees, joinable};
 use crate::federation::change::Change::Promote;
 use crate::federation::member::{Incarnation, IncarnationState, Left, MemberReport, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
@@ -43,26 +43,31 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     for site in &sites {
         agrees(s, site)?;
     }
-    let heard = || s.heard.iter().filter(|(_, heard)| heard.age_ms < HEARD_MS);
-    if let Some((site, heard)) = heard().find(|(_, heard)| heard.observation.record.epoch > epoch) {
+    let reachable = || s.observations.iter().filter(|(_, received)| received.age_ms < REACHABLE_MS);
+    if let Some((site, received)) =
+        reachable().find(|(_, received)| received.observation.record.epoch > epoch)
+    {
         return Err(Reason::new(Code::WrongEpoch)
             .site(site)
-            .numbers(heard.observation.record.epoch.0, epoch.0));
+            .numbers(received.observation.record.epoch.0, epoch.0));
     }
     earlier::epoch_is_new(s, restore)?;
     // Without any record only the backups show which epochs have existed.
-    if heard().all(|(_, heard)| heard.observation.record.uid.is_none()) {
+    if reachable().all(|(_, received)| received.observation.record.uid.is_none()) {
         earlier::surveyed(s, &sites)?;
     }
     // An etcd that lacks the state of its own backups has lost writes already, however well it runs.
-    let diverged = heard().any(|(_, heard)| heard.observation.backup.as_ref().is_some_and(Copies::diverged));
-    if let Some((site, _)) = heard().find(|(_, heard)| heard.observation.leader.is_some() && !diverged) {
+    let diverged =
+        reachable().any(|(_, received)| received.observation.backup.as_ref().is_some_and(Copies::diverged));
+    if let Some((site, _)) =
+        reachable().find(|(_, received)| received.observation.leader.is_some() && !diverged)
+    {
         return Err(Reason::new(Code::StillQuorate).site(site));
     }
     // Nothing is lost if a majority of the members can simply be started. A site without data cannot judge that, and
     // needs the votes of those that can.
     if !fenced(s.record) && !diverged {
-        let have: usize = heard().map(|(_, heard)| survivors(&heard.observation)).sum();
+        let have: usize = reachable().map(|(_, received)| survivors(&received.observation)).sum();
         let need = quorum(last_voters(s));
         if have >= need {
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
@@ -116,10 +121,11 @@ pub fn conflict(view: &View) -> Option<Reason> {
         let record = &site.observation.as_ref()?.record;
         Some((record.uid?, record.epoch, record.seeded?.cluster))
     };
-    let serves = |site: &SiteView| site.observation.as_ref().is_some_and(|told| told.leader.is_some());
+    let serves =
+        |site: &SiteView| site.observation.as_ref().is_some_and(|observation| observation.leader.is_some());
     let me = view.site(&view.me)?;
     let (uid, epoch, cluster) = born(me)?;
-    let other = view.sites.iter().filter(|site| site.heard()).find(|site| {
+    let other = view.sites.iter().filter(|site| site.reachable()).find(|site| {
         born(site).is_some_and(|theirs| match theirs {
             (other, ..) if other != uid => false,
             (_, same, other) if same == epoch => other != cluster,
@@ -135,10 +141,10 @@ pub fn conflict(view: &View) -> Option<Reason> {
 /// The restored cluster, as reported by a site that belongs to it and holds exactly the local spec.
 fn begun(s: Situation<'_>, restore: &RestoreSpec) -> Option<Joining> {
     let Confirmed { uid, epoch } = restore.confirm;
-    s.heard.iter().map(|(_, heard)| &heard.observation.record).find_map(|told| {
-        let seeded = told.seeded.filter(|seeded| seeded.epoch >= epoch && told.uid == Some(uid))?;
-        let (generation, timing) = (told.generation, told.timing);
-        (told.effective == Some(s.digest)).then_some(Joining { uid, seeded, generation, timing })
+    s.observations.iter().map(|(_, received)| &received.observation.record).find_map(|reported| {
+        let seeded = reported.seeded.filter(|seeded| seeded.epoch >= epoch && reported.uid == Some(uid))?;
+        let (generation, timing) = (reported.generation, reported.timing);
+        (reported.effective == Some(s.digest)).then_some(Joining { uid, seeded, generation, timing })
     })
 }
 
@@ -180,8 +186,8 @@ pub fn left(record: &Record, wanted: &[Slot], reports: &[MemberReport]) -> Optio
             i.epoch == record.epoch && wanted.contains(&i.slot) && i.member.as_ref().is_none_or(counts);
         desired || may_have_left_data(record, i)
     };
-    let told = |i: &Incarnation| reports.iter().any(|report| report.slot == i.slot);
-    let known = record.incarnations.iter().filter(awaited).all(told)
+    let reported = |i: &Incarnation| reports.iter().any(|report| report.slot == i.slot);
+    let known = record.incarnations.iter().filter(awaited).all(reported)
         && reports.iter().all(|report| report.process != Process::Unknown);
     let left = || reports.iter().filter_map(|report| report.left.clone()).filter(|left| counts(&left.member));
     (fenced(record) && known).then(|| left().collect())
@@ -199,8 +205,11 @@ pub(crate) fn source(s: Situation<'_>, mode: RestoreMode) -> Result<(Slot, Sourc
 /// The newest backup at a site that the spec assigns a member to, and the slot that starts with it.
 fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
     let held = s.layout.slots.iter().filter_map(|slot| {
-        let heard = s.heard.iter().find(|(site, heard)| *site == slot.site && heard.age_ms < HEARD_MS);
-        let Copies { uid, epoch, chain, last, rejected, .. } = heard?.1.observation.backup.as_ref()?;
+        let reachable = s
+            .observations
+            .iter()
+            .find(|(site, received)| *site == slot.site && received.age_ms < REACHABLE_MS);
+        let Copies { uid, epoch, chain, last, rejected, .. } = reachable?.1.observation.backup.as_ref()?;
         let confirmed = s.spec.restore.as_ref().map(|restore| restore.confirm.uid);
         if uid.is_some() && *uid != confirmed {
             return None;
@@ -218,9 +227,10 @@ fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
 fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
     let mut left = Vec::new();
     for site in s.voting_sites() {
-        let heard = s.heard.iter().find(|(name, heard)| *name == site && heard.age_ms < HEARD_MS);
-        let told = heard.and_then(|(_, heard)| heard.observation.left.as_ref());
-        left.extend(told.ok_or_else(|| Reason::new(Code::WaitingForClusters).site(&site))?);
+        let reachable =
+            s.observations.iter().find(|(name, received)| *name == site && received.age_ms < REACHABLE_MS);
+        let reported = reachable.and_then(|(_, received)| received.observation.left.as_ref());
+        left.extend(reported.ok_or_else(|| Reason::new(Code::WaitingForClusters).site(&site))?);
     }
     // A member keeps its ordinal, whichever the spec would give it.
     let desired = |left: &Left| {

@@ -78,13 +78,14 @@ pub struct PeerReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
     /// The agents from which it receives messages, as it reports.
-    pub hears: Vec<Hears>,
+    #[serde(rename = "hears")]
+    pub inbound: Vec<InboundLink>,
 }
 
 /// One link between two agents, as the receiving one reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Hears {
+pub struct InboundLink {
     /// The sending site.
     pub site: String,
     /// Milliseconds since its last message; none if there was none.

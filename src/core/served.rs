@@ -54,8 +54,10 @@ pub fn kept(
 
 /// Whether no voter has exited with the effective options; no other one gets them then.
 pub fn accepted(view: &View) -> Result<(), Reason> {
-    let mut all =
-        view.sites.iter().filter_map(|site| Some((&site.name, view.heard(&site.name)?.rejected.as_ref()?)));
+    let mut all = view
+        .sites
+        .iter()
+        .filter_map(|site| Some((&site.name, view.reachable(&site.name)?.rejected.as_ref()?)));
     match all.find(|(site, rejected)| view.site_of(rejected.member) == Some(site)) {
         Some((site, rejected)) => Err(Reason::new(Code::OptionsRejected)
             .member(rejected.member)

@@ -79,10 +79,10 @@ pub fn sponsors<'a>(
     desired: &Desired,
     site: &'a SiteName,
 ) -> impl Iterator<Item = &'a SiteName> {
-    let able = |name: &SiteName| view.heard(name).is_some_and(|told| told.sponsoring);
+    let able = |name: &SiteName| view.reachable(name).is_some_and(|observation| observation.sponsoring);
     let hosts = || peers(view).filter_map(MemberView::site);
     // An older agent would refuse the certificates in its probes, and take its link to the member for broken.
-    let older = hosts().any(|host| view.heard(host).is_some_and(|told| !told.sponsoring));
+    let older = hosts().any(|host| view.reachable(host).is_some_and(|observation| !observation.sponsoring));
     let possible = desired.adopts.is_none() && able(site) && !older;
     hosts().filter(move |host| possible && *host != site && able(host) && distrusting(view, host).is_none())
 }

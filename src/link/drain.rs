@@ -98,8 +98,8 @@ mod tests {
     async fn waits_for_tasks_and_counts_the_rest() {
         let drain = Drain::new();
         let part = drain.child();
-        let heard = part.clone();
-        let polite = drain.spawn(async move { heard.signalled().await });
+        let watcher = part.clone();
+        let polite = drain.spawn(async move { watcher.signalled().await });
         let dropped = drain.spawn_until(std::future::pending::<()>());
         drain.spawn(std::future::pending::<()>());
         assert!(!part.started());

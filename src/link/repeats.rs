@@ -90,7 +90,7 @@ mod tests {
         assert!(repeats.is_new("b".to_owned()));
         tokio::time::advance(AGAIN).await;
         assert!(repeats.is_new("a".to_owned()));
-        let told = (0..1_000).filter(|number| repeats.is_new(number.to_string())).count();
-        assert_eq!(told, MOST - 1);
+        let logged = (0..1_000).filter(|number| repeats.is_new(number.to_string())).count();
+        assert_eq!(logged, MOST - 1);
     }
 }

@@ -137,12 +137,12 @@ impl Member for Api {
         let drain = self.drain.clone();
         let reports = WatchStream::new(self.report.clone()).map(|report| encode(&report));
         let samples = if call.into_inner().samples {
-            sample::tell(sample::samples(Arc::clone(&self.options), self.report.clone())).boxed()
+            sample::encode_reports(sample::samples(Arc::clone(&self.options), self.report.clone())).boxed()
         } else {
             stream::pending().boxed()
         };
-        let told = stream::select(reports, samples).take_until(async move { drain.signalled().await });
-        Ok(Response::new(told.boxed()))
+        let reported = stream::select(reports, samples).take_until(async move { drain.signalled().await });
+        Ok(Response::new(reported.boxed()))
     }
 
     async fn stop(&self, call: Call<StopRequest>) -> Result<Response<Report>, Status> {

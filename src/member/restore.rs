@@ -104,12 +104,12 @@ async fn run(grant: &Grant, place: &str, folder: &Path) -> Result<(), Reason> {
         .kill_on_drop(true)
         .output();
     let output = run.await.map_err(|error| host::refused("cannot start the restore", &error))?;
-    let said = String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
+    let text = String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
     if !output.status.success() {
-        let why = format!("cannot restore {place}: {} ({})", said.trim(), output.status);
+        let why = format!("cannot restore {place}: {} ({})", text.trim(), output.status);
         return Err(Reason::new(Code::HostFault).place(why));
     }
-    tracing::info!(place, result = %said.split_whitespace().collect::<String>(), "restored");
+    tracing::info!(place, result = %text.split_whitespace().collect::<String>(), "restored");
     Ok(())
 }
 

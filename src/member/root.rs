@@ -30,7 +30,7 @@ pub(crate) fn pair(options: &Options) -> Pair {
 /// The CA bundle that etcd's client port trusts from its next start on: the roots that the agent provides, and the
 /// supervisor's own CA. If that CA cannot be created, etcd starts without it; then there are no backups once etcd has
 /// users.
-pub(crate) fn believed(options: &Options) -> PathBuf {
+pub(crate) fn trusted_roots(options: &Options) -> PathBuf {
     let (folder, given) = (folder(options), &options.certificates.client_roots);
     let open = || SitePki::init(&folder, options.slot.site.as_str(), &options.trust_domain);
     let made = || -> io::Result<PathBuf> {

@@ -31,7 +31,7 @@ pub const PERIOD: Duration = Duration::from_millis(1_500);
 pub type Aged = (Sample, u64);
 
 /// Encodes samples as reports. A sample that equals the previous one is sent with an empty body.
-pub fn tell(samples: impl Stream<Item = Aged>) -> impl Stream<Item = Result<Report, Status>> {
+pub fn encode_reports(samples: impl Stream<Item = Aged>) -> impl Stream<Item = Result<Report, Status>> {
     let mut last = Vec::new();
     samples.map(move |(sample, age_ms)| {
         let mut report = Report { age_ms, ..document(format::SAMPLE, &sample)? };

@@ -88,17 +88,17 @@ async fn part(output: &mut ChildStdout) -> io::Result<Vec<u8>> {
 
 /// Waits for the process to exit. If it failed, the error contains what it wrote to standard error.
 async fn ended(child: &mut Child) -> Result<(), Status> {
-    let mut said = String::new();
+    let mut text = String::new();
     if let Some(mut errors) = child.stderr.take() {
         // If standard error cannot be read, only the exit status is reported.
-        let _ = errors.read_to_string(&mut said).await;
+        let _ = errors.read_to_string(&mut text).await;
     }
     let status = child.wait().await.map_err(|error| Status::internal(error.to_string()))?;
-    let said = said.trim();
+    let text = text.trim();
     match status.code() {
         Some(0) => Ok(()),
-        Some(code) if code == i32::from(GAP) => Err(Status::out_of_range(said)),
-        _ => Err(Status::unavailable(format!("the backup process failed ({status}): {said}"))),
+        Some(code) if code == i32::from(GAP) => Err(Status::out_of_range(text)),
+        _ => Err(Status::unavailable(format!("the backup process failed ({status}): {text}"))),
     }
 }
 

@@ -290,8 +290,8 @@ impl Entry {
 
 /// Whether a full snapshot passed its last verification.
 pub fn verified(entries: &[Entry], full: &str) -> bool {
-    let mut said = entries.iter().filter_map(|entry| entry.verify.as_ref());
-    said.rfind(|verify| verify.segment == full).is_some_and(|verify| verify.ok)
+    let mut reported = entries.iter().filter_map(|entry| entry.verify.as_ref());
+    reported.rfind(|verify| verify.segment == full).is_some_and(|verify| verify.ok)
 }
 
 /// The ids of the backup files that entries delete.

@@ -6,7 +6,7 @@ use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::sites::{THREE, are_settled, on_sites};
 use quorate_harness::verify::verify;
 use quorate_harness::watch::Statuses;
-use quorate_link::etcd::history::Heard;
+use quorate_link::etcd::history::WatchMessage;
 
 use quorate_harness::federation::TestFederation;
 
@@ -24,8 +24,8 @@ pub(super) const CASES: Cases = Cases::of(
 fn s60(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
-        let said = federation.ctl("north", &["lease", "grant", "600"]).await?;
-        let lease = said.split_whitespace().nth(1).context("no lease")?.to_owned();
+        let text = federation.ctl("north", &["lease", "grant", "600"]).await?;
+        let lease = text.split_whitespace().nth(1).context("no lease")?.to_owned();
         federation.ctl("north", &["put", "held", "value", "--lease", &lease]).await?;
         let Recovered { federation, promised, .. } = recovered(federation).await?;
         let left = federation.ctl("north", &["lease", "timetolive", &lease, "--keys"]).await?;
@@ -108,8 +108,8 @@ fn s59(minor: Minor) -> Result<Outcome> {
         let client = federation.client("north").await?;
         let revision = client.status().await?.header.revision;
         ensure!(revision > 1_000_000_000, "revisions went back to {revision}");
-        let heard = client.changes(i64::try_from(promised)?).await?.next().await?;
-        ensure!(matches!(heard, Heard::Compacted(_)), "an old watch continued with {heard:?}");
+        let received = client.changes(i64::try_from(promised)?).await?.next().await?;
+        ensure!(matches!(received, WatchMessage::Compacted(_)), "an old watch continued with {received:?}");
         Ok(Outcome { acknowledged: promised, cluster_ids: 2, voters: 1, ..Outcome::default() })
     })
 }

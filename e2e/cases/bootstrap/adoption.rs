@@ -123,21 +123,24 @@ async fn looks(federation: &TestFederation, external: &ExternalEtcd) -> Result<(
     let wrong = Pair::at(stranger.folder(), "peer-ca");
     let key = wrong.key.display().to_string();
     let refused = external.adopt(site, &wrong.cert, &["--peer-ca-key", &key, "--yes"]).await?;
-    let told = report(&refused)?;
-    ensure!(refused.status.code() == Some(3), "a wrong peer CA is no reason to refuse: {told:#}");
-    let all = told["checks"].as_array().context("no checks")?;
+    let reported = report(&refused)?;
+    ensure!(refused.status.code() == Some(3), "a wrong peer CA is no reason to refuse: {reported:#}");
+    let all = reported["checks"].as_array().context("no checks")?;
     let missing: Vec<&Value> = all.iter().filter(|check| check["verdict"] == "missing").collect();
     ensure!(missing.len() == 1 && missing[0]["what"] == "peer ports", "not the peer ports: {missing:?}");
 
     let key = ca.key.display().to_string();
     let look = external.adopt(site, &ca.cert, &["--peer-ca-key", &key]).await?;
-    let told = report(&look)?;
-    ensure!(look.status.success(), "a dry run found something missing: {told:#}");
-    ensure!(told["clusterId"].as_str() == Some(&external.cluster_id().await?), "another cluster: {told:#}");
+    let reported = report(&look)?;
+    ensure!(look.status.success(), "a dry run found something missing: {reported:#}");
+    ensure!(
+        reported["clusterId"].as_str() == Some(&external.cluster_id().await?),
+        "another cluster: {reported:#}"
+    );
     // Three learners, three promotions, a transfer of leadership, the removal.
-    ensure!(told["plan"].as_array().map(Vec::len) == Some(8), "not the whole plan: {told:#}");
-    for told in [report(&refused)?, told] {
-        ensure!(told["written"].as_array().is_some_and(Vec::is_empty), "it has written: {told:#}");
+    ensure!(reported["plan"].as_array().map(Vec::len) == Some(8), "not the whole plan: {reported:#}");
+    for reported in [report(&refused)?, reported] {
+        ensure!(reported["written"].as_array().is_some_and(Vec::is_empty), "it has written: {reported:#}");
     }
     ensure!(!site.manifests().join(format!("{}.yaml", file())).exists(), "a dry run applied a manifest");
     for client in external.clients().await? {
@@ -204,8 +207,8 @@ fn sign_requests(folder: &Path, command: &str) -> Result<()> {
 fn shell(folder: &Path, command: &str) -> Result<()> {
     let script = format!("PATH=\"$PWD:$PATH\"\n{command}");
     let output = Command::new("sh").args(["-ec", &script]).current_dir(folder).output()?;
-    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{command}\nended with {}:\n{said}{error}", output.status);
+    let (text, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{command}\nended with {}:\n{text}{error}", output.status);
     Ok(())
 }
 

@@ -45,7 +45,7 @@ fn file(site: &Site) -> PathBuf {
 }
 
 /// Whether a condition or the decision in the current status of this site contains these words.
-fn says(now: &Statuses, site: &str, words: &[&str]) -> bool {
+fn reports(now: &Statuses, site: &str, words: &[&str]) -> bool {
     now.get(site).is_some_and(|status| {
         let has = |text: &str| words.iter().all(|word| text.contains(word));
         let line = |c: &quorate_core::condition::Condition| {
@@ -96,15 +96,17 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data(minor: Minor) -> 
         std::fs::remove_file(file(federation.site("east")?))?;
         federation
             .until("both others to name east, and east to report what it waits for", |now| {
-                let named = |site| says(now, site, &["SpecAgreed=False", "SpecDeleted", "site east"]);
-                named("west") && named("north") && says(now, "east", &["SpecAgreed=False", "DeletionWaits"])
+                let named = |site| reports(now, site, &["SpecAgreed=False", "SpecDeleted", "site east"]);
+                named("west")
+                    && named("north")
+                    && reports(now, "east", &["SpecAgreed=False", "DeletionWaits"])
             })
             .await?;
         std::fs::remove_file(file(federation.site("west")?))?;
         federation
             .until("east to wait for north alone", |now| {
-                says(now, "east", &["DeletionWaits", "site north"])
-                    && says(now, "west", &["DeletionWaits", "site north"])
+                reports(now, "east", &["DeletionWaits", "site north"])
+                    && reports(now, "west", &["DeletionWaits", "site north"])
             })
             .await?;
         federation.writes().await?;
@@ -114,7 +116,8 @@ fn it_stops_when_it_is_gone_everywhere_and_resumes_on_its_data(minor: Minor) -> 
         // North declares the deletion by the name of the file.
         let north = federation.site("north")?;
         std::fs::rename(file(north), north.manifests().join(format!("{FEDERATION}.yaml.deleted")))?;
-        let deleted = |now: &Statuses| THREE.iter().all(|site| says(now, site, &["Ready=False", "Deleted"]));
+        let deleted =
+            |now: &Statuses| THREE.iter().all(|site| reports(now, site, &["Ready=False", "Deleted"]));
         federation.until("every site to report the deletion", deleted).await?;
         for site in THREE {
             federation.gone(site, &[Kind::Member, Kind::Etcd], GONE).await?;
@@ -172,7 +175,7 @@ fn a_folder_that_is_not_what_it_was_deletes_nothing(minor: Minor) -> Result<Outc
             restart_agent(&federation, site).await?;
         }
         federation
-            .until("a site to report the missing spec", |now| says(now, "east", &["SpecAbsent"]))
+            .until("a site to report the missing spec", |now| reports(now, "east", &["SpecAbsent"]))
             .await?;
         federation.writes().await?;
         ensure!(federation.etcds() == etcds, "an etcd was stopped after the agents were started again");
@@ -203,7 +206,7 @@ fn volumes_without_a_record_are_refused_with_what_can_be_done(minor: Minor) -> R
         }
         sites
             .until("every site to report the deletion", |now| {
-                THREE.iter().all(|site| says(now, site, &["Ready=False", "Deleted"]))
+                THREE.iter().all(|site| reports(now, site, &["Ready=False", "Deleted"]))
             })
             .await?;
         for name in THREE {
@@ -218,7 +221,7 @@ fn volumes_without_a_record_are_refused_with_what_can_be_done(minor: Minor) -> R
         sites.start_all().await?;
         sites
             .until("a refusal with its reason", |now| {
-                THREE.iter().all(|site| says(now, site, &["VolumesWithoutRecord", site]))
+                THREE.iter().all(|site| reports(now, site, &["VolumesWithoutRecord", site]))
             })
             .await?;
         // The remedy from the status: the records are restored, and the cluster resumes.

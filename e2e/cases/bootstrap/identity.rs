@@ -284,8 +284,8 @@ fn s07(minor: Minor) -> Result<Outcome> {
             .await?;
         federation.writes().await?;
         for status in federation.watch.statuses().values() {
-            let told = status.cluster_id.clone().unwrap_or_default();
-            ensure!(ours.contains(&told), "{} reports {told} as its cluster", status.observed_from);
+            let reported = status.cluster_id.clone().unwrap_or_default();
+            ensure!(ours.contains(&reported), "{} reports {reported} as its cluster", status.observed_from);
             ensure!(status.members.len() == 3, "{:?}", status.members);
         }
         federation.observer.untouched_since(&before).await?;

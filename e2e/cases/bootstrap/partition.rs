@@ -60,11 +60,11 @@ fn cut_off_sites_start_nothing_and_become_one_cluster_when_healed(minor: Minor) 
         sites.start_all().await?;
 
         let waits = |status: &Status, me: &str| {
-            let said = |other: &&String| {
+            let reported = |other: &&String| {
                 let named = |text: &str| text.contains(other.as_str());
                 status.conditions.iter().any(|c| c.reason == "WaitingForClusters" && named(&c.message))
             };
-            sites.names.iter().filter(|other| *other != me).any(|other| said(&other))
+            sites.names.iter().filter(|other| *other != me).any(|other| reported(&other))
         };
         sites
             .until("WaitingForClusters with the name of a missing site, in each site", |now| {

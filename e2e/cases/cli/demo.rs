@@ -43,15 +43,15 @@ async fn demo(folder: &Path) -> Result<(Child, Vec<i32>)> {
         .spawn()?;
     let mut lines = BufReader::new(demo.stdout.take().context("no stdout")?).lines();
     let up = async {
-        let mut said = String::new();
+        let mut text = String::new();
         while let Some(line) = lines.next_line().await? {
-            said.push_str(&line);
-            said.push('\n');
+            text.push_str(&line);
+            text.push('\n');
             if line.contains("Ctrl-C ends it") {
                 return anyhow::Ok(());
             }
         }
-        bail!("the demo ended:\n{said}")
+        bail!("the demo ended:\n{text}")
     };
     tokio::time::timeout(UP, up).await.context("the demo is not up")??;
     // The output has to be read to the end, or the demo could not write any more.

@@ -16,15 +16,15 @@ const GOOD: &str = "# Städte\napiVersion: quorate.dev/v1alpha1\nkind: Federated
 
 fn a_federation_in_any_encoding(lab: &Lab) -> Result<usize> {
     std::fs::write(lab.path("good.yaml"), GOOD)?;
-    let said = lab.quorate(&["validate", &lab.file("good.yaml")])?.done()?;
-    let expected = said.out.replace("good.yaml", "");
+    let printed = lab.quorate(&["validate", &lab.file("good.yaml")])?.done()?;
+    let expected = printed.out.replace("good.yaml", "");
     lab.shell(
         "{ printf '\\357\\273\\277'; cat good.yaml; } > bom.yaml; sed 's/$/\\r/' good.yaml > crlf.yaml
          for e in UTF-16 UTF-16LE UTF-16BE; do iconv -f UTF-8 -t $e good.yaml > $e.yaml; done",
     )?;
     for file in ["bom.yaml", "crlf.yaml", "UTF-16.yaml", "UTF-16LE.yaml", "UTF-16BE.yaml"] {
-        let said = lab.quorate(&["validate", &lab.file(file)])?.done().context(file)?;
-        ensure!(said.out.replace(file, "") == expected, "{file}: {}", said.out);
+        let printed = lab.quorate(&["validate", &lab.file(file)])?.done().context(file)?;
+        ensure!(printed.out.replace(file, "") == expected, "{file}: {}", printed.out);
     }
     Ok(0)
 }

@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 
 const SITES: [&str; 5] = ["east", "west", "north", "south", "center"];
 /// Waits for restarted agents, which answer before they have heard of all members.
-const ALL_HEARD: &str =
+const ALL_REACHABLE: &str =
     r#"until quorate status etcd/main -o json | grep -q '"decision": "Done"'; do sleep 0.2; done"#;
 /// How long a command may take; `apply` waits for whole moves.
 const PATIENCE: Duration = Duration::from_mins(3);
@@ -320,7 +320,7 @@ fn every_command(_: Minor) -> Result<Outcome> {
         let folder = tempfile::Builder::new().prefix("quorate-how-to-").tempdir()?;
         let machines = Machines::new(net, folder.path().to_owned())?;
         machines.page("vm-bare-metal.md", &["east", "west", "north"]).await?;
-        machines.good("east", ALL_HEARD).await?;
+        machines.good("east", ALL_REACHABLE).await?;
         machines.vote(&["east", "north", "west"]).await?;
         // The next page begins with an existing backup.
         machines.good("east", FIRST_BACKUP).await?;

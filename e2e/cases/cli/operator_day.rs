@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_core::federation::view::HEARD_MS;
+use quorate_core::federation::view::REACHABLE_MS;
 use quorate_harness::case::{Case, Cases, Minor, Outcome};
 use quorate_harness::federation::TestFederation;
 use quorate_harness::mesh::manifest;
@@ -35,20 +35,20 @@ struct Desk<'a> {
 }
 
 /// The result of a command.
-struct Said {
+struct Printed {
     code: i32,
     out: String,
     err: String,
 }
 
-impl Said {
+impl Printed {
     fn json(&self) -> Result<Value> {
         serde_json::from_str(&self.out).with_context(|| format!("not JSON: {}\n{}", self.out, self.err))
     }
 }
 
 impl Desk<'_> {
-    async fn run(&self, args: &[&str]) -> Result<Said> {
+    async fn run(&self, args: &[&str]) -> Result<Printed> {
         let site = self.sites.site(self.site)?;
         let mut command = self.sites.mesh.command(site);
         // As in the pod of an agent.
@@ -56,22 +56,22 @@ impl Desk<'_> {
         let Output { status, stdout, stderr } =
             tokio::process::Command::from(command).stdin(std::process::Stdio::null()).output().await?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-        Ok(Said { code: status.code().unwrap_or(-1), out: text(stdout), err: text(stderr) })
+        Ok(Printed { code: status.code().unwrap_or(-1), out: text(stdout), err: text(stderr) })
     }
 
     /// The same, and it has to end with this code.
-    async fn expect(&self, code: i32, args: &[&str]) -> Result<Said> {
-        let said = self.run(args).await?;
-        if said.code != code {
+    async fn expect(&self, code: i32, args: &[&str]) -> Result<Printed> {
+        let printed = self.run(args).await?;
+        if printed.code != code {
             bail!(
                 "{args:?} at {} ended with {}, not {code}:\n{}{}",
                 self.site,
-                said.code,
-                said.out,
-                said.err
+                printed.code,
+                printed.out,
+                printed.err
             );
         }
-        Ok(said)
+        Ok(printed)
     }
 }
 
@@ -231,11 +231,19 @@ async fn foresee(sites: &Arc<Sites>) -> Result<()> {
 
     let leader = sites.leader().await?;
     let lost = format!("site={leader}");
-    let said = east.expect(0, &["simulate", "--lose", &lost, "-o", "json"]).await?.json()?;
-    assert_eq!((&said[0]["writable"], &said[0]["election"]), (&true.into(), &true.into()), "{said}");
-    assert_eq!(said[0]["next"]["reason"]["code"], "LostMemberUnconfirmed", "{said}");
+    let reported = east.expect(0, &["simulate", "--lose", &lost, "-o", "json"]).await?.json()?;
+    assert_eq!(
+        (&reported[0]["writable"], &reported[0]["election"]),
+        (&true.into(), &true.into()),
+        "{reported}"
+    );
+    assert_eq!(reported[0]["next"]["reason"]["code"], "LostMemberUnconfirmed", "{reported}");
     assert!(
-        said[0]["second"].as_array().context("no second")?.iter().all(|second| second["writable"] == false)
+        reported[0]["second"]
+            .as_array()
+            .context("no second")?
+            .iter()
+            .all(|second| second["writable"] == false)
     );
     let two = east.expect(0, &["simulate", "--lose", "site=west", "--lose", "member=main-north-0"]).await?;
     contains(&two.out, &["WRITES STOP", "I11 QuorumLost"])?;
@@ -255,16 +263,16 @@ async fn foresee(sites: &Arc<Sites>) -> Result<()> {
 /// A healthy mesh has no errors, and each site has measured the round-trip time to every other one.
 async fn examine(sites: &Arc<Sites>) -> Result<()> {
     for site in ["east", "west", "south"] {
-        let said = desk(sites, site).run(&["doctor", "-o", "json"]).await?;
-        let doctor = said.json()?;
+        let printed = desk(sites, site).run(&["doctor", "-o", "json"]).await?;
+        let doctor = printed.json()?;
         let errors: Vec<String> =
             findings(&doctor, "error").into_iter().filter(|text| !text.starts_with("disk")).collect();
-        assert_eq!(errors, [] as [String; 0], "{}", said.out);
-        assert!(said.code <= 2, "{}", said.code);
+        assert_eq!(errors, [] as [String; 0], "{}", printed.out);
+        assert!(printed.code <= 2, "{}", printed.code);
         let peers = doctor["agent"]["peers"].as_array().context("no peers")?;
         assert_eq!(peers.len(), 3);
         for peer in peers {
-            assert!(peer["ageMs"].as_u64().is_some_and(|age| age < HEARD_MS), "{peer}");
+            assert!(peer["ageMs"].as_u64().is_some_and(|age| age < REACHABLE_MS), "{peer}");
             assert!(
                 peer["rttUs"].as_u64().is_some_and(|us| us < 1_000_000) && peer["trouble"].is_null(),
                 "{peer}"

@@ -120,7 +120,7 @@ async fn records(federation: &TestFederation) -> Result<()> {
     runs_old(federation, "north")?;
     replace(federation, "west").await?;
     ensure!(federation.members().intersection(&ids).count() == 2, "an intact member was replaced");
-    let rebuilt = federation.history().into_iter().find(|told| told.event == "RecordRecovered");
+    let rebuilt = federation.history().into_iter().find(|logged| logged.event == "RecordRecovered");
     ensure!(rebuilt.is_none(), "a record was not read: {rebuilt:?}");
     Ok(())
 }

@@ -188,8 +188,9 @@ fn s55(minor: Minor) -> Result<Outcome> {
         if minor != Minor::V3_5 {
             federation
                 .wait_for("etcd's own check at the start", || {
-                    let said = |words| federation.observer.etcd_logged(words);
-                    Ok((said("found different hash values") || said("data inconsistency")).then_some(()))
+                    let reported = |words| federation.observer.etcd_logged(words);
+                    Ok((reported("found different hash values") || reported("data inconsistency"))
+                        .then_some(()))
                 })
                 .await?;
         }

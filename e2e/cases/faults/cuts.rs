@@ -78,8 +78,8 @@ fn etcd(minor: Minor) -> Result<Outcome> {
                     |status| {
                         let state =
                             status.members.iter().find(|member| member.id == id).map(|m| m.state.as_str());
-                        let heard = status.sites.iter().all(|site| site.reachable);
-                        state == Some("unknown") && heard && status.arithmetic.margin == 0
+                        let reachable = status.sites.iter().all(|site| site.reachable);
+                        state == Some("unknown") && reachable && status.arithmetic.margin == 0
                     },
                 )
                 .await?;

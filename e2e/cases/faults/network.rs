@@ -188,15 +188,15 @@ fn s42(minor: Minor) -> Result<Outcome> {
         let spec = sites.one_voter_each(&THREE);
         let federation = TestFederation::with_spec(sites, &spec, &THREE).await?;
         let statuses = federation.watch.statuses();
-        let told =
+        let reported =
             statuses.values().find_map(|status| status.timing.clone()).context("no timing in a status")?;
-        let measured = told.rtt_ms.context("no distance in a status")?;
+        let measured = reported.rtt_ms.context("no distance in a status")?;
         // Load on this machine adds to it.
         ensure!((110..=300).contains(&measured), "{LONG:?} were measured as {measured} ms");
         let due = Timing::from_rtt_us(measured * 1_000);
         ensure!(
-            (told.heartbeat_ms, told.election_ms) == (due.heartbeat_ms, due.election_ms),
-            "{told:?}, not {due:?}"
+            (reported.heartbeat_ms, reported.election_ms) == (due.heartbeat_ms, due.election_ms),
+            "{reported:?}, not {due:?}"
         );
         let rendered = |flag: &str, due: u32| -> Result<()> {
             for start in federation.observer.starts()? {

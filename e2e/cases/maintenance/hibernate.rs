@@ -59,8 +59,8 @@ fn absent(minor: Minor) -> Result<Outcome> {
                 usize::from(manifest::live(&journal.entries).iter().any(|(_, s)| s.last_rev >= revision));
         }
         ensure!(holders >= 2, "{holders} sites hold revision {revision}");
-        let said = federation.watch.messages();
-        ensure!(!said.iter().any(|line| line.contains("QuorumLost")), "{said:#?}");
+        let text = federation.watch.messages();
+        ensure!(!text.iter().any(|line| line.contains("QuorumLost")), "{text:#?}");
 
         federation.kill_agents(&["west"]).await?;
         federation.forget_lease_gaps()?;

@@ -56,8 +56,8 @@ async fn reach(federation: &TestFederation, goal: Timers) -> Result<()> {
             let updated = status.conditions.iter().find(|c| c.kind == ConditionType::AllMembersUpdated);
             updated.is_some_and(|c| c.status == ConditionStatus::True)
         };
-        let told = federation.watch.statuses().values().all(updated);
-        Ok((told && now.len() == all && now.iter().all(|timers| *timers == goal)).then_some(()))
+        let reported = federation.watch.statuses().values().all(updated);
+        Ok((reported && now.len() == all && now.iter().all(|timers| *timers == goal)).then_some(()))
     };
     federation.wait_for(&format!("all etcds with {goal:?}"), settled).await?;
     println!("seen on the way to {goal:?}: {seen:?}");
@@ -135,14 +135,14 @@ async fn as_reported(federation: &TestFederation, rtt_ms: u32) -> Result<Timers>
     federation.wait_for(&format!("a generation for a round trip of {rtt_ms} ms or more"), activated).await?;
     let agreed = || {
         let statuses = federation.watch.statuses();
-        let mut told = statuses.values().filter_map(|status| status.timing.as_ref());
-        let Some(timing) = told.next().filter(|timing| timing.rtt_ms.unwrap_or(0) >= rtt_ms) else {
+        let mut reported = statuses.values().filter_map(|status| status.timing.as_ref());
+        let Some(timing) = reported.next().filter(|timing| timing.rtt_ms.unwrap_or(0) >= rtt_ms) else {
             return Ok(None);
         };
         let goal = (timing.heartbeat_ms, timing.election_ms);
         let now = running(federation)?;
         let all = now.len() == THREE.len() && now.iter().all(|timers| *timers == goal);
-        Ok((all && told.all(|other| other == timing)).then_some(goal))
+        Ok((all && reported.all(|other| other == timing)).then_some(goal))
     };
     federation.wait_for(&format!("the timers for a round trip of {rtt_ms} ms or more"), agreed).await
 }
@@ -182,9 +182,10 @@ fn single(minor: Minor) -> Result<Outcome> {
         let changed = || Ok((running(&federation)? == [(300, 3_000)]).then_some(()));
         federation.wait_for("the other timers", changed).await?;
         federation.settled(&["east-0"]).await?;
-        let told = federation.events();
-        let said = told.iter().find(|told| told.event == "Restarting").context("no restart was reported")?;
-        ensure!(said.message.contains("writes pause"), "{said:?}");
+        let events = federation.events();
+        let reported =
+            events.iter().find(|logged| logged.event == "Restarting").context("no restart was reported")?;
+        ensure!(reported.message.contains("writes pause"), "{reported:?}");
         federation.writes().await?;
         federation.end(&["east-0"], -1..=0).await
     })

@@ -89,8 +89,11 @@ fn ladder(minor: Minor) -> Result<Outcome> {
             want(&federation, version, &[DOWN])?;
             let far = || Ok((federation.count("Restarting") >= before + restarts).then_some(()));
             federation.wait_for("a restart", far).await?;
-            let restarting =
-                federation.events().into_iter().rfind(|told| told.event == "Restarting").context("none")?;
+            let restarting = federation
+                .events()
+                .into_iter()
+                .rfind(|logged| logged.event == "Restarting")
+                .context("none")?;
             let site = if executor { federation.leader().await? } else { restarting.site };
             federation.kill_agents(&[&site]).await?;
             federation.start(&site).await?;
@@ -247,7 +250,7 @@ fn rollback(minor: Minor) -> Result<Outcome> {
         let upgraded = federation
             .events()
             .into_iter()
-            .find(|told| told.event == "Restarting")
+            .find(|logged| logged.event == "Restarting")
             .context("no restart")?
             .site;
         let others: Vec<&str> = THREE.into_iter().filter(|site| *site != upgraded).collect();

@@ -51,7 +51,7 @@ fn change(minor: Minor, of_leader: bool) -> Result<Outcome> {
             let etcds = federation.mesh.run.of(&site, Kind::Etcd);
             let now = etcds.first().and_then(|etcd| etcd.flag("listen-peer-urls"));
             both |= now.is_some_and(|urls| urls.contains(":2380") && urls.contains(&alone));
-            let updated = federation.events().iter().any(|told| told.event == "UrlUpdated");
+            let updated = federation.events().iter().any(|logged| logged.event == "UrlUpdated");
             Ok((updated && now == Some(alone.as_str())).then_some(()))
         };
         federation.wait_for("etcd on the new port alone, after the update", listens).await?;

@@ -46,7 +46,7 @@ const MOVED: [&str; 3] = ["north", "north", "south"];
 const AFTER: [&str; 3] = ["east", "north", "south"];
 
 /// Whether the site reports its removal, and no member of the federation.
-fn says_retired(now: &Statuses, site: &str) -> bool {
+fn reports_retired(now: &Statuses, site: &str) -> bool {
     now.get(site).is_some_and(|status| {
         let ready = |c: &quorate_core::condition::Condition| {
             c.kind == ConditionType::Ready && c.status == ConditionStatus::False && c.reason == "Retired"
@@ -62,10 +62,10 @@ fn complete(now: &Statuses, names: &[&str]) -> bool {
         let mut wanted = names.to_vec();
         known.sort_unstable();
         wanted.sort_unstable();
-        let heard = |c: &quorate_core::condition::Condition| {
+        let reachable = |c: &quorate_core::condition::Condition| {
             c.kind == ConditionType::PeersReachable && c.status == ConditionStatus::True
         };
-        known == wanted && status.conditions.iter().any(heard)
+        known == wanted && status.conditions.iter().any(reachable)
     };
     names.iter().all(|site| now.get(*site).is_some_and(alone))
 }
@@ -102,7 +102,7 @@ fn a_site_is_swapped_and_returns_with_a_new_member(minor: Minor) -> Result<Outco
         federation.change(&federation.spec(&AFTER, &[]), &AFTER).await?;
         federation
             .until("west to report that it was removed, and the others to be complete", |now| {
-                says_retired(now, "west") && complete(now, &AFTER)
+                reports_retired(now, "west") && complete(now, &AFTER)
             })
             .await?;
         has_left(&federation, "west", &old).await?;
@@ -111,7 +111,7 @@ fn a_site_is_swapped_and_returns_with_a_new_member(minor: Minor) -> Result<Outco
         federation.change(&federation.spec(&THREE, &[]), &THREE).await?;
         let now = federation
             .until("south to report that it was removed", |now| {
-                says_retired(now, "south") && complete(now, &THREE)
+                reports_retired(now, "south") && complete(now, &THREE)
             })
             .await?;
         let new = only_id(&now, "west")?;
@@ -135,7 +135,7 @@ fn the_leaders_site_is_removed_although_its_own_manifest_names_it(minor: Minor) 
         federation.settled(&stay).await?;
         federation
             .until("the old site to report that, and the others to be complete", |now| {
-                says_retired(now, &leaver) && complete(now, &stay)
+                reports_retired(now, &leaver) && complete(now, &stay)
             })
             .await?;
         has_left(&federation, &leaver, &old).await?;
@@ -163,7 +163,7 @@ fn a_site_that_was_down_learns_of_its_removal_and_archives_its_data(minor: Minor
         federation.mesh.up(west, GONE).await?;
         federation
             .until("west to report that it was removed", |now| {
-                says_retired(now, "west") && complete(now, &AFTER)
+                reports_retired(now, "west") && complete(now, &AFTER)
             })
             .await?;
         has_left(&federation, "west", &old).await?;
@@ -172,7 +172,7 @@ fn a_site_that_was_down_learns_of_its_removal_and_archives_its_data(minor: Minor
         federation.gone("west", &[Kind::Agent], GONE).await?;
         federation.mesh.start(west)?;
         federation.mesh.up(west, GONE).await?;
-        federation.until("west to remember it", |now| says_retired(now, "west")).await?;
+        federation.until("west to remember it", |now| reports_retired(now, "west")).await?;
         has_left(&federation, "west", &old).await?;
         federation.settled(&AFTER).await?;
         federation.end(&AFTER, 0..).await
@@ -203,7 +203,9 @@ fn everything_moves_to_two_other_sites(minor: Minor) -> Result<Outcome> {
         sites.settled(&MOVED).await?;
         sites
             .until("both old sites to report their removal", |now| {
-                says_retired(now, "east") && says_retired(now, "west") && complete(now, &["north", "south"])
+                reports_retired(now, "east")
+                    && reports_retired(now, "west")
+                    && complete(now, &["north", "south"])
             })
             .await?;
         TestFederation::with_writer(sites, writer).end(&MOVED, 1..).await

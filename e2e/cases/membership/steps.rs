@@ -490,7 +490,7 @@ fn s28(minor: Minor) -> Result<Outcome> {
         let lose = async |number: u8| {
             let id = plain.id(number).await?;
             plain.kill(number).await?;
-            plain.says(leader, &format!(r#"(message send to peer failed)","peer-id":"{id:x}""#)).await
+            plain.reports(leader, &format!(r#"(message send to peer failed)","peer-id":"{id:x}""#)).await
         };
         lose(*second).await?;
         refused(client.member_add_learner(&PlainCluster::url(6)).await, Refused::UnhealthyCluster)?;
@@ -611,7 +611,7 @@ fn s32(minor: Minor) -> Result<Outcome> {
         ensure!(listed().await? == [PlainCluster::url(3)], "etcd lists the new URL by itself");
         let unreached =
             format!("dial tcp {}: connect: connection refused", PlainCluster::url(3).replace("https://", ""));
-        plain.says(1, &unreached).await?;
+        plain.reports(1, &unreached).await?;
         plain.client(1).await?.member_update(id, &url).await?;
         ensure!(listed().await? == [url], "the update is not listed");
         Ok(())

@@ -35,9 +35,10 @@ fn swap(minor: Minor) -> Result<Outcome> {
         federation.change(&swapped, &["east-0", "north-0", "south-0"]).await?;
         federation.took(&[&["SpecActivated"], &REPLACED[..]].concat()).await?;
         // Add, move leadership away, remove.
-        let order: Vec<String> = federation.events().into_iter().map(|told| told.event).collect();
-        let place =
-            |event: &str| order.iter().position(|told| told == event).with_context(|| format!("no {event}"));
+        let order: Vec<String> = federation.events().into_iter().map(|logged| logged.event).collect();
+        let place = |event: &str| {
+            order.iter().position(|reported| reported == event).with_context(|| format!("no {event}"))
+        };
         ensure!(
             place("LeaderMoved")? < place("VoterRemoved")?,
             "the leader was removed before it had handed over: {order:?}"
@@ -76,10 +77,12 @@ fn introduced_later(minor: Minor) -> Result<Outcome> {
         }
         federation.change(&swapped, &["east-0", "north-0", "south-0"]).await?;
         federation.took(&[&["SpecActivated"], &REPLACED[..]].concat()).await?;
-        let told = federation.events();
-        let restarts: Vec<&LoggedEvent> = told.iter().filter(|told| told.event == "Restarting").collect();
+        let events = federation.events();
+        let restarts: Vec<&LoggedEvent> =
+            events.iter().filter(|logged| logged.event == "Restarting").collect();
         ensure!(
-            restarts.len() == 3 && restarts.iter().all(|told| told.message.contains("peer roots of south")),
+            restarts.len() == 3
+                && restarts.iter().all(|logged| logged.message.contains("peer roots of south")),
             "these were restarted: {restarts:?}"
         );
         ensure!(
@@ -120,12 +123,12 @@ async fn relocate(federation: &TestFederation, spec: &str, slots: &[&str]) -> Re
     );
     federation.took(&moved(voters)).await?;
 
-    let told = federation.events();
-    let promoted = nth(&told, "LearnerPromoted", voters)?;
-    let removed = nth(&told, "VoterRemoved", 1)?;
-    let lasted = told[removed].timestamp.duration_since(told[promoted].timestamp).unsigned_abs();
+    let events = federation.events();
+    let promoted = nth(&events, "LearnerPromoted", voters)?;
+    let removed = nth(&events, "VoterRemoved", 1)?;
+    let lasted = events[removed].timestamp.duration_since(events[promoted].timestamp).unsigned_abs();
     ensure!(lasted < EVEN, "the balanced state lasted {lasted:?}");
-    let handed = told[..promoted].iter().rev().find(|told| told.event == "LeaderMoved");
+    let handed = events[..promoted].iter().rev().find(|logged| logged.event == "LeaderMoved");
     let handed = &handed.context("leadership was not moved before the balanced state")?.message;
     ensure!(!old.iter().any(|id| handed.contains(id)), "{handed}, which is to be removed");
     Ok(())
@@ -138,8 +141,8 @@ fn moved(voters: usize) -> Vec<&'static str> {
 }
 
 /// The index of the n-th (from one) of these events.
-fn nth(told: &[LoggedEvent], event: &str, n: usize) -> Result<usize> {
-    let mut found = told.iter().enumerate().filter(|(_, told)| told.event == event).map(|(at, _)| at);
+fn nth(events: &[LoggedEvent], event: &str, n: usize) -> Result<usize> {
+    let mut found = events.iter().enumerate().filter(|(_, logged)| logged.event == event).map(|(at, _)| at);
     found.nth(n - 1).with_context(|| format!("there are not {n} of {event}"))
 }
 

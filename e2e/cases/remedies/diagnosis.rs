@@ -67,14 +67,17 @@ fn adoption(minor: Minor) -> Result<Outcome> {
         let refused = external
             .adopt(sites.site("west")?, &ca.cert, &["--peer-ca-key", &ca.key.to_string_lossy()])
             .await?;
-        let told = report(&refused)?;
-        ensure!(refused.status.code() == Some(3), "{told:#}");
-        let checks = told["checks"].to_string();
+        let reported = report(&refused)?;
+        ensure!(refused.status.code() == Some(3), "{reported:#}");
+        let checks = reported["checks"].to_string();
         for untrue in ["all answer", "equal on all members", "follows another leader", "--peer-ca must"] {
-            ensure!(!checks.contains(untrue), "it says {untrue:?}: {told:#}");
+            ensure!(!checks.contains(untrue), "it says {untrue:?}: {reported:#}");
         }
-        ensure!(checks.contains("start that member"), "{told:#}");
-        ensure!(told["plan"].as_array().is_none_or(Vec::is_empty), "a plan for living members: {told:#}");
+        ensure!(checks.contains("start that member"), "{reported:#}");
+        ensure!(
+            reported["plan"].as_array().is_none_or(Vec::is_empty),
+            "a plan for living members: {reported:#}"
+        );
         Ok(Outcome::default())
     })
 }

@@ -36,13 +36,13 @@ async fn went_back(sites: &Sites, voters: usize) -> Result<()> {
     asks_to_change(sites, "east", "OptionsRejected", "spec.etcd").await?;
     let all = |status: &Status| status.arithmetic.alive == voters;
     sites.until_executor("all voters with the earlier options", all).await?;
-    let said = eventually(async || {
-        let said = printed(sites, "east").await?.decision;
-        ensure!(said.contains("OptionsRejected"), "{said}");
-        Ok(said)
+    let text = eventually(async || {
+        let text = printed(sites, "east").await?.decision;
+        ensure!(text.contains("OptionsRejected"), "{text}");
+        Ok(text)
     });
-    let said = said.await?;
-    ensure!(said.contains("auth") || said.contains("missing.pem"), "etcd's line is missing: {said}");
+    let text = text.await?;
+    ensure!(text.contains("auth") || text.contains("missing.pem"), "etcd's line is missing: {text}");
     Ok(())
 }
 

@@ -91,10 +91,10 @@ impl Attacker {
         let body = serde_json::to_vec(lie)?;
         let doors = [self.impostor(&self.honest[0])?, self.impostor(&self.honest[1])?];
         for version in 0..times {
-            let say =
+            let send =
                 |door: &Impostor| Impostor::view(door.next(), format::OBSERVATION, &body, 1_000 + version);
             for door in &doors {
-                let end = door.stream(vec![say(door)], Duration::from_millis(400)).await;
+                let end = door.stream(vec![send(door)], Duration::from_millis(400)).await;
                 ensure!(end.is_none(), "the message was refused: {end:?}");
             }
         }

@@ -184,11 +184,11 @@ fn addresses(minor: Minor) -> Result<Outcome> {
                 ..attacker.truth()?
             };
             while tokio::time::timeout(Duration::from_millis(50), listener.accept()).await.is_ok() {}
-            let (told, came) = tokio::join!(
+            let (reported, came) = tokio::join!(
                 attacker.publish(&lie, 15),
                 tokio::time::timeout(Duration::from_secs(10), listener.accept())
             );
-            told?;
+            reported?;
             ensure!(came.is_ok() == dialled, "a connection to {address}: {}", came.is_ok());
         }
         Ok(())

@@ -45,7 +45,7 @@ async fn small(sites: Arc<Sites>) -> Result<TestFederation> {
     Ok(TestFederation::with_writer(sites, writer))
 }
 
-async fn log_says(site: &Site, words: &[&str]) -> Result<()> {
+async fn log_contains(site: &Site, words: &[&str]) -> Result<()> {
     let clock = Clock::start();
     loop {
         let log = std::fs::read_to_string(site.log())?;
@@ -66,11 +66,11 @@ fn a_manifest_with_an_unknown_field_stops_only_itself(minor: Minor) -> Result<Ou
         let east = federation.site("east")?;
 
         east.apply("other", &manifest("other", &["east".to_owned()]).replace("clusters:", "clutsers:"))?;
-        log_says(east, &["clutsers", "clusters"]).await?;
+        log_contains(east, &["clutsers", "clusters"]).await?;
         // The same for the manifest of the running federation: the effective spec stays.
         let broken = manifest(FEDERATION, &["east".to_owned()]).replace("spec:\n", "spec:\n  membres: 1\n");
         east.apply(FEDERATION, &broken)?;
-        log_says(east, &["membres", "members"]).await?;
+        log_contains(east, &["membres", "members"]).await?;
 
         federation.writes().await?;
         assert_eq!(federation.etcds(), etcds);

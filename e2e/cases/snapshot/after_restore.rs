@@ -23,7 +23,7 @@ pub(super) const CASES: Cases = Cases::of(
 fn joins(lab: &Lab, host: &Host, word: &str, count: u64) -> Result<()> {
     let next = Host::new(&format!("{}-next", host.name));
     let add = || lab.ctl(host, &["member", "add", &next.name, "--learner", "--peer-urls", &next.peer]);
-    lab.until(host, || add().is_ok_and(|said| said.code == 0))?;
+    lab.until(host, || add().is_ok_and(|printed| printed.code == 0))?;
     let list = lab.ctl(host, &["member", "list"])?.done()?.out;
     ensure!(!list.contains("localhost"), "no member can join: {list}");
     let all = cluster(&[host.clone(), next.clone()]);
@@ -166,10 +166,10 @@ fn users_have_to_log_in(lab: &Lab) -> Result<usize> {
     let next = Host::new("r");
     let made = lab.restore(&file, &next, &[])?;
     ensure!(made["users"] == serde_json::json!(["app", "root"]), "{made}");
-    let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("t")])?.done()?;
-    ensure!(said.out.contains("authentication is on"), "{}", said.out);
+    let printed = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("t")])?.done()?;
+    ensure!(printed.out.contains("authentication is on"), "{}", printed.out);
     lab.start(&next, &[])?;
     let read = || lab.probe(&next, &["--user", "root:pw", "get", "k7", "--print-value-only"]);
-    lab.until(&next, || read().is_ok_and(|said| said.out.trim() == "value-k7"))?;
+    lab.until(&next, || read().is_ok_and(|printed| printed.out.trim() == "value-k7"))?;
     Ok(0)
 }

@@ -87,9 +87,9 @@ fn no_conditions() {
     let rule = |request: &Parts| request.headers.get("if-none-match").map(|_| error(501, "NotImplemented"));
     let _front = Proxy::before(&mut place, rule, None);
     for _ in 0..2 {
-        let said = done(&mut save(&place, &etcd)).stderr;
-        let said = String::from_utf8(said).unwrap();
-        assert!(said.contains("does not support conditional writes"), "{said}");
+        let text = done(&mut save(&place, &etcd)).stderr;
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains("does not support conditional writes"), "{text}");
         etcd.put("QUJD");
     }
     done(&mut save(&place, &etcd));
@@ -229,8 +229,8 @@ fn private_authority() {
     let _front = Proxy::before(&mut place, |_| None, Some(acceptor));
 
     let refused = save(&place, &etcd).output().unwrap();
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("SSL_CERT_FILE"), "{said}");
+    let text = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && text.contains("SSL_CERT_FILE"), "{text}");
     place.environment.push(("SSL_CERT_FILE", authority));
     done(&mut save(&place, &etcd));
     whole(&place, &etcd);

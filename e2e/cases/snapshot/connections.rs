@@ -44,11 +44,13 @@ fn the_last_of_three_members(lab: &Lab) -> Result<usize> {
     let (url, data) = (last.client(), lab.file(&last.name));
     lab.until(last, || {
         let status = lab.probe(last, &["endpoint", "status", "-w", "json"]).ok();
-        status.is_some_and(|said| !said.out.contains("\"leader\":") || said.out.contains("\"leader\":0"))
+        status.is_some_and(|printed| {
+            !printed.out.contains("\"leader\":") || printed.out.contains("\"leader\":0")
+        })
     })?;
     let file = lab.file("one.db");
-    let said = lab.quorate(&["snapshot", "save", &file, "--endpoint", &url])?.done()?;
-    ensure!(said.err.contains("no leader"), "it does not report what may be missing: {}", said.err);
+    let printed = lab.quorate(&["snapshot", "save", &file, "--endpoint", &url])?.done()?;
+    ensure!(printed.err.contains("no leader"), "it does not report what may be missing: {}", printed.err);
     std::fs::create_dir(lab.path("backup"))?;
     let place = lab.file("backup");
     lab.quorate(&["snapshot", "save", &place, "--endpoint", &url])?.done()?;
@@ -64,11 +66,11 @@ fn a_learner(lab: &Lab) -> Result<usize> {
     let (one, learner) = (lab.one("one")?, Host::new("learner"));
     lab.fill(&one, "k", 20)?;
     let add = || lab.ctl(&one, &["member", "add", "learner", "--learner", "--peer-urls", &learner.peer]);
-    lab.until(&one, || add().is_ok_and(|said| said.code == 0))?;
+    lab.until(&one, || add().is_ok_and(|printed| printed.code == 0))?;
     let all = cluster(&[one.clone(), learner.clone()]);
     lab.start(&learner, &["--initial-cluster", &all, "--initial-cluster-state", "existing"])?;
     lab.until(&learner, || {
-        let status = lab.probe(&learner, &["endpoint", "status", "-w", "fields"]).map(|said| said.out);
+        let status = lab.probe(&learner, &["endpoint", "status", "-w", "fields"]).map(|printed| printed.out);
         status.is_ok_and(|text| {
             text.contains("\"IsLearner\" : true") && !text.contains("\"RaftAppliedIndex\" : 0")
         })
@@ -77,8 +79,8 @@ fn a_learner(lab: &Lab) -> Result<usize> {
     let both = format!("{},{}", learner.client(), one.client());
     let lost = saves(lab, &[], &["--endpoint", &both], 20)?;
     let file = lab.file("learner.db");
-    let said = lab.quorate(&["snapshot", "save", &file, "--endpoint", &learner.client()])?.done()?;
-    ensure!(said.err.contains("learner"), "it does not report the learner: {}", said.err);
+    let printed = lab.quorate(&["snapshot", "save", &file, "--endpoint", &learner.client()])?.done()?;
+    ensure!(printed.err.contains("learner"), "it does not report the learner: {}", printed.err);
     Ok(lost)
 }
 
@@ -106,7 +108,7 @@ pub(crate) fn with_tls(lab: &Lab, flags: &[&str], own: &[&str]) -> Result<Host> 
         let key = format!("k{number}");
         let mut args = own.to_vec();
         args.extend(["put", &key, "value"]);
-        lab.probe(&host, &args).is_ok_and(|said| said.code == 0)
+        lab.probe(&host, &args).is_ok_and(|printed| printed.code == 0)
     };
     for number in 0..20 {
         lab.until(&host, || put(number))?;
@@ -149,8 +151,8 @@ fn tls_of_the_server_alone(lab: &Lab) -> Result<usize> {
     lost += saves(lab, &variables, &[], 20)?;
     std::fs::create_dir(lab.path("backup"))?;
     lab.quorate_with(&variables, &["snapshot", "save", &place])?.done()?;
-    let said = lab.quorate(&[["snapshot", "save", "x.db"].as_slice(), &there].concat())?;
-    said.refused(2, &["--user"])?;
+    let printed = lab.quorate(&[["snapshot", "save", "x.db"].as_slice(), &there].concat())?;
+    printed.refused(2, &["--user"])?;
     Ok(lost)
 }
 
@@ -194,8 +196,8 @@ fn an_expired_certificate(lab: &Lab) -> Result<usize> {
     let ca = lab.file("ca.crt");
     let host = with_tls(lab, &[], &["--cacert", &ca, "--insecure-skip-tls-verify"])?;
     let url = host.client();
-    let said = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--cacert", &ca])?;
-    said.refused(2, &["xpired", "--cacert"])?;
+    let printed = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--cacert", &ca])?;
+    printed.refused(2, &["xpired", "--cacert"])?;
     saves(lab, &[], &["--endpoint", &url, "--insecure-skip-tls-verify"], 20)
 }
 
@@ -204,10 +206,10 @@ fn a_password_that_is_wrong(lab: &Lab) -> Result<usize> {
     lab.fill(&host, "k", 20)?;
     authenticated(lab, &host, &[])?;
     let url = host.client();
-    let said = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--user", "root:wrong"])?;
-    said.refused(2, &["authentication failed"])?;
-    let said = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--user", "root"])?;
-    said.refused(2, &["no password", "ETCDCTL_PASSWORD"])?;
+    let printed = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--user", "root:wrong"])?;
+    printed.refused(2, &["authentication failed"])?;
+    let printed = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &url, "--user", "root"])?;
+    printed.refused(2, &["no password", "ETCDCTL_PASSWORD"])?;
     saves(lab, &[], &["--endpoint", &url, "--user", "root:pw:d"], 20)
 }
 
@@ -233,8 +235,8 @@ fn endpoints_as_people_write_them(lab: &Lab) -> Result<usize> {
         lost += saves(lab, &[("ETCDCTL_ENDPOINTS", text.as_str())], &[], 20).with_context(|| text.clone())?;
     }
     lost += saves(lab, &[("ETCDCTL_ENDPOINTS", other.as_str())], &["--endpoint", &url], 20)?;
-    let said = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &other])?;
-    said.refused(4, &[&other])?;
+    let printed = lab.quorate(&["snapshot", "save", "x.db", "--endpoint", &other])?;
+    printed.refused(4, &[&other])?;
     lab.quorate(&["snapshot", "save", "x.db", "--endpoint", "etcd.sock:x"])?.refused(2, &["--endpoint"])?;
     Ok(lost)
 }

@@ -117,8 +117,8 @@ fn a_member_with_a_bad_page_is_saved(lab: &Lab) -> Result<usize> {
     lab.ctl(&source, &["defrag"])?.done()?;
     damage(lab, "source/member/snap/db", "value-k50")?;
     let file = lab.file("s.db");
-    let said = lab.quorate(&["snapshot", "save", &file, "--endpoint", &source.client()])?;
-    said.refused(2, &["damaged", "another member"])?;
+    let printed = lab.quorate(&["snapshot", "save", &file, "--endpoint", &source.client()])?;
+    printed.refused(2, &["damaged", "another member"])?;
     ensure!(!lab.path("s.db").exists() && !lab.path("s.db.part").exists(), "a damaged snapshot was left");
     Ok(0)
 }
@@ -127,8 +127,8 @@ fn the_database_of_an_etcd_that_runs(lab: &Lab) -> Result<usize> {
     let source = lab.one("source")?;
     lab.fill(&source, "k", 5)?;
     let (file, folder) = (lab.file("source/member/snap/db"), lab.file("restored"));
-    let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder])?;
-    said.refused(3, &["running etcd", "snapshot save"])?;
+    let printed = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder])?;
+    printed.refused(3, &["running etcd", "snapshot save"])?;
     ensure!(!lab.path("restored").exists(), "something was restored");
     lab.kill(&source)?;
     let after = Host::new("after");
@@ -183,6 +183,6 @@ fn the_folder_cannot_be_written_to(lab: &Lab) -> Result<usize> {
     lab.quorate_beside("ro", "fixed", &args)?.refused(2, &["fixed/etcd", "ead-only"])?;
     // Existing data are never touched.
     lab.kill(&source)?;
-    let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("source")])?;
-    said.refused(3, &["exists", "nothing was touched"]).map(|()| 0)
+    let printed = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &lab.file("source")])?;
+    printed.refused(3, &["exists", "nothing was touched"]).map(|()| 0)
 }

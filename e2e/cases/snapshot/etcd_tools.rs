@@ -98,10 +98,10 @@ fn hand_over() {
         (ended.status.success(), String::from_utf8(ended.stderr).unwrap())
     };
     let files = || fs::read_dir(place.join("v2")).unwrap().map(|file| file.unwrap().path());
-    let said =
+    let reported =
         json(&mut quorate(&["hand-over", text(&source), text(&place), "--final", "--revision", "803"]));
     let file = files().next().unwrap();
-    assert_eq!(said, serde_json::json!({"file": text(&file), "revision": 803, "final": true}));
+    assert_eq!(reported, serde_json::json!({"file": text(&file), "revision": 803, "final": true}));
     let name = text(&file).rsplit_once("/v2/").unwrap().1;
     assert!(name.starts_with("Full-00000000-00000803-") && name.ends_with(".gz.final"), "{name}");
     let unpacked = folder.path().join("unpacked.db");
@@ -113,8 +113,8 @@ fn hand_over() {
     assert_eq!(hash(&place), hash(&source));
 
     for other in ["802", "804"] {
-        let (written, said) = hand_over(&["--final", "--revision", other]);
-        assert!(!written && said.contains(&format!("ends at revision 803, not at {other}")), "{said}");
+        let (written, text) = hand_over(&["--final", "--revision", other]);
+        assert!(!written && text.contains(&format!("ends at revision 803, not at {other}")), "{text}");
     }
     for (other, words) in
         [("Incr-00000804-00000900-1.gz", "ends at revision 900"), ("q1/a/data/b", "a backup of quorate")]
@@ -122,8 +122,8 @@ fn hand_over() {
         let other = place.join(other);
         fs::create_dir_all(other.parent().unwrap()).unwrap();
         fs::write(&other, "").unwrap();
-        let (written, said) = hand_over(&[]);
-        assert!(!written && said.contains(words), "{said}");
+        let (written, text) = hand_over(&[]);
+        assert!(!written && text.contains(words), "{text}");
         fs::remove_file(other).unwrap();
     }
     assert_eq!(files().count(), 1);

@@ -66,10 +66,10 @@ impl Follower {
 
     /// Waits until the program has failed. Returns its error output.
     fn refused(mut self) -> String {
-        let mut said = String::new();
-        self.process.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-        assert!(!self.process.0.wait().unwrap().success(), "{said}");
-        said
+        let mut text = String::new();
+        self.process.0.stderr.take().unwrap().read_to_string(&mut text).unwrap();
+        assert!(!self.process.0.wait().unwrap().success(), "{text}");
+        text
     }
 }
 
@@ -93,8 +93,8 @@ fn deposed(kind: &str) {
     assert_eq!(new.saved().unwrap(), "delta");
     old.signal("-CONT");
     assert_eq!(old.saved(), None);
-    let said = old.refused();
-    assert!(said.contains("a backup can have only one writer"), "{said}");
+    let text = old.refused();
+    assert!(text.contains("a backup can have only one writer"), "{text}");
     etcd.put("QUJD");
     assert_eq!(new.saved().unwrap(), "delta");
     new.process.end();
@@ -114,8 +114,8 @@ fn at_once(kind: &str) {
     });
     let [one, other] = both;
     let (lost, mut left) = if refused.unwrap() == 0 { (one, other) } else { (other, one) };
-    let said = lost.refused();
-    assert!(said.contains("a backup can have only one writer"), "{said}");
+    let text = lost.refused();
+    assert!(text.contains("a backup can have only one writer"), "{text}");
     etcd.put("QUJD");
     assert!(left.saved().is_some());
     left.process.end();
@@ -177,10 +177,10 @@ fn careless() {
         etcd.put("QUJD");
     }
     for (mut follower, url) in both.into_iter().zip(&urls) {
-        let mut said = follower.process.0.stderr.take().unwrap();
+        let mut output = follower.process.0.stderr.take().unwrap();
         follower.process.end();
         let mut text = String::new();
-        said.read_to_string(&mut text).unwrap();
+        output.read_to_string(&mut text).unwrap();
         assert!(text.contains("does not support conditional writes"), "{text}");
         whole(&place, url, &etcd);
     }

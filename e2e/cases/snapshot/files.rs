@@ -55,12 +55,12 @@ fn dated_files_of_openshift(lab: &Lab) -> Result<usize> {
          : > backup/snapshot_2026-12-23_101500.db",
     )?;
     let place = lab.file("backup");
-    let said = lab.quorate(&["snapshot", "list", &place, "-o", "json"])?.done()?;
-    let listed = said.json()?;
+    let printed = lab.quorate(&["snapshot", "list", &place, "-o", "json"])?.done()?;
+    let listed = printed.json()?;
     ensure!(listed.as_array().is_some_and(|all| all.len() == 2), "{listed}");
     ensure!(listed[0]["created"] == "2026-12-20T10:15:00Z" && listed[0]["lastRevision"].is_u64(), "{listed}");
     for other in ["static_kuberesources", "part is no snapshot: it is unfinished", "it is empty"] {
-        ensure!(said.err.contains(other), "{other} is not reported: {}", said.err);
+        ensure!(printed.err.contains(other), "{other} is not reported: {}", printed.err);
     }
     lab.quorate(&["snapshot", "verify", &place])?.done()?;
     lab.quorate(&["snapshot", "inspect", &place])?.done()?;
@@ -145,8 +145,8 @@ fn a_log_on_another_disk(lab: &Lab) -> Result<usize> {
     lab.kill(&host)?;
     std::fs::remove_dir_all(lab.path("a"))?;
     let folder = lab.file("a");
-    let said = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder, "--wal-dir", &wal])?;
-    said.refused(3, &["wal", "exists"])?;
+    let printed = lab.quorate(&["snapshot", "restore", &file, "--data-dir", &folder, "--wal-dir", &wal])?;
+    printed.refused(3, &["wal", "exists"])?;
     ensure!(!lab.path("a").exists(), "a refused restore left a folder");
     // A separate file system stays, and is empty.
     lab.shell("rm -r wal; mkdir -p wal/lost+found")?;
@@ -156,7 +156,7 @@ fn a_log_on_another_disk(lab: &Lab) -> Result<usize> {
     lab.fill(&host, "new", 5)?;
     let next = Host::new("b");
     let add = || lab.ctl(&host, &["member", "add", "b", "--learner", "--peer-urls", &next.peer]);
-    lab.until(&host, || add().is_ok_and(|said| said.code == 0))?;
+    lab.until(&host, || add().is_ok_and(|printed| printed.code == 0))?;
     let all = crate::support::lab::cluster(&[host.clone(), next.clone()]);
     lab.start(&next, &["--initial-cluster", &all, "--initial-cluster-state", "existing"])?;
     let promoted = || {
@@ -176,8 +176,8 @@ fn snapshots_of_two_etcds(lab: &Lab) -> Result<usize> {
     lab.fill(&other, "o", 20)?;
     lab.saved(&other, "all/quiet.db")?;
     let (place, folder) = (lab.file("all"), lab.file("r"));
-    let said = lab.quorate(&["snapshot", "restore", &place, "--data-dir", &folder])?;
-    said.refused(2, &["--of", "busy-2.db", "quiet.db"])?;
+    let printed = lab.quorate(&["snapshot", "restore", &place, "--data-dir", &folder])?;
+    printed.refused(2, &["--of", "busy-2.db", "quiet.db"])?;
     Ok(restored(lab, &place, "o", &["--of", "quiet.db"])?
         + restored(lab, &place, "later", &["--of", "busy-2.db"])?)
 }
@@ -193,11 +193,11 @@ fn what_is_no_snapshot(lab: &Lab) -> Result<usize> {
         ("state.db", "SQLite"),
         ("s.db.enc", "openssl enc -d"),
     ] {
-        let said = lab.quorate(&["snapshot", "verify", &lab.file(file)])?;
-        said.refused(2, &[words])?;
-        ensure!(!said.err.contains("damaged"), "it is not damaged: {}", said.err);
+        let printed = lab.quorate(&["snapshot", "verify", &lab.file(file)])?;
+        printed.refused(2, &[words])?;
+        ensure!(!printed.err.contains("damaged"), "it is not damaged: {}", printed.err);
         let name = lab.file(file);
-        ensure!(said.err.matches(&name).count() == 1, "the path is there twice: {}", said.err);
+        ensure!(printed.err.matches(&name).count() == 1, "the path is there twice: {}", printed.err);
     }
     let place = lab.file("");
     lab.quorate(&["snapshot", "verify", &place])?
@@ -214,14 +214,14 @@ fn a_folder_with_all_kinds_of_things(lab: &Lab) -> Result<usize> {
           ln -s . here; ln -s gone latest; mkfifo pipe; touch $'Icon\r' $'St\xe4dte.txt'",
     )?;
     let place = lab.file("disk");
-    let said = lab.quorate_unprivileged(&["snapshot", "list", &place, "-o", "json"])?.done()?;
-    ensure!(said.json()?.as_array().is_some_and(|all| all.len() == 2), "{}", said.out);
+    let printed = lab.quorate_unprivileged(&["snapshot", "list", &place, "-o", "json"])?.done()?;
+    ensure!(printed.json()?.as_array().is_some_and(|all| all.len() == 2), "{}", printed.out);
     for other in
         ["private cannot be read: Permission denied", r"Icon\r cannot be read", "dte.txt cannot be read"]
     {
-        ensure!(said.err.contains(other), "{other} is not reported: {}", said.err);
+        ensure!(printed.err.contains(other), "{other} is not reported: {}", printed.err);
     }
-    ensure!(said.err.lines().count() == 3, "more is reported: {}", said.err);
+    ensure!(printed.err.lines().count() == 3, "more is reported: {}", printed.err);
     restored(lab, &place, "later", &[])
 }
 
@@ -256,8 +256,8 @@ fn the_newest_file_cannot_be_used(lab: &Lab) -> Result<usize> {
     two(lab, "backup/etcd-2026-12-20.db", "new")?;
     lab.shell("echo text > backup/notes-2026-12-01.txt")?;
     let place = lab.file("backup");
-    let said = lab.quorate(&["snapshot", "verify", &place])?.done()?;
-    ensure!(!said.err.contains("warning"), "nothing is newer: {}", said.err);
+    let printed = lab.quorate(&["snapshot", "verify", &place])?.done()?;
+    ensure!(!printed.err.contains("warning"), "nothing is newer: {}", printed.err);
     for (number, (make, cause)) in [
         ("install -m 600 -o 65534 new $f", "Permission denied"),
         ("head -c 9000 new > $f", "cut off"),
@@ -269,11 +269,11 @@ fn the_newest_file_cannot_be_used(lab: &Lab) -> Result<usize> {
     {
         lab.shell(&format!("f=backup/etcd-2026-12-21.db; rm -f $f; {make}"))?;
         let folder = lab.file(&format!("restored-{number}"));
-        let said =
+        let printed =
             lab.quorate_unprivileged(&["snapshot", "restore", &place, "--data-dir", &folder])?.done()?;
         let warned =
-            said.err.contains("warning: etcd-2026-12-21.db may be newer") && said.err.contains(cause);
-        ensure!(warned, "no warning after `{make}`: {}", said.err);
+            printed.err.contains("warning: etcd-2026-12-21.db may be newer") && printed.err.contains(cause);
+        ensure!(warned, "no warning after `{make}`: {}", printed.err);
     }
     restored(lab, &place, "k", &[])
 }
@@ -292,9 +292,9 @@ fn paths_that_lead_to_no_snapshot(lab: &Lab) -> Result<usize> {
         ("verify", "private/s.db", "Permission denied"),
     ] {
         let path = lab.file(path);
-        let said = lab.quorate_unprivileged(&["snapshot", command, &path])?;
-        said.refused(2, &[cause])?;
-        ensure!(said.err.matches(&path).count() == 1, "the path is not there once: {}", said.err);
+        let printed = lab.quorate_unprivileged(&["snapshot", command, &path])?;
+        printed.refused(2, &[cause])?;
+        ensure!(printed.err.matches(&path).count() == 1, "the path is not there once: {}", printed.err);
     }
     Ok(0)
 }

@@ -76,13 +76,13 @@ impl Host {
 
 /// The exit code and the output of a program.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct Printed {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Said {
+impl Printed {
     /// The program must have succeeded.
     pub(crate) fn done(self) -> Result<Self> {
         ensure!(self.code == 0, "it ended with {}: {}{}", self.code, self.out, self.err);
@@ -192,7 +192,9 @@ impl Lab {
 
     /// Waits until a member accepts writes.
     pub(crate) fn serves(&self, host: &Host) -> Result<()> {
-        self.until(host, || self.probe(host, &["put", "serves", "yes"]).is_ok_and(|said| said.code == 0))
+        self.until(host, || {
+            self.probe(host, &["put", "serves", "yes"]).is_ok_and(|printed| printed.code == 0)
+        })
     }
 
     /// Waits for a condition. After the time limit the error contains the end of the member's log.
@@ -211,52 +213,52 @@ impl Lab {
     }
 
     /// Runs etcdctl at a member that serves.
-    pub(crate) fn ctl(&self, host: &Host, args: &[&str]) -> Result<Said> {
+    pub(crate) fn ctl(&self, host: &Host, args: &[&str]) -> Result<Printed> {
         self.run("etcdctl", &[&["--endpoints", &host.client(), "--command-timeout=60s"], args].concat())
     }
 
     /// The same at a member that may not answer.
-    pub(crate) fn probe(&self, host: &Host, args: &[&str]) -> Result<Said> {
+    pub(crate) fn probe(&self, host: &Host, args: &[&str]) -> Result<Printed> {
         self.run("etcdctl", &[&["--endpoints", &host.client(), "--command-timeout=3s"], args].concat())
     }
 
     /// Runs a program of etcd.
-    pub(crate) fn run(&self, program: &str, args: &[&str]) -> Result<Said> {
-        said(clean(&self.programs.join(program)).args(args))
+    pub(crate) fn run(&self, program: &str, args: &[&str]) -> Result<Printed> {
+        printed(clean(&self.programs.join(program)).args(args))
     }
 
     /// Runs `quorate` with these arguments.
-    pub(crate) fn quorate(&self, args: &[&str]) -> Result<Said> {
+    pub(crate) fn quorate(&self, args: &[&str]) -> Result<Printed> {
         self.quorate_with(&[], args)
     }
 
     /// The same with environment variables.
-    pub(crate) fn quorate_with(&self, variables: &[(&str, &str)], args: &[&str]) -> Result<Said> {
-        said(clean(&self.quorate).args(args).envs(variables.iter().copied()))
+    pub(crate) fn quorate_with(&self, variables: &[(&str, &str)], args: &[&str]) -> Result<Printed> {
+        printed(clean(&self.quorate).args(args).envs(variables.iter().copied()))
     }
 
     /// The same without root's right to read the files of other users.
-    pub(crate) fn quorate_unprivileged(&self, args: &[&str]) -> Result<Said> {
+    pub(crate) fn quorate_unprivileged(&self, args: &[&str]) -> Result<Printed> {
         let mut setpriv = clean(Path::new("setpriv"));
-        said(setpriv.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(&self.quorate).args(args))
+        printed(setpriv.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(&self.quorate).args(args))
     }
 
     /// The same with a file system at `folder` that only this program sees. Fails if the program leaves files there.
-    pub(crate) fn quorate_beside(&self, options: &str, folder: &str, args: &[&str]) -> Result<Said> {
+    pub(crate) fn quorate_beside(&self, options: &str, folder: &str, args: &[&str]) -> Result<Printed> {
         const RUN: &str = r#"mount -t tmpfs -o "$1" none "$2"; folder=$2; program=$3; shift 3
             "$program" "$@"; code=$?; left=$(ls -A "$folder"); [ -z "$left" ] || echo "left: $left" >&2; exit $code"#;
         std::fs::create_dir_all(self.path(folder))?;
         let mut unshare = clean(Path::new("unshare"));
         unshare.args(["--mount", "bash", "-c", RUN, "bash", options, &self.file(folder)]);
-        let said = said(unshare.arg(&self.quorate).args(args))?;
-        ensure!(!said.err.contains("left: "), "something was left: {}", said.err);
-        Ok(said)
+        let printed = printed(unshare.arg(&self.quorate).args(args))?;
+        ensure!(!printed.err.contains("left: "), "something was left: {}", printed.err);
+        Ok(printed)
     }
 
     /// Runs a shell command in the folder of the case.
     pub(crate) fn shell(&self, line: &str) -> Result<()> {
         let mut bash = clean(Path::new("bash"));
-        let done = said(bash.args(["-euo", "pipefail", "-c", line]).current_dir(self.folder.path()))?;
+        let done = printed(bash.args(["-euo", "pipefail", "-c", line]).current_dir(self.folder.path()))?;
         done.done().map(drop).with_context(|| line.to_owned())
     }
 
@@ -286,8 +288,8 @@ impl Lab {
     /// The number of keys with this prefix, according to this member.
     pub(crate) fn count(&self, host: &Host, word: &str) -> Result<u64> {
         let args = ["get", "--prefix", word, "--count-only", "-w", "fields", "--consistency=s"];
-        let said = self.probe(host, &args)?.done()?.out;
-        let count = said.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
+        let text = self.probe(host, &args)?.done()?.out;
+        let count = text.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
         Ok(count.context("no count")?.trim().parse()?)
     }
 
@@ -313,10 +315,10 @@ fn clean(program: &Path) -> Command {
     command
 }
 
-fn said(command: &mut Command) -> Result<Said> {
+fn printed(command: &mut Command) -> Result<Printed> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("{command:?}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok(Said {
+    Ok(Printed {
         code: output.status.code().unwrap_or(-1),
         out: text(&output.stdout),
         err: text(&output.stderr),

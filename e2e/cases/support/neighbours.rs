@@ -127,7 +127,7 @@ impl Neighbours {
 
     /// Waits until the decision or a condition of a federation contains all these words.
     pub(crate) async fn reports(&self, name: &str, words: &[&str]) -> Result<()> {
-        let says = |status: &Status| {
+        let reports = |status: &Status| {
             let line = |text: String| words.iter().all(|word| text.contains(word));
             line(status.decision.clone())
                 || status
@@ -135,7 +135,7 @@ impl Neighbours {
                     .iter()
                     .any(|c| line(format!("{:?}={:?} {} {}", c.kind, c.status, c.reason, c.message)))
         };
-        self.until_status(name, &format!("the words {words:?}"), says).await
+        self.until_status(name, &format!("the words {words:?}"), reports).await
     }
 
     /// Waits until the agent's log has a WARN or ERROR line with all these words, and returns how many have them.

@@ -166,7 +166,7 @@ impl PlainCluster {
     /// Waits until a member has logged these words and exited by itself.
     pub(crate) async fn ended(&self, number: u8, words: &str) -> Result<()> {
         // First, because a process that was started a moment ago cannot be found yet.
-        self.says(number, words).await?;
+        self.reports(number, words).await?;
         let name = format!("m{number}");
         let clock = Clock::start();
         loop {
@@ -194,7 +194,7 @@ impl PlainCluster {
     }
 
     /// Waits until the log of a running member contains these words. etcd logs an unreachable peer every half minute.
-    pub(crate) async fn says(&self, number: u8, words: &str) -> Result<()> {
+    pub(crate) async fn reports(&self, number: u8, words: &str) -> Result<()> {
         let clock = Clock::start();
         while !self.log(number).contains(words) {
             ensure!(clock.elapsed() < PATIENCE, "m{number} never logs {words:?}:\n{}", self.log(number));
@@ -211,8 +211,8 @@ impl PlainCluster {
         ctl.arg(format!("--cacert={}", self.root()));
         ctl.arg(format!("--cert={}", cert.display())).arg(format!("--key={}", key.display()));
         let output = ctl.args(arguments).stdin(Stdio::null()).output().await?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(output.status.success(), "etcdctl {arguments:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(output.status.success(), "etcdctl {arguments:?}: {text}");
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 

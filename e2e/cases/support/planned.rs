@@ -70,10 +70,10 @@ pub(crate) async fn run_at(
     let mut command = federation.mesh.command(site);
     command.args(line.command.split_whitespace().skip(1)).arg("--state-dir").arg(site.state());
     let output = tokio::process::Command::from(command).output().await?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    println!("{said}");
-    let good = output.status.code() == Some(code) && words.iter().all(|word| said.contains(word));
-    ensure!(good, "{}: {}, {said}", line.command, output.status);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    println!("{text}");
+    let good = output.status.code() == Some(code) && words.iter().all(|word| text.contains(word));
+    ensure!(good, "{}: {}, {text}", line.command, output.status);
     Ok(())
 }
 

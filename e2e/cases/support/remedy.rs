@@ -49,8 +49,8 @@ pub(crate) async fn run_command(sites: &Sites, site: &str, reason: &str, more: &
     let command = remedy.command.context("no command")?;
     let args: Vec<&str> = command.split(' ').skip(1).chain(more.iter().copied()).collect();
     let output = quorate(sites, site, &args).await?;
-    let said = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "{command} at {site}: {}", String::from_utf8_lossy(&said));
+    let text = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "{command} at {site}: {}", String::from_utf8_lossy(&text));
     Ok(())
 }
 

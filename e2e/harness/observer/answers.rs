@@ -58,8 +58,9 @@ impl Seen {
         if let Some(last) = self.last.replace(margin) {
             let both = last.max(margin);
             if self.smallest.is_none_or(|least| both < least) {
-                let said = answers.iter().map(|a| format!("{:x} follows {:x}", a.id, a.leader));
-                self.evidence = format!("at {}, {}", Timestamp::now(), said.collect::<Vec<_>>().join(", "));
+                let reported = answers.iter().map(|a| format!("{:x} follows {:x}", a.id, a.leader));
+                self.evidence =
+                    format!("at {}, {}", Timestamp::now(), reported.collect::<Vec<_>>().join(", "));
                 self.smallest = Some(both);
             }
         }

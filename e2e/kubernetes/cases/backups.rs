@@ -18,7 +18,7 @@ use crate::writes::Writes;
 /// How long new writes may take to reach the copies of every cluster.
 const SAVED: Duration = Duration::from_mins(3);
 /// How long the loss of a majority may take to reach the status.
-const TOLD: Duration = Duration::from_mins(2);
+const REPORTED: Duration = Duration::from_mins(2);
 /// How long it may take until there are three voters again.
 const RESTORED: Duration = Duration::from_mins(5);
 
@@ -79,7 +79,7 @@ async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
     // From a node, since Services are known only there.
     let network = format!("--net={}", cluster.network().display());
     // Only the active agent opens the port, and a standby agent counts as rolled out too.
-    until("the port for backups", TOLD, async || {
+    until("the port for backups", REPORTED, async || {
         let probe = [&network, "socat", "-u", "/dev/null", &format!("TCP:{address}:8080,connect-timeout=5")];
         Ok(Command::new("nsenter").args(probe).output().await?.status.success().then_some(()))
     })
@@ -96,10 +96,10 @@ async fn called(cluster: &Cluster, revision: i64) -> Result<()> {
         .current_dir(files.path())
         .output()
         .await?;
-    let (said, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{said}{error}");
-    let said: Value = serde_json::from_str(&said)?;
-    ensure!(said["kind"] == "Full" && said["lastRevision"].as_i64() >= Some(revision), "{said}");
+    let (text, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{text}{error}");
+    let reported: Value = serde_json::from_str(&text)?;
+    ensure!(reported["kind"] == "Full" && reported["lastRevision"].as_i64() >= Some(revision), "{reported}");
     Ok(())
 }
 
@@ -134,9 +134,9 @@ fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let done = Writes::start(here, "alone").await?.done().await?;
         let name = mesh::key("alone");
         let held = async || {
-            let said = north.quorate(&["snapshots", &name, "--context", &north.name, "-o", "json"]).await?;
-            let said: Value = serde_json::from_str(&said).context(said)?;
-            let site = said[0]["sites"][0].clone();
+            let text = north.quorate(&["snapshots", &name, "--context", &north.name, "-o", "json"]).await?;
+            let reported: Value = serde_json::from_str(&text).context(text)?;
+            let site = reported[0]["sites"][0].clone();
             Ok((site["revision"].as_i64() >= Some(done.revision)).then_some(site))
         };
         let before = until("copies on two volumes", SAVED, async || {
@@ -168,7 +168,7 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
         cluster.kubectl_with(&["apply", "-f", "-"], &object.to_string()).await?;
     }
     futures::future::try_join(lose(&clusters[1]), lose(&clusters[2])).await?;
-    until("QuorumLost in the only cluster with data", TOLD, async || {
+    until("QuorumLost in the only cluster with data", REPORTED, async || {
         Ok((!mesh::holds(&mesh::status(&clusters[0], MAIN).await?, "Quorate")).then_some(()))
     })
     .await?;
@@ -177,8 +177,8 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     let contexts: Vec<&str> =
         clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]).collect();
     arguments.extend(&contexts);
-    let said = clusters[0].quorate(&[&arguments, from].concat()).await?;
-    let said: Value = serde_json::from_str(&said).context(said)?;
+    let text = clusters[0].quorate(&[&arguments, from].concat()).await?;
+    let reported: Value = serde_json::from_str(&text).context(text)?;
     mesh::until_settled(clusters, MAIN, 3, RESTORED).await?;
     let mut by_a_job = false;
     for cluster in clusters {
@@ -201,7 +201,7 @@ async fn recover(clusters: &[Cluster], from: &[&str]) -> Result<Value> {
     std::fs::write(file.path(), object.to_string())?;
     let apply = ["apply", "-f", &file.path().to_string_lossy(), "--yes", "--timeout", "120"];
     clusters[0].quorate(&[&apply[..], &contexts].concat()).await?;
-    Ok(said)
+    Ok(reported)
 }
 
 fn copies(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -210,8 +210,8 @@ fn copies(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let done = Writes::start(&clusters, MAIN).await?.done().await?;
         asked(&clusters[1], done.revision).await?;
         saved(&clusters, done.revision).await?;
-        let said = recover(&clusters, &["--from", "snapshot"]).await?;
-        ensure!(said["savedRevision"].as_i64() >= Some(done.revision), "{said}");
+        let reported = recover(&clusters, &["--from", "snapshot"]).await?;
+        ensure!(reported["savedRevision"].as_i64() >= Some(done.revision), "{reported}");
         done.kept().await
     }
     .boxed_local()
@@ -222,8 +222,8 @@ fn survivor(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         mesh::main(&clusters).await?;
         // The last revision was read through the surviving member, which has everything up to there.
         let done = Writes::start(&clusters, MAIN).await?.done().await?;
-        let said = recover(&clusters, &[]).await?;
-        ensure!(said["mode"] == "Survivors", "{said}");
+        let reported = recover(&clusters, &[]).await?;
+        ensure!(reported["mode"] == "Survivors", "{reported}");
         done.kept().await
     }
     .boxed_local()

@@ -76,9 +76,12 @@ async fn back_up(east: &Cluster, folder: &Path, revision: i64) -> Result<()> {
                 "nsenter --net={} {command} --connect-to ::{address}: --noproxy '*' --max-time 120",
                 east.network().display()
             );
-            let said = east.shell(folder, &on_node).await?;
-            let said: Value = serde_json::from_str(&said).context(said)?;
-            ensure!(said["kind"] == "Full" && said["lastRevision"].as_i64() >= Some(revision), "{said}");
+            let text = east.shell(folder, &on_node).await?;
+            let reported: Value = serde_json::from_str(&text).context(text)?;
+            ensure!(
+                reported["kind"] == "Full" && reported["lastRevision"].as_i64() >= Some(revision),
+                "{reported}"
+            );
         } else {
             east.shell(folder, &command).await?;
         }

@@ -179,12 +179,12 @@ fn rotate(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         };
         let (before, command) =
             (leaf().await?, ["certs", "rotate", "--timeout", "400", "--context", &west.name]);
-        let said = west.quorate(&command).await?;
-        ensure!(said.contains("ApplicationsUnconfirmed"), "{said}");
+        let text = west.quorate(&command).await?;
+        ensure!(text.contains("ApplicationsUnconfirmed"), "{text}");
         until("another certificate", CHANGED, async || Ok((leaf().await? != before).then_some(()))).await?;
         writes.go_to(&clusters, own.name).await?;
-        let said = west.quorate(&[&command[..], &["--continue"]].concat()).await?;
-        ensure!(said.contains("no rotation"), "{said}");
+        let text = west.quorate(&[&command[..], &["--continue"]].concat()).await?;
+        ensure!(text.contains("no rotation"), "{text}");
         // The next agents have only what is stored, and the ConfigMaps of the others still have the first roots.
         mesh::without_agents(&clusters, writes.go_on()).await?;
         for cluster in &clusters {

@@ -124,11 +124,11 @@ fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let east = &clusters[0];
         limit(east, &json!({"pods": "0"})).await?;
         east.apply(&single(east, "refused")).await?;
-        let told = until("the reason in the status", SOON, async || {
+        let reported = until("the reason in the status", SOON, async || {
             let status = mesh::status(east, "refused").await?.to_string();
             Ok(status.contains("exceeded quota: small").then_some(()))
         });
-        told.await?;
+        reported.await?;
         east.kubectl(&["delete", "resourcequota", "small", "-n", namespace()]).await?;
         born(east, "refused").await?;
         gone(east, "refused").await?;

@@ -93,7 +93,7 @@ async fn run(options: &Options, drain: &Drain) -> Result<()> {
     let course = async {
         let mut agent = Agent::start(options)?;
         settled(&mut agent, &shown, options, Duration::from_secs(*settle)).await?;
-        ensure!(peers.iter().all(Peer::hears), "the agent does not reach both other sites");
+        ensure!(peers.iter().all(Peer::reaches_agent), "the agent does not reach both other sites");
         measure(&agent, &fleet, &shown, options).await
     };
     tokio::select! {

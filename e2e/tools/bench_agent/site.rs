@@ -92,7 +92,7 @@ impl Peer {
             Arc::default(),
             drain.clone(),
         ));
-        let mut said = Vec::new();
+        let mut publications = Vec::new();
         for (number, federation) in fleet.iter().enumerate() {
             let key = federation.manifest.key.clone();
             let publication = Publication {
@@ -104,15 +104,15 @@ impl Peer {
                 version: 1,
                 partings: Vec::new(),
             };
-            said.push((FederationPeers::new(Arc::clone(&mesh), key), publication));
+            publications.push((FederationPeers::new(Arc::clone(&mesh), key), publication));
         }
         mesh.start(drain);
-        drain.spawn_until(look(site, Arc::clone(fleet), clock, said));
+        drain.spawn_until(look(site, Arc::clone(fleet), clock, publications));
         Ok(Self { mesh })
     }
 
     /// Whether the measured agent was reachable during the last five seconds.
-    pub(crate) fn hears(&self) -> bool {
+    pub(crate) fn reaches_agent(&self) -> bool {
         self.mesh.peers().iter().all(|peer| self.mesh.age_ms(peer).is_some_and(|age| age < 5_000))
     }
 }
@@ -122,7 +122,7 @@ async fn look(
     site: usize,
     fleet: Arc<Vec<Federation>>,
     clock: Clock,
-    mut said: Vec<(FederationPeers, Publication)>,
+    mut publications: Vec<(FederationPeers, Publication)>,
 ) {
     // Publishes a tenth of the federations at a time, to spread the messages.
     let mut tick = tokio::time::interval(LOOK / 10);
@@ -131,20 +131,20 @@ async fn look(
         tick.tick().await;
         turn = (turn + 1) % 10;
         let now = clock.now_ms();
-        for (number, (federation, (peers, said))) in fleet.iter().zip(&mut said).enumerate() {
+        for (number, (federation, (peers, publication))) in fleet.iter().zip(&mut publications).enumerate() {
             let runs = |member: &Member| *member.runs.borrow();
             let attention = !federation.members.iter().all(runs);
-            let member = said.observation.members.first();
+            let member = publication.observation.members.first();
             let shown = member.is_some_and(|member| member.status.is_some());
-            let changed = attention != said.observation.attention
+            let changed = attention != publication.observation.attention
                 || shown != federation.members.get(site).is_some_and(runs);
             if changed {
-                said.observation = Arc::new(federation.observation(number, site));
-                said.version += 1;
+                publication.observation = Arc::new(federation.observation(number, site));
+                publication.version += 1;
             }
             if changed || number % 10 == turn {
-                said.true_at = now;
-                peers.publish(said.clone());
+                publication.true_at = now;
+                peers.publish(publication.clone());
             }
         }
     }

@@ -51,8 +51,8 @@ impl Shown {
             good && ready && status.plan.is_empty()
         };
         let other = all.iter().find(|(_, status)| !calm(status));
-        let told = other.map(|(name, status)| format!("{name}: {}", status.decision));
-        (all.values().filter(|status| calm(status)).count(), told)
+        let reported = other.map(|(name, status)| format!("{name}: {}", status.decision));
+        (all.values().filter(|status| calm(status)).count(), reported)
     }
 
     /// Waits until a member is reported as alive, or as not alive. Returns the time in milliseconds.

@@ -121,7 +121,7 @@ impl Member for Supervisor {
         let (place, beat) = (self.0.clone(), IntervalStream::new(tokio::time::interval(sample::PERIOD)));
         let samples =
             beat.filter_map(move |_| place.runs().then(|| (place.federation().sample(place.site), 1)));
-        Ok(Response::new(Box::pin(reports.merge(sample::tell(samples)))))
+        Ok(Response::new(Box::pin(reports.merge(sample::encode_reports(samples)))))
     }
 
     async fn vouch(&self, _: Request<VouchRequest>) -> Result<Response<Report>, Status> {

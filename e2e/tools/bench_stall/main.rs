@@ -76,8 +76,8 @@ impl Users {
         let mut child = users.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         let mut users = Self { child, lines };
-        let said = users.lines.next_line().await?;
-        ensure!(said.as_deref() == Some("ready"), "etcd was not filled: {said:?}");
+        let text = users.lines.next_line().await?;
+        ensure!(text.as_deref() == Some("ready"), "etcd was not filled: {text:?}");
         Ok(users)
     }
 

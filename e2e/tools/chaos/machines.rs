@@ -80,9 +80,9 @@ impl Frozen {
         let mut freeze = Command::new("sh");
         freeze.args(["-c", FREEZE, "sh"]).arg(site.state()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = freeze.spawn()?;
-        let mut said = [0; 6];
+        let mut text = [0; 6];
         let output = child.stdout.take().context("no output")?;
-        std::io::Read::read_exact(&mut { output }, &mut said).context("the disk does not freeze")?;
+        std::io::Read::read_exact(&mut { output }, &mut text).context("the disk does not freeze")?;
         Ok(Self(child))
     }
 }

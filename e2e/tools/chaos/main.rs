@@ -111,7 +111,7 @@ impl Stage {
         let (writer, users) = (field.start_writer().await?, Users::start(field, &self.folder)?);
         let (begun, noting) = (field.clock.elapsed(), Drain::new());
         timeline.follow(&field.watch, &writer, &noting);
-        timeline.tell("begin", "", &format!("seed {seed}, etcd {}", field.minor));
+        timeline.record("begin", "", &format!("seed {seed}, etcd {}", field.minor));
         let clock = Clock::start();
         let operations = self.operate(StdRng::seed_from_u64(seed), &clock);
         let struck = self.strike(StdRng::seed_from_u64(!seed), &clock);
@@ -120,13 +120,13 @@ impl Stage {
         // The last layout differs from the previous one, so that there is something to do.
         let three = LAST.into_iter().find(|three| three[..] != before[..]).context("no other layout")?;
         let mended = Clock::start();
-        timeline.tell("wish", "", &three.join(" "));
+        timeline.record("wish", "", &three.join(" "));
         field.apply(&desired(field, &three))?;
         let desired = three.map(str::to_owned);
         let settled = |now: &_| settled(now, &desired, 3);
         field.watch.until("the last layout, with nothing wrong any more", MENDED, settled).await?;
         let converge_ms = mended.now_ms();
-        timeline.tell("settled", "", &format!("after {converge_ms} ms"));
+        timeline.record("settled", "", &format!("after {converge_ms} ms"));
         let gap = writer.longest_gap(begun, field.clock.elapsed());
         let verdict = users.judge().await?;
         noting.start();
@@ -139,34 +139,34 @@ impl Stage {
             "longest_gap_ms": gap.ms(), "converge_ms": converge_ms,
         });
         line["users"] = serde_json::to_value(&verdict)?;
-        let told = || format!("{line}");
-        ensure!(lost == 0, "{lost} of {acknowledged} acknowledged keys are lost: {}", told());
+        let reported = || format!("{line}");
+        ensure!(lost == 0, "{lost} of {acknowledged} acknowledged keys are lost: {}", reported());
         ensure!(
             verdict.nonlinearizable + verdict.watch_faults + verdict.lease_faults == 0,
             "clients saw inconsistent data: {}",
-            told()
+            reported()
         );
         ensure!(
             field.watch.cluster_ids().len() == 1,
             "cluster ids {:?}: {}",
             field.watch.cluster_ids(),
-            told()
+            reported()
         );
         for site in &field.mesh.sites {
             ensure!(
                 faults::renewed(site)?,
                 "the agent of {} did not renew its certificate: {}",
                 site.name,
-                told()
+                reported()
             );
         }
         if self.length >= LONG {
             ensure!(
                 operations >= OPERATIONS && disturbed > 0,
                 "only {operations} layouts were reached: {}",
-                told()
+                reported()
             );
-            ensure!(faults.len() == Fault::ALL.len(), "not every kind of fault struck: {}", told());
+            ensure!(faults.len() == Fault::ALL.len(), "not every kind of fault struck: {}", reported());
         }
         Ok(line)
     }
@@ -183,7 +183,7 @@ impl Stage {
                 continue;
             }
             last.clone_from(&sites);
-            timeline.tell("wish", "", &sites.join(" "));
+            timeline.record("wish", "", &sites.join(" "));
             field.apply(&desired(field, &sites))?;
             let names: Vec<String> = sites.iter().map(|site| (*site).to_owned()).collect();
             let there = |now: &_| {
@@ -191,7 +191,7 @@ impl Stage {
             };
             if field.watch.until("the layout", MIND, there).await.is_ok() {
                 reached += 1;
-                timeline.tell("reached", "", &sites.join(" "));
+                timeline.record("reached", "", &sites.join(" "));
             }
             tokio::time::sleep(Duration::from_secs(random.random_range(1..8))).await;
         }
@@ -216,11 +216,11 @@ impl Stage {
                 round.insert(0, fault);
                 continue;
             };
-            timeline.tell("fault", site, &format!("{fault:?}"));
+            timeline.record("fault", site, &format!("{fault:?}"));
             *counts.entry(fault).or_default() += 1;
             tokio::time::sleep(Duration::from_secs(random.random_range(2..20))).await;
             struck.mend(field, machines, UP).await?;
-            timeline.tell("mended", site, &format!("{fault:?}"));
+            timeline.record("mended", site, &format!("{fault:?}"));
         }
         Ok(counts)
     }

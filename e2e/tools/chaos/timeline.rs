@@ -39,7 +39,7 @@ struct Sample {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Told {
+struct Entries {
     sites: Vec<String>,
     events: Vec<Event>,
     samples: Vec<Sample>,
@@ -49,31 +49,31 @@ struct Told {
 #[derive(Clone)]
 pub(crate) struct Timeline {
     clock: Clock,
-    told: Arc<Mutex<Told>>,
+    entries: Arc<Mutex<Entries>>,
 }
 
 impl Timeline {
     /// All times are relative to this call.
     pub(crate) fn start(sites: &[String]) -> Self {
-        let told = Told { sites: sites.to_vec(), ..Told::default() };
-        Self { clock: Clock::start(), told: Arc::new(Mutex::new(told)) }
+        let entries = Entries { sites: sites.to_vec(), ..Entries::default() };
+        Self { clock: Clock::start(), entries: Arc::new(Mutex::new(entries)) }
     }
 
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records and prints an event.
-    pub(crate) fn tell(&self, what: &'static str, site: &str, details: &str) {
+    pub(crate) fn record(&self, what: &'static str, site: &str, details: &str) {
         eprintln!("{:8.1} s  {what:<8} {site:<7} {details}", self.clock.elapsed().as_secs_f64());
         let (site, details) = (site.to_owned(), details.to_owned());
-        self.told().events.push(Event { ms: self.clock.now_ms(), what, site, details });
+        self.entries().events.push(Event { ms: self.clock.now_ms(), what, site, details });
     }
 
     /// Number of layouts that were reached in spite of a fault.
     pub(crate) fn disturbed(&self) -> usize {
         let (mut wrong, mut disturbed, mut count) = (false, false, 0);
-        for event in &self.told().events {
+        for event in &self.entries().events {
             match event.what {
                 "fault" => (wrong, disturbed) = (true, true),
                 "mended" => wrong = false,
@@ -111,15 +111,15 @@ impl Timeline {
             margin: executing.map(|status| status.arithmetic.margin),
             acknowledged: writer.acknowledged(),
         };
-        self.told().samples.push(sample);
+        self.entries().samples.push(sample);
     }
 
     /// Writes the page.
     pub(crate) fn page(&self, folder: &Path) -> Result<PathBuf> {
         let path = folder.join("timeline.html");
         // A `<` in a string could end the script.
-        let told = serde_json::to_string(&*self.told())?.replace('<', "\\u003c");
-        std::fs::write(&path, PAGE.replace(HERE, &told))?;
+        let reported = serde_json::to_string(&*self.entries())?.replace('<', "\\u003c");
+        std::fs::write(&path, PAGE.replace(HERE, &reported))?;
         Ok(path)
     }
 }

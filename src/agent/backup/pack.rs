@@ -45,9 +45,9 @@ pub(crate) async fn fetched(
     let mut compact = child::snapshot(program, place);
     child::only_with(&mut compact, credentials);
     // Without --revision: a snapshot of etcd-backup-restore may have more than its name says.
-    let (file, said) = run(compact.args(["compact", "--of", of, store]), place).await?;
+    let (file, text) = run(compact.args(["compact", "--of", of, store]), place).await?;
     // The command leaves out a damaged last file.
-    match said.split_whitespace().next_back().and_then(|word| word.parse::<u64>().ok()) {
+    match text.split_whitespace().next_back().and_then(|word| word.parse::<u64>().ok()) {
         Some(reached) if reached >= *revision => Ok(file),
         _ => Err(Fault::new(format!(
             "{store} is damaged before revision {revision}; see `quorate snapshot verify`"
@@ -60,10 +60,10 @@ async fn run(compact: &mut Command, place: &Path) -> Result<(File, String), Faul
     let path = place.join("restore.qseg");
     let gone = fs::remove_file(&path).await;
     gone.or_else(absent).map_err(|error| Fault::from_error(&error))?;
-    let said = child::output(compact.arg(&path)).await?;
+    let text = child::output(compact.arg(&path)).await?;
     let file = File::open(&path).await.map_err(|error| Fault::from_error(&error))?;
     fs::remove_file(&path).await.map_err(|error| Fault::from_error(&error))?;
-    Ok((file, said))
+    Ok((file, text))
 }
 
 fn absent(error: io::Error) -> io::Result<()> {

@@ -67,7 +67,7 @@ impl<R: Runtime> Backups<R> {
         let mut stored = Vec::new();
         loop {
             let here = self.here().await;
-            let tell = |stored: &[Earlier], unreadable: Option<Fault>| {
+            let report = |stored: &[Earlier], unreadable: Option<Fault>| {
                 let mut found = [here.as_deref().unwrap_or_default(), stored].concat();
                 found.sort_by_key(|earlier| {
                     std::cmp::Reverse((earlier.deleted_at.is_none(), !earlier.unnamed, earlier.saved_at))
@@ -83,7 +83,7 @@ impl<R: Runtime> Backups<R> {
             let silent = async {
                 for pause in [SLOW, patience.saturating_sub(begun.elapsed() + SLOW)] {
                     tokio::time::sleep(pause).await;
-                    tell(
+                    report(
                         &stored,
                         Some(Fault::new(format!(
                             "{} does not answer",
@@ -99,7 +99,7 @@ impl<R: Runtime> Backups<R> {
             };
             let unreadable = read.map(|found| stored = found).err();
             let waits = unreadable.is_some() && begun.elapsed() < patience;
-            tell(&stored, unreadable);
+            report(&stored, unreadable);
             tokio::time::sleep(if waits || assignment.spec.store.is_none() {
                 AGAIN
             } else {

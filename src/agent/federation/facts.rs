@@ -86,16 +86,17 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             self.seen.samples = before.samples;
             return Some(Input::Backups);
         }
-        let told = |slot: Slot| supervisors.sample(&slot).map(|(sample, age)| (slot, sample, age));
-        let samples: Vec<_> = self.controller.listens_to()?.into_iter().map(told).collect::<Option<_>>()?;
+        let sample_of = |slot: Slot| supervisors.sample(&slot).map(|(sample, age)| (slot, sample, age));
+        let samples: Vec<_> =
+            self.controller.listens_to()?.into_iter().map(sample_of).collect::<Option<_>>()?;
         let true_at = self.ports.clock.now_ms().saturating_sub(samples.iter().map(|(.., age)| *age).max()?);
         for (slot, sample, _) in &samples {
-            self.ports.etcd.told(slot, sample);
+            self.ports.etcd.take_supervisor_sample(slot, sample);
         }
         let leading = samples
             .iter()
             .find_map(|(slot, sample, _)| Some((slot.clone(), sample.leading.clone()?, sample.status.term)));
         let statuses = samples.into_iter().map(|(slot, sample, _)| (slot, sample.status.clone())).collect();
-        Some(Input::Told(Box::new(Sampled { true_at, statuses, leading })))
+        Some(Input::SupervisorSample(Box::new(Sampled { true_at, statuses, leading })))
     }
 }

@@ -51,7 +51,7 @@ impl Handle {
     }
 
     /// Sends news, and waits for room; false if the task has ended.
-    pub async fn tell(&self, input: Input) -> bool {
+    pub async fn send(&self, input: Input) -> bool {
         self.inbox.send(Message::Input(Box::new(input))).await.is_ok()
     }
 

@@ -235,12 +235,12 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     fn save(&self, how: Work, answer: oneshot::Sender<SaveReport>) {
         // A caller whose sender is dropped learns that this site keeps no backups.
         let Some(vault) = self.vault.clone() else { return };
-        let (slots, heard) = (self.controller.own_slots(), self.controller.newest_revision());
-        let (etcd, wanted) = (Arc::clone(&self.ports.etcd), self.controller.request_backup(heard, how));
+        let (slots, newest) = (self.controller.own_slots(), self.controller.newest_revision());
+        let (etcd, wanted) = (Arc::clone(&self.ports.etcd), self.controller.request_backup(newest, how));
         // The controller may not have seen the previous request yet.
         let request = wanted.request.max(vault.held().wanted.request.saturating_add(1));
         self.work.push(Box::pin(async move {
-            let revision = reads::revision(&etcd, &slots).await.unwrap_or_default().max(heard);
+            let revision = reads::revision(&etcd, &slots).await.unwrap_or_default().max(newest);
             vault.want(Wanted { request, ..Wanted::until(wanted.epoch, revision, how) });
             let _ = answer.send(SaveReport { revision, request });
             None

@@ -174,9 +174,9 @@ pub(crate) async fn answer(
 
 /// What blocks backups, as the status describes it.
 fn trouble(snapshot: &Snapshot) -> String {
-    let told =
+    let reported =
         snapshot.status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
-    told.map_or_else(|| "backup state unknown".to_owned(), |condition| condition.message.clone())
+    reported.map_or_else(|| "backup state unknown".to_owned(), |condition| condition.message.clone())
 }
 
 fn problem(status: u16, error: &str) -> (u16, Vec<u8>) {

@@ -208,33 +208,37 @@ impl Cluster {
     }
 
     /// Stores the addresses of a local member with their sequence number, in an annotation of its Service.
-    pub(super) async fn tell(&self, federation: &FederationKey, told: &MemberEndpoint) -> Result<(), Fault> {
-        let text = serde_json::to_string(told).map_err(|error| Fault::from_error(&error))?;
-        let name = told.slot.name(&federation.name);
+    pub(super) async fn store_endpoint(
+        &self,
+        federation: &FederationKey,
+        endpoint: &MemberEndpoint,
+    ) -> Result<(), Fault> {
+        let text = serde_json::to_string(endpoint).map_err(|error| Fault::from_error(&error))?;
+        let name = endpoint.slot.name(&federation.name);
         let patch = json!({"metadata": {"annotations": {names::ENDPOINT: text}}});
         // A merge patch, since server-side apply would create a Service that was deleted meanwhile.
         let parameters =
-            PatchParams { field_manager: Some(names::TELLER.to_owned()), ..PatchParams::default() };
-        let told =
+            PatchParams { field_manager: Some(names::ENDPOINT_MANAGER.to_owned()), ..PatchParams::default() };
+        let reported =
             self.api::<Service>(federation).patch_metadata(&name, &parameters, &Patch::Merge(patch)).await;
-        told.map(drop).map_err(|error| refusal(&error))
+        reported.map(drop).map_err(|error| refusal(&error))
     }
 
     /// Points the name of a remote member to its current addresses only.
     pub(super) async fn alias(
         &self,
         federation: &FederationKey,
-        told: &MemberEndpoint,
+        endpoint: &MemberEndpoint,
         service: &Service,
         slices: Vec<EndpointSlice>,
     ) -> Result<(), Fault> {
-        let name = told.slot.name(&federation.name);
+        let name = endpoint.slot.name(&federation.name);
         let api = self.api::<EndpointSlice>(federation);
         let ours = format!("{}={},{}={name}", names::KIND, names::ALIAS, names::MEMBER);
         let before = api.list(&ListParams::default().labels(&ours)).await.map_err(|error| refusal(&error))?;
         let seq =
             |slice: &EndpointSlice| slice.metadata.annotations.as_ref()?.get(names::SEQ)?.parse::<u64>().ok();
-        if before.items.iter().filter_map(seq).any(|known| known > told.seq) {
+        if before.items.iter().filter_map(seq).any(|known| known > endpoint.seq) {
             return Ok(()); // newer, and published before this agent started
         }
         self.apply(federation, service).await?;
@@ -242,7 +246,7 @@ impl Cluster {
             self.apply(federation, slice).await?;
         }
         self.prune(federation, &before.items, &slices).await?;
-        tracing::info!(%federation, slot = %told.slot, seq = told.seq, addresses = ?told.addresses, "endpoint updated");
+        tracing::info!(%federation, slot = %endpoint.slot, seq = endpoint.seq, addresses = ?endpoint.addresses, "endpoint updated");
         Ok(())
     }
 
@@ -337,19 +341,23 @@ impl Cluster {
     }
 
     /// Adds a remote member as a fallback for local clients.
-    pub(super) async fn offer(&self, federation: &FederationKey, told: &MemberEndpoint) -> Result<(), Fault> {
+    pub(super) async fn offer(
+        &self,
+        federation: &FederationKey,
+        endpoint: &MemberEndpoint,
+    ) -> Result<(), Fault> {
         let reference = self.owner(federation).await?;
         let owner = Owner { federation, reference: reference.as_ref() };
-        let slices = objects::fallback_slices(&owner, told);
+        let slices = objects::fallback_slices(&owner, endpoint);
         for slice in &slices {
             self.apply(federation, slice).await?;
         }
         let there = self.standing_by(federation).await?;
-        let name = told.slot.name(&federation.name);
+        let name = endpoint.slot.name(&federation.name);
         let of_slot = |slice: &EndpointSlice| slice.labels().get(names::MEMBER) == Some(&name.to_string());
         let there: Vec<EndpointSlice> = there.into_iter().filter(of_slot).collect();
         self.prune(federation, &there, &slices).await?;
-        tracing::info!(%federation, slot = %told.slot, addresses = ?told.clients, "remote member added as a fallback");
+        tracing::info!(%federation, slot = %endpoint.slot, addresses = ?endpoint.clients, "remote member added as a fallback");
         Ok(())
     }
 
@@ -398,7 +406,9 @@ impl Cluster {
     ) -> kube::Result<Vec<(Slot, IpAddr, Option<MemberEndpoint>)>> {
         let label = format!("{}={},{}", names::FEDERATION, federation.name, names::MEMBER);
         let services = self.api::<Service>(federation).list(&ListParams::default().labels(&label)).await?;
-        let row = |service: &Service| Some((slot(federation, service)?, address(service)?, told(service)));
+        let row = |service: &Service| {
+            Some((slot(federation, service)?, address(service)?, stored_endpoint(service)))
+        };
         Ok(services.items.iter().filter_map(row).collect())
     }
 
@@ -620,7 +630,7 @@ fn slot(federation: &FederationKey, service: &Service) -> Option<Slot> {
 }
 
 /// The last published addresses of the member behind a Service.
-fn told(service: &Service) -> Option<MemberEndpoint> {
+fn stored_endpoint(service: &Service) -> Option<MemberEndpoint> {
     serde_json::from_str(service.metadata.annotations.as_ref()?.get(names::ENDPOINT)?).ok()
 }
 

@@ -218,7 +218,7 @@ impl Declared {
         let placed_anew = {
             let mut known = self.known.lock().await;
             known.problems.remove(key);
-            self.tell(&known);
+            self.report_problems(&known);
             // An object that replaced another one while the watch was interrupted is new, even with the same content.
             let same = known.reporting.get(key).is_some_and(|last| *last.borrow() == object.uid());
             if same && known.manifests.get(key) == Some(&manifest) {
@@ -243,13 +243,13 @@ impl Declared {
         if known.problems.get(key) != Some(&problem) {
             tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
             known.problems.insert(key.clone(), problem);
-            self.tell(&known);
+            self.report_problems(&known);
         }
     }
 
-    fn tell(&self, known: &Known) {
-        let told = known.problems.iter().map(|(key, problem)| format!("{key}: {problem}"));
-        self.registry.set_problems(told.collect());
+    fn report_problems(&self, known: &Known) {
+        let reported = known.problems.iter().map(|(key, problem)| format!("{key}: {problem}"));
+        self.registry.set_problems(reported.collect());
     }
 
     /// Processes a deleted object: its finalizer was removed, by the agent or by the operator.
@@ -258,7 +258,7 @@ impl Declared {
         known.manifests.remove(key);
         known.problems.remove(key);
         known.asked.remove(key);
-        self.tell(&known);
+        self.report_problems(&known);
         drop(known);
         // The last state of the object decides: if it was deleted without its members, they keep running.
         if orphan {

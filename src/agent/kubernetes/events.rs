@@ -23,7 +23,7 @@ impl Events {
     }
 
     /// Publishes events. Best effort, without a retry: the status contains the same information.
-    pub(super) async fn tell(&self, object: &DynamicObject, changes: Vec<Event>) {
+    pub(super) async fn publish(&self, object: &DynamicObject, changes: Vec<Event>) {
         let about = object.object_ref(&resource());
         for event in changes {
             if let Err(error) = self.0.publish(&event, &about).await {
@@ -36,13 +36,13 @@ impl Events {
 /// The events for conditions that differ from `before`. A changed message alone is no change. An object without a
 /// status gets no events, since all its conditions are new.
 pub(super) fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
-    let told = |condition: &&Condition| {
+    let changed = |condition: &&Condition| {
         let old = before.iter().find(|old| old.kind == condition.kind);
         // `Ready` is derived from the others.
         condition.kind != ConditionType::Ready
             && old.is_some_and(|old| old.status != condition.status || old.reason != condition.reason)
     };
-    now.iter().filter(told).map(event).collect()
+    now.iter().filter(changed).map(event).collect()
 }
 
 /// A warning with the reason and the message of an event of the agent.
@@ -94,8 +94,8 @@ mod tests {
             condition(ConditionType::Progressing, ConditionStatus::False, "QuorumLost"),
             condition(ConditionType::PeersReachable, ConditionStatus::True, "Reachable"),
         ];
-        let told = changes(&before, &now);
-        let words: Vec<_> = told.iter().map(|e| (e.action.as_str(), e.type_)).collect();
+        let reported = changes(&before, &now);
+        let words: Vec<_> = reported.iter().map(|e| (e.action.as_str(), e.type_)).collect();
         assert_eq!(
             words,
             [
@@ -104,7 +104,7 @@ mod tests {
                 ("Progressing", EventType::Warning)
             ]
         );
-        assert!(told.iter().all(|event| event.note.as_ref().is_some_and(|note| note.len() <= NOTE)));
+        assert!(reported.iter().all(|event| event.note.as_ref().is_some_and(|note| note.len() <= NOTE)));
         assert!(changes(&[], &now).is_empty());
     }
 }

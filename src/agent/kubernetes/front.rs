@@ -56,7 +56,7 @@ impl Topology {
     /// The remote members that can be fallbacks: they admit applications of other sites, and are not known to be down.
     fn stand_by(&self) -> impl Iterator<Item = &MemberEndpoint> {
         let usable = |slot: &Slot| self.fallbacks.as_ref().is_none_or(|all| all.contains(slot));
-        self.remote.iter().filter(move |told| !told.clients.is_empty() && usable(&told.slot))
+        self.remote.iter().filter(move |endpoint| !endpoint.clients.is_empty() && usable(&endpoint.slot))
     }
 
     /// The URL of a member for clients. A provided certificate need not have the names of single members.
@@ -72,7 +72,8 @@ impl Topology {
     /// clients skip it by themselves, and rarely read the list again.
     fn names(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
         let url = |slot: &Slot| self.url(federation, slot);
-        let remote = self.remote.iter().filter(|told| !told.clients.is_empty()).map(|told| &told.slot);
+        let remote =
+            self.remote.iter().filter(|endpoint| !endpoint.clients.is_empty()).map(|endpoint| &endpoint.slot);
         let now = self.slots.iter().chain(remote).map(url);
         let all: BTreeSet<String> = before.iter().cloned().chain(now).collect();
         match &self.all {
@@ -120,8 +121,8 @@ impl Front {
                 let turn = self.sight.turn().await;
                 // Stays marked as changed: the sites may have changed during the wait.
                 let now = self.topology.borrow().clone();
-                let served = now.remote.iter().filter(|told| !told.clients.is_empty());
-                let served: BTreeSet<Slot> = served.map(|told| told.slot.clone()).collect();
+                let served = now.remote.iter().filter(|endpoint| !endpoint.clients.is_empty());
+                let served: BTreeSet<Slot> = served.map(|endpoint| endpoint.slot.clone()).collect();
                 if !served.is_subset(&done.served) {
                     home = Some(clock.elapsed() + HOME);
                 }
@@ -197,7 +198,7 @@ impl Front {
     /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
     async fn offer(&self, now: &Topology, done: &mut Done) -> Result<(), Fault> {
         let wanted: BTreeMap<&Slot, &MemberEndpoint> =
-            now.stand_by().map(|told| (&told.slot, told)).collect();
+            now.stand_by().map(|endpoint| (&endpoint.slot, endpoint)).collect();
         if now.fallbacks.is_some()
             && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
         {
@@ -207,16 +208,16 @@ impl Front {
             done.sorted = true;
         }
         let mut result = Ok(());
-        for (slot, told) in wanted {
-            if done.offered.get(slot) == Some(&told.seq) {
+        for (slot, endpoint) in wanted {
+            if done.offered.get(slot) == Some(&endpoint.seq) {
                 continue;
             }
-            let mut admitted = told.clone();
+            let mut admitted = endpoint.clone();
             reach::admit(&self.site.config, &mut admitted.clients);
             match self.tried(&admitted, &now.url(&self.federation, slot)).await {
                 Ok(()) => {
                     self.cluster.offer(&self.federation, &admitted).await?;
-                    done.offered.insert(slot.clone(), told.seq);
+                    done.offered.insert(slot.clone(), endpoint.seq);
                 }
                 // The other members are still tried.
                 Err(error) => result = Err(error),
@@ -227,9 +228,9 @@ impl Front {
 
     /// Tests a remote member with the request of an application. It may not know the root of this site yet, since etcd
     /// reads roots only at its start, or a firewall may block the connection: then it is no usable fallback.
-    async fn tried(&self, told: &MemberEndpoint, url: &str) -> Result<(), Fault> {
-        let address = told.clients.first().ok_or_else(|| {
-            let slot = &told.slot;
+    async fn tried(&self, endpoint: &MemberEndpoint, url: &str) -> Result<(), Fault> {
+        let address = endpoint.clients.first().ok_or_else(|| {
+            let slot = &endpoint.slot;
             Fault::new(format!("{slot} has no address for clients within peerCIDRs and outside this host"))
         })?;
         let tls = clients::identity(&self.folder)?;
@@ -241,12 +242,12 @@ impl Front {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Fault::new(format!(
                 "{} does not admit clients of this site at {address}: {}; it reads their root at its next start",
-                told.slot,
+                endpoint.slot,
                 crate::chain(&error)
             ))),
             Err(_) => Err(Fault::new(format!(
                 "{} does not answer clients of this site at {address}; is that port open between the clusters?",
-                told.slot
+                endpoint.slot
             ))),
         }
     }
@@ -263,17 +264,18 @@ mod tests {
         Slot { site: SiteName::new(site).unwrap(), ordinal: 0, zone: default_zone() }
     }
 
-    fn told(site: &str, clients: &[&str]) -> MemberEndpoint {
+    fn endpoint(site: &str, clients: &[&str]) -> MemberEndpoint {
         let clients = clients.iter().map(|address| address.parse().unwrap()).collect();
         MemberEndpoint { slot: slot(site), seq: 1, addresses: Vec::new(), clients }
     }
 
     #[test]
     fn a_remote_member_stands_by_while_it_serves_and_is_alive() {
-        let told = vec![told("west", &["10.0.0.2:2379"]), told("north", &[])];
-        let now = Topology { remote: told, ..Topology::default() };
-        let sites =
-            |now: &Topology| now.stand_by().map(|told| told.slot.site.to_string()).collect::<Vec<_>>();
+        let remote = vec![endpoint("west", &["10.0.0.2:2379"]), endpoint("north", &[])];
+        let now = Topology { remote, ..Topology::default() };
+        let sites = |now: &Topology| {
+            now.stand_by().map(|endpoint| endpoint.slot.site.to_string()).collect::<Vec<_>>()
+        };
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
         assert_eq!(sites(&Topology { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
         assert!(sites(&Topology { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
@@ -288,12 +290,12 @@ mod tests {
         let url = |site: &str| format!("https://main-{site}-0.etcd.svc:2379");
         let mut now = Topology {
             slots: vec![slot("east")],
-            remote: vec![told("west", &["10.0.0.2:2379"])],
+            remote: vec![endpoint("west", &["10.0.0.2:2379"])],
             ..Topology::default()
         };
         let first = now.names(&key, &BTreeSet::new());
         assert_eq!(first, BTreeSet::from([url("east"), url("west")]));
-        now.remote = vec![told("west", &[])];
+        now.remote = vec![endpoint("west", &[])];
         assert_eq!(now.names(&key, &first), first);
         now.all = Some(vec![slot("east")]);
         assert_eq!(now.names(&key, &first), BTreeSet::from([url("east")]));

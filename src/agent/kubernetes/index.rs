@@ -42,7 +42,7 @@ impl Changes {
     }
 
     /// Notifies the federations that an object can belong to by its name alone.
-    pub(super) fn tell_owner(&self, namespace: &str, object: &str) {
+    pub(super) fn notify_owners(&self, namespace: &str, object: &str) {
         let all = self.0.lock();
         let from = (namespace.to_owned(), String::new());
         let here = all.range(from..).take_while(|((of, _), _)| of == namespace);
@@ -54,7 +54,7 @@ impl Changes {
     }
 
     /// Notifies the federation that an object belongs to, or all.
-    pub(super) fn tell(&self, federation: Option<&Place>) {
+    pub(super) fn notify(&self, federation: Option<&Place>) {
         let all = self.0.lock();
         let wake = |changes: &watch::Sender<u64>| changes.send_modify(|count| *count += 1);
         match federation {
@@ -171,7 +171,7 @@ where
         keep(&mut object);
         let place = place(&object);
         self.objects.lock().insert(place, Arc::new(object));
-        self.changes.tell(concerned.as_ref());
+        self.changes.notify(concerned.as_ref());
     }
 
     /// The objects of a namespace.
@@ -218,12 +218,12 @@ where
                     let mut all = self.objects.lock();
                     all.retain(|place, _| !ours(&place.0) || named.contains(place));
                     drop(all);
-                    self.changes.tell(None);
+                    self.changes.notify(None);
                 }
                 watcher::Event::Apply(object) => self.put(object),
                 watcher::Event::Delete(object) => {
                     self.objects.lock().remove(&place(&object));
-                    self.changes.tell(federation(&object).as_ref());
+                    self.changes.notify(federation(&object).as_ref());
                 }
             }
         }

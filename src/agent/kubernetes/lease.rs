@@ -106,16 +106,16 @@ impl Holding {
 
     /// Waits until this replica holds the Lease.
     pub(super) async fn acquire(&mut self) {
-        let mut told = None;
+        let mut logged = None;
         loop {
             let attempt = self.attempt().await;
             if attempt == Attempt::Held {
                 tracing::info!(lease = %self.name, holder = %self.me, "this replica is the active one");
                 return;
             }
-            if told.as_ref() != Some(&attempt) {
+            if logged.as_ref() != Some(&attempt) {
                 tracing::info!(lease = %self.name, ?attempt, "another replica is active, or the holder is unknown");
-                told = Some(attempt);
+                logged = Some(attempt);
             }
             tokio::time::sleep(Duration::from_millis(RENEW_MS)).await;
         }

@@ -61,7 +61,7 @@ pub(super) const SEQ: &str = "quorate.dev/seq";
 /// Annotation with the last published addresses of a local member and their sequence number.
 pub(super) const ENDPOINT: &str = "quorate.dev/endpoint";
 /// The field manager that owns only that annotation.
-pub(super) const TELLER: &str = "quorate-agent-endpoint";
+pub(super) const ENDPOINT_MANAGER: &str = "quorate-agent-endpoint";
 /// Label with the component that an object belongs to.
 pub(super) const COMPONENT: &str = "app.kubernetes.io/component";
 /// [`COMPONENT`] of a pod that the client Service routes to.

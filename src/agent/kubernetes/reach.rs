@@ -140,7 +140,7 @@ impl Reach {
         let (clock, mut left, mut renewed) = (Clock::start(), None, 0);
         loop {
             let turn = self.sight.turn().await;
-            let Topology { slots, remote: told, all, .. } = topology.borrow_and_update().clone();
+            let Topology { slots, remote, all, .. } = topology.borrow_and_update().clone();
             seen.mark_unchanged();
             let mut again = false;
             // Compares the number, because the wait below has already consumed the notification.
@@ -161,15 +161,15 @@ impl Reach {
                 known = all;
                 left = Some(clock.elapsed() + STAYS);
             }
-            let addressed = Box::pin(self.tell(&slots)).await;
+            let addressed = Box::pin(self.publish_addresses(&slots)).await;
             again |= self.tried("tell", &addressed);
             if addressed == Ok(true) && left.is_some_and(|until| until <= clock.elapsed()) {
                 again |= self.tried("clear", &Box::pin(self.clear(&slots, known.as_deref())).await);
                 led.retain(|slot, _| known.as_ref().is_none_or(|known| known.contains(slot)));
                 left = left.filter(|_| again);
             }
-            let all = [self.topology.borrow().published.as_slice(), &told].concat();
-            for endpoint in told {
+            let all = [self.topology.borrow().published.as_slice(), &remote].concat();
+            for endpoint in remote {
                 let known = led.get(&endpoint.slot);
                 if known.is_some_and(|known| *known >= endpoint.seq) {
                     continue;
@@ -229,16 +229,16 @@ impl Reach {
     }
 
     /// Publishes changed addresses, after their number is durable. Returns whether every member has addresses.
-    async fn tell(&self, slots: &[Slot]) -> Result<bool, Fault> {
-        let mut said = self.topology.borrow().published.clone();
+    async fn publish_addresses(&self, slots: &[Slot]) -> Result<bool, Fault> {
+        let mut published = self.topology.borrow().published.clone();
         let mut all_known = true;
-        said.retain(|endpoint| slots.contains(&endpoint.slot));
+        published.retain(|endpoint| slots.contains(&endpoint.slot));
         for slot in slots {
             let addresses = self.addresses(slot, Port::Peer).await;
             all_known &= !addresses.is_empty();
             let clients =
                 if self.serves_others(slot) { self.addresses(slot, Port::Client).await } else { Vec::new() };
-            let old = said.iter_mut().find(|endpoint| endpoint.slot == *slot);
+            let old = published.iter_mut().find(|endpoint| endpoint.slot == *slot);
             let same = |old: &MemberEndpoint| old.addresses == addresses && old.clients == clients;
             // Without an address the last published ones stay valid.
             if addresses.is_empty() || old.as_deref().is_some_and(same) {
@@ -247,14 +247,14 @@ impl Reach {
             // A slot that is used again has a new Service without the old number, which must not decrease.
             let seq = (old.as_ref().map_or(0, |old| old.seq) + 1).max(Clock::unix_seconds());
             let endpoint = MemberEndpoint { slot: slot.clone(), seq, addresses, clients };
-            self.cluster.tell(&self.federation, &endpoint).await?;
+            self.cluster.store_endpoint(&self.federation, &endpoint).await?;
             tracing::info!(federation = %self.federation, %slot, seq, addresses = ?endpoint.addresses, "published");
             match old {
                 Some(old) => *old = endpoint,
-                None => said.push(endpoint),
+                None => published.push(endpoint),
             }
         }
-        update(&self.topology, |now| now.published = said);
+        update(&self.topology, |now| now.published = published);
         Ok(all_known)
     }
 
@@ -292,21 +292,21 @@ impl Reach {
     }
 
     /// Routes to a remote member, if its addresses are permitted and no other member of `all` has one of them.
-    async fn lead(&self, told: &MemberEndpoint, all: &[MemberEndpoint]) -> Result<(), Fault> {
-        if let Some((other, address)) = shared(told, all) {
-            let slot = &told.slot;
+    async fn lead(&self, remote: &MemberEndpoint, all: &[MemberEndpoint]) -> Result<(), Fault> {
+        if let Some((other, address)) = shared(remote, all) {
+            let slot = &remote.slot;
             let text = format!(
                 "{slot} and {other} are both published at {address}: traffic for one would reach the other; give each \
                  an address or a port of its own (mesh.exposure of their clusters)"
             );
             return Err(Fault::new(text));
         }
-        let mut endpoint = told.clone();
+        let mut endpoint = remote.clone();
         for addresses in [&mut endpoint.addresses, &mut endpoint.clients] {
             admit(&self.config, addresses);
         }
         if endpoint.addresses.is_empty() {
-            let (slot, addresses) = (&told.slot, &told.addresses);
+            let (slot, addresses) = (&remote.slot, &remote.addresses);
             let text = format!(
                 "{slot} is published at {addresses:?}: none is within peerCIDRs and outside this host"
             );
@@ -321,10 +321,10 @@ impl Reach {
 }
 
 /// Another member that is published at an address of this one (docs/design/networking.md).
-fn shared<'a>(told: &MemberEndpoint, all: &'a [MemberEndpoint]) -> Option<(&'a Slot, SocketAddr)> {
-    let others = all.iter().filter(|other| other.slot != told.slot);
+fn shared<'a>(endpoint: &MemberEndpoint, all: &'a [MemberEndpoint]) -> Option<(&'a Slot, SocketAddr)> {
+    let others = all.iter().filter(|other| other.slot != endpoint.slot);
     let places = others.flat_map(|other| other.addresses.iter().map(|address| (&other.slot, *address)));
-    places.into_iter().find(|(_, address)| told.addresses.contains(address))
+    places.into_iter().find(|(_, address)| endpoint.addresses.contains(address))
 }
 
 /// Removes the addresses that a slice must not contain, whatever another site reports.

@@ -44,7 +44,7 @@ pub(super) struct SecretRecords {
     claims: Api<PersistentVolumeClaim>,
     cluster: Cluster,
     /// The incarnation and state with which kubelet was last made to refresh the mark in the pod of each slot.
-    told: Mutex<BTreeMap<Slot, (IncarnationId, IncarnationState)>>,
+    written_marks: Mutex<BTreeMap<Slot, (IncarnationId, IncarnationState)>>,
     ledger: Ledger,
     federation: FederationKey,
     /// Stops the agent.
@@ -134,7 +134,7 @@ impl SecretRecords {
             secrets: Api::namespaced(client.clone(), namespace),
             claims: Api::namespaced(client.clone(), namespace),
             cluster,
-            told: Mutex::default(),
+            written_marks: Mutex::default(),
             ledger,
             federation: federation.clone(),
             drain,
@@ -309,7 +309,7 @@ impl Records for SecretRecords {
         written.map_err(|error| refusal(&error))?;
         // The supervisor starts nothing before it sees a new incarnation or state; a higher mark is not urgent.
         let now = (mark.incarnation, mark.state);
-        if self.told.lock().await.insert(slot.clone(), now) != Some(now) {
+        if self.written_marks.lock().await.insert(slot.clone(), now) != Some(now) {
             self.cluster.look(&self.federation, &slot_name, &secret).await;
         }
         Ok(())

@@ -51,7 +51,7 @@ impl Refusals {
         };
         let refusal = Refusal { event: event.metadata.uid, message };
         self.all.lock().insert((namespace.clone(), set.clone()), refusal);
-        self.changes.tell_owner(&namespace, &set);
+        self.changes.notify_owners(&namespace, &set);
     }
 
     /// Forgets the refusal of an event that has expired, unless a newer event has replaced it.

@@ -84,7 +84,7 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
     };
     let key = FederationKey { namespace: space, name };
     let api: Api<EtcdSnapshot> = Api::namespaced(client, &namespace);
-    let (mut wanted, mut told) = (None, None);
+    let (mut wanted, mut reported) = (None, None);
     loop {
         // A request ends with its etcd, and with the agent.
         let snapshot = registry.snapshot(&key);
@@ -98,13 +98,13 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
             .and_then(|(view, (_, report))| backup::fulfilled(view, report.request, report.revision));
         let revision = wanted.map(|(_, report)| report.revision);
         let next = answered(&key, revision, held.clone());
-        if told.as_ref() != Some(&next) {
+        if reported.as_ref() != Some(&next) {
             match write(&api, &object, &next).await {
                 Ok(()) if held.is_some() => {
                     tracing::info!(federation = %key, ?revision, "EtcdSnapshot complete");
                     return;
                 }
-                Ok(()) => told = Some(next),
+                Ok(()) => reported = Some(next),
                 // The object was deleted, or replaced by another one of the same name.
                 Err(kube::Error::Api(error)) if error.code == 404 || error.code == 409 => return,
                 Err(error) => tracing::debug!(federation = %key, error = crate::chain(&error), "no status"),
@@ -164,7 +164,7 @@ mod tests {
             namespace: ObjectName::new("etcd").unwrap(),
             name: ObjectName::new("main").unwrap(),
         };
-        let said = |revision, sites| {
+        let reported = |revision, sites| {
             let status = answered(&key, revision, sites);
             let object = EtcdSnapshot {
                 status: Some(status.clone()),
@@ -173,16 +173,16 @@ mod tests {
             (saved(&object), status.conditions[0].message.clone())
         };
         assert_eq!(
-            said(None, None),
+            reported(None, None),
             (false, "this cluster has no FederatedEtcd etcd/main that keeps backups".to_owned())
         );
         assert_eq!(
-            said(Some(Revision(7)), None),
+            reported(Some(Revision(7)), None),
             (false, "everything up to revision 7 is on its way".to_owned())
         );
         let sites = vec!["east".to_owned(), "west".to_owned()];
         assert_eq!(
-            said(Some(Revision(7)), Some(sites)),
+            reported(Some(Revision(7)), Some(sites)),
             (true, "everything up to revision 7 lies at east, west".to_owned())
         );
     }

@@ -145,8 +145,8 @@ impl KubernetesRuntime {
                 return;
             }
         };
-        let told = found.iter().filter_map(|(_, _, told)| told.clone()).collect();
-        update(&shared.topology, |now| now.published = told);
+        let remote = found.iter().filter_map(|(_, _, endpoint)| endpoint.clone()).collect();
+        update(&shared.topology, |now| now.published = remote);
         shared.addresses.lock().extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
         shared.placed();
         if let Err(error) = shared.resume_adoption().await {

@@ -46,7 +46,7 @@ pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteCo
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), section.namespace.as_str());
     // Problems are reported by `trust`, which repeats this.
     let announced = SiteSecret::new(client, section).announced().await?;
-    believe(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?, &announced, &config.peers)
+    update_trust(&maps, section, &pki.map_err(|error| Fault::from_error(&error))?, &announced, &config.peers)
         .await;
     Ok(())
 }
@@ -140,7 +140,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
     let secret = SiteSecret::new(&client, &section);
     let maps: Api<ConfigMap> = Api::namespaced(client, section.namespace.as_str());
     let (mut shown, mut announced, failing) = (None, None, Failing::default());
-    let (mut told, mut kept) = (Vec::new(), None);
+    let (mut reported, mut kept) = (Vec::new(), None);
     loop {
         let roots = pki.roots().ok();
         if shown.is_none() || shown != roots {
@@ -164,7 +164,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
             announced = secret.announced().await.ok();
         }
         let problems = match &announced {
-            Some(announced) => believe(&maps, &section, &pki, announced, peers).await,
+            Some(announced) => update_trust(&maps, &section, &pki, announced, peers).await,
             None => vec![format!("Secret {} cannot be read", secret_name(&section))],
         };
         let learned = client_roots(&pki);
@@ -174,18 +174,18 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
                 Err(error) => tracing::debug!(%error, "cannot store the client roots of other sites"),
             }
         }
-        if told != problems {
+        if reported != problems {
             for problem in &problems {
                 tracing::error!(problem, "roots cannot be used");
             }
-            told = problems;
+            reported = problems;
         }
         tokio::time::sleep(LOOK).await;
     }
 }
 
 /// Trusts the roots that were added or replaced, and no longer those of a site that was removed; returns the problems.
-async fn believe(
+async fn update_trust(
     maps: &Api<ConfigMap>,
     section: &Kubernetes,
     pki: &SitePki,

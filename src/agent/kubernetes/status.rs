@@ -82,7 +82,7 @@ async fn evictions(
     if !evictions.is_empty()
         && let Ok(object) = api.get(key.name.as_str()).await
     {
-        events.tell(&object, evictions).await;
+        events.publish(&object, evictions).await;
     }
 }
 
@@ -119,7 +119,7 @@ async fn pass(
     api.patch_status(key.name.as_str(), &parameters, &Patch::Apply(patch)).await?;
     *written = Some(status);
     let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
-    events.tell(&object, events::changes(&before, &snapshot.status.conditions)).await;
+    events.publish(&object, events::changes(&before, &snapshot.status.conditions)).await;
     Ok(())
 }
 

@@ -74,8 +74,8 @@ mod tests {
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable",
             "message": "0/1 nodes are available: 1 Insufficient cpu.",
         }]});
-        let said = "pod main-east-0-0 has no node: 0/1 nodes are available: 1 Insufficient cpu.";
-        assert_eq!(of(&pod(&homeless)).as_deref(), Some(said));
+        let text = "pod main-east-0-0 has no node: 0/1 nodes are available: 1 Insufficient cpu.";
+        assert_eq!(of(&pod(&homeless)).as_deref(), Some(text));
         let waits = |reason: &str| {
             let state = json!({"waiting": {"reason": reason, "message": "no such image"}});
             let container = json!({
@@ -83,8 +83,8 @@ mod tests {
             });
             of(&pod(&json!({"containerStatuses": [container]})))
         };
-        let said = "pod main-east-0-0: container etcd is in ImagePullBackOff: no such image";
-        assert_eq!(waits("ImagePullBackOff").as_deref(), Some(said));
+        let text = "pod main-east-0-0: container etcd is in ImagePullBackOff: no such image";
+        assert_eq!(waits("ImagePullBackOff").as_deref(), Some(text));
         assert_eq!(waits("ContainerCreating"), None);
         assert_eq!(of(&pod(&json!({"phase": "Running"}))), None);
     }
@@ -110,7 +110,7 @@ mod tests {
         lost.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         lost.spec = Some(serde_json::from_value(json!({"containers": [], "nodeName": "node-a"})).unwrap());
-        let said = of(&lost).unwrap();
-        assert!(said.contains("on node node-a") && said.contains("out-of-service"), "{said}");
+        let text = of(&lost).unwrap();
+        assert!(text.contains("on node node-a") && text.contains("out-of-service"), "{text}");
     }
 }

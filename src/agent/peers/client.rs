@@ -40,9 +40,9 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(3);
 const SETTLED_MS: u64 = 5_000;
 
 /// Keeps a stream to one peer until dropped.
-pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel, called: Arc<Notify>) {
+pub(super) async fn stream_to_peer(mesh: Arc<Mesh>, peer: SiteName, channel: Channel, called: Arc<Notify>) {
     let mut wait = Backoff::new(BACK_OFF, BACK_OFF_MAX);
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         let began = mesh.clock.now_ms();
         let ended = session(&mesh, &peer, channel.clone()).await.err();
@@ -50,13 +50,13 @@ pub(super) async fn speak(mesh: Arc<Mesh>, peer: SiteName, channel: Channel, cal
         mesh.contacts.distrusted(&peer, ended.as_ref().and_then(dial::untrusted));
         mesh.contacts.lost(&peer, &why);
         // Logged once per cause: a peer that is unreachable for a day would fill the log.
-        if why != told {
+        if why != reported {
             tracing::info!(peer = %peer, why, "no stream to the peer");
-            told = why;
+            reported = why;
         }
         if mesh.clock.now_ms().saturating_sub(began) > SETTLED_MS {
             wait.reset();
-            told.clear();
+            reported.clear();
         }
         tokio::select! {
             () = tokio::time::sleep(wait.pause()) => {}
@@ -101,7 +101,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
                     }
                 }
                 Some(SyncMessage { message: Some(Message::Retired(retired)) }) => {
-                    if let Err(refusal) = parting::hear(mesh, peer, retired).await {
+                    if let Err(refusal) = parting::receive_notice(mesh, peer, retired).await {
                         mesh.refuse(peer.as_str(), refusal.reason, &refusal.detail);
                     }
                 }
@@ -166,26 +166,31 @@ impl Sent {
         let (mut messages, mut next) = (Vec::new(), None::<u64>);
         let (before, mut through) = (self.through, u64::MAX);
         self.looked_at = now;
-        let said = mesh.said.lock();
+        let published = mesh.published.lock();
         let newest = mesh.changes.load(Ordering::Relaxed);
-        for (key, said) in said.iter().filter(|(_, said)| said.change > before && said.sites.contains(peer)) {
+        for (key, published) in published
+            .iter()
+            .filter(|(_, published)| published.change > before && published.sites.contains(peer))
+        {
             let sent = self.versions.get(key).copied();
-            if sent.is_some_and(|(version, from, _)| version == said.version && from == said.envelope) {
+            if sent
+                .is_some_and(|(version, from, _)| version == published.version && from == published.envelope)
+            {
                 continue;
             }
             let due = sent.map_or(0, |(.., at)| at + SPACING_MS);
             if due > now || messages.len() == AT_ONCE {
                 next = Some(next.unwrap_or(u64::MAX).min(due.max(now)));
-                through = through.min(said.change - 1);
+                through = through.min(published.change - 1);
                 continue;
             }
-            self.versions.insert(key.clone(), (said.version, said.envelope, now));
+            self.versions.insert(key.clone(), (published.version, published.envelope, now));
             messages.push(Message::View(ViewUpdate {
-                envelope: Some(mesh.envelope(Some(key), said.envelope)),
+                envelope: Some(mesh.envelope(Some(key), published.envelope)),
                 format: format::OBSERVATION.to_owned(),
-                body: said.body.to_vec(),
-                version: said.version,
-                sample_age_ms: now.saturating_sub(said.true_at),
+                body: published.body.to_vec(),
+                version: published.version,
+                sample_age_ms: now.saturating_sub(published.true_at),
             }));
         }
         self.through = through.min(newest);
@@ -197,15 +202,15 @@ impl Sent {
 fn fresh(mesh: &Mesh, peer: &SiteName) -> (u64, Message) {
     let now = mesh.clock.now_ms();
     let fresh = mesh
-        .said
+        .published
         .lock()
         .iter()
-        .filter(|(_, said)| said.sites.contains(peer))
-        .map(|(key, said)| Fresh {
+        .filter(|(_, published)| published.sites.contains(peer))
+        .map(|(key, published)| Fresh {
             namespace: key.namespace.to_string(),
             name: key.name.to_string(),
-            version: said.version,
-            sample_age_ms: now.saturating_sub(said.true_at),
+            version: published.version,
+            sample_age_ms: now.saturating_sub(published.true_at),
         })
         .collect();
     let peers = mesh.peers();

@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 use quorate_api::peer::Contact;
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason};
-use quorate_core::report::{Hears, PeerReport};
+use quorate_core::report::{InboundLink, PeerReport};
 use quorate_link::clock;
 
 /// Messages to compare clocks: a peer's clock seems late by the time that a message took, so the fastest one counts.
 const CLOCKS: usize = 5;
 /// Limit for the peers in one message; more than a mesh has.
-const HEARS_MAX: usize = 256;
+const INBOUND_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 struct Known {
@@ -25,7 +25,7 @@ struct Known {
     trouble: Option<String>,
     /// Set while it answers with CA roots that are not trusted here.
     untrusted: Option<Code>,
-    hears: Vec<Hears>,
+    inbound: Vec<InboundLink>,
 }
 
 /// See the module.
@@ -73,14 +73,14 @@ impl Contacts {
 
     /// Stores a ping: the wall clocks of both sides when it arrived, and the peers that the sender can reach.
     pub(super) fn pinged(&self, peer: &SiteName, (theirs, ours): (u64, u64), contacts: Vec<Contact>) {
-        let hears = contacts.into_iter().take(HEARS_MAX).filter_map(|contact| {
+        let inbound = contacts.into_iter().take(INBOUND_MAX).filter_map(|contact| {
             let Contact { site, age_ms, rtt_us } = contact;
             let site = SiteName::new(&site).ok()?.to_string();
-            Some(Hears { site, age_ms, rtt_us })
+            Some(InboundLink { site, age_ms, rtt_us })
         });
-        let hears = hears.collect();
+        let inbound = inbound.collect();
         self.with(peer, |known| {
-            known.hears = hears;
+            known.inbound = inbound;
             // Absent in a message of an older version.
             if theirs > 0 {
                 let difference = i64::try_from(theirs).unwrap_or(i64::MAX).saturating_sub_unsigned(ours);
@@ -101,7 +101,7 @@ impl Contacts {
             clock_skew_ms: known.clocks.iter().max().copied(),
             certificate_ends: known.certificate_ends,
             trouble: known.trouble.clone(),
-            hears: known.hears.clone(),
+            inbound: known.inbound.clone(),
             ..PeerReport::default()
         })
     }
@@ -133,11 +133,11 @@ mod tests {
         let contacts = Contacts::default();
         let west = SiteName::new("west").unwrap();
         let contact = |site: String| Contact { site, age_ms: Some(3), rtt_us: None };
-        let many = (0..HEARS_MAX + 9).map(|n| contact(format!("s{n}")));
+        let many = (0..INBOUND_MAX + 9).map(|n| contact(format!("s{n}")));
         contacts.pinged(&west, (1, 1), many.chain([contact("no name!".to_owned())]).collect());
-        assert_eq!(contacts.report(&west).hears.len(), HEARS_MAX);
+        assert_eq!(contacts.report(&west).inbound.len(), INBOUND_MAX);
         contacts.pinged(&west, (1, 1), vec![contact("no name!".to_owned()), contact("east".to_owned())]);
-        assert_eq!(contacts.report(&west).hears.len(), 1);
+        assert_eq!(contacts.report(&west).inbound.len(), 1);
     }
 
     #[test]

@@ -38,9 +38,13 @@ impl Mesh {
     /// Keeps a stream to each peer until `drain` is signalled.
     pub fn start(self: &Arc<Self>, drain: &Drain) {
         for (peer, link) in self.links.lock().iter_mut().filter(|(_, link)| link.stream.is_none()) {
-            let speak =
-                client::speak(Arc::clone(self), peer.clone(), link.channel.clone(), Arc::clone(&link.called));
-            link.stream.insert(drain.child()).spawn_until(speak);
+            let stream_to_peer = client::stream_to_peer(
+                Arc::clone(self),
+                peer.clone(),
+                link.channel.clone(),
+                Arc::clone(&link.called),
+            );
+            link.stream.insert(drain.child()).spawn_until(stream_to_peer);
         }
     }
 

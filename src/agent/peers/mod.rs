@@ -90,15 +90,15 @@ pub struct Mesh {
     clock: Clock,
     links: Mutex<BTreeMap<SiteName, links::Link>>,
     metrics: Arc<Metrics>,
-    said: Mutex<BTreeMap<FederationKey, Said>>,
+    published: Mutex<BTreeMap<FederationKey, PublishedView>>,
     wake: watch::Sender<u64>,
-    /// Counts the publications that changed; used only under the lock of `said`.
+    /// Counts the publications that changed; used only under the lock of `published`.
     changes: AtomicU64,
     federations: Mutex<BTreeMap<FederationKey, Handle>>,
     /// The last view from each peer, also for federations that are not known here yet.
-    told: Mutex<BTreeMap<(SiteName, FederationKey), Told>>,
+    received: Mutex<BTreeMap<(SiteName, FederationKey), ReceivedView>>,
     arrivals: AtomicU64,
-    heard: Mutex<BTreeMap<SiteName, u64>>,
+    received_at: Mutex<BTreeMap<SiteName, u64>>,
     /// The distance to the agents of the peers, measured by the pings on outgoing streams.
     distances: Mutex<BTreeMap<SiteName, Window>>,
     /// The standby replicas of this site.
@@ -122,7 +122,7 @@ pub struct Mesh {
 pub type Keepers = Arc<BTreeMap<String, Channel>>;
 
 /// The local observation of one federation, ready to be sent.
-struct Said {
+struct PublishedView {
     envelope: Sender,
     body: Arc<[u8]>,
     version: u64,
@@ -134,7 +134,7 @@ struct Said {
 }
 
 /// The last view of one peer of one federation.
-struct Told {
+struct ReceivedView {
     observation: Arc<SiteObservation>,
     version: u64,
     true_at: u64,
@@ -142,7 +142,7 @@ struct Told {
 }
 
 /// Limit for the federations that a peer reports; a Gardener seed has about a thousand.
-const TOLD_MAX: usize = 4_096;
+const RECEIVED_MAX: usize = 4_096;
 /// A peer refreshes the view of each of its federations many times within this time.
 const UNUSED_MS: u64 = 60_000;
 
@@ -170,13 +170,13 @@ impl Mesh {
             client_roots: watch::Sender::default(),
             rotator: OnceLock::new(),
             metrics,
-            said: Mutex::default(),
+            published: Mutex::default(),
             wake: watch::Sender::new(0),
             changes: AtomicU64::new(0),
             federations: Mutex::default(),
-            told: Mutex::default(),
+            received: Mutex::default(),
             arrivals: AtomicU64::new(1),
-            heard: Mutex::default(),
+            received_at: Mutex::default(),
             distances: Mutex::default(),
             highest: Mutex::new(highest.unwrap_or_default()),
             contacts: contact::Contacts::default(),
@@ -225,41 +225,41 @@ impl Mesh {
         self.forget_unused();
         self.federations.lock().insert(key.clone(), handle.clone());
         let now = self.clock.now_ms();
-        let told: Vec<Input> = {
-            let told = self.told.lock();
-            let here = told.iter().filter(|((_, k), _)| k == key);
-            here.map(|((site, _), told)| Input::View {
+        let reported: Vec<Input> = {
+            let received = self.received.lock();
+            let here = received.iter().filter(|((_, k), _)| k == key);
+            here.map(|((site, _), received)| Input::View {
                 site: site.clone(),
-                observation: Arc::clone(&told.observation),
-                age_ms: now.saturating_sub(told.true_at),
-                arrival: told.arrival,
+                observation: Arc::clone(&received.observation),
+                age_ms: now.saturating_sub(received.true_at),
+                arrival: received.arrival,
             })
             .collect()
         };
-        for input in told {
-            handle.tell(input).await;
+        for input in reported {
+            handle.send(input).await;
         }
     }
 
     /// Removes the task of a federation.
     pub fn leave(&self, key: &FederationKey) {
         self.federations.lock().remove(key);
-        self.said.lock().remove(key);
+        self.published.lock().remove(key);
         self.forget_unused();
     }
 
     /// Drops the views of federations without a task that their peers no longer publish.
     fn forget_unused(&self) {
         let (now, federations) = (self.clock.now_ms(), self.federations.lock());
-        let used = |key: &FederationKey, told: &Told| {
-            now.saturating_sub(told.true_at) < UNUSED_MS || federations.contains_key(key)
+        let used = |key: &FederationKey, received: &ReceivedView| {
+            now.saturating_sub(received.true_at) < UNUSED_MS || federations.contains_key(key)
         };
-        self.told.lock().retain(|(_, key), told| used(key, told));
+        self.received.lock().retain(|(_, key), received| used(key, received));
     }
 
     /// Milliseconds since the last message of a peer.
     pub fn age_ms(&self, peer: &SiteName) -> Option<u64> {
-        self.heard.lock().get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
+        self.received_at.lock().get(peer).map(|at| self.clock.now_ms().saturating_sub(*at))
     }
 
     /// Stores the round trip of a ping. Returns whether the distance is known well enough.
@@ -408,8 +408,8 @@ impl FederationPeers {
     /// Publishes the local observation to the agents of some sites. Does not block.
     pub fn publish(&self, publication: Publication) {
         let Publication { federation, from, observation, true_at, sites, version, partings } = publication;
-        let mut said = self.mesh.said.lock();
-        let old = said.get_mut(&federation);
+        let mut published = self.mesh.published.lock();
+        let old = published.get_mut(&federation);
         let sites_changed = match old {
             Some(old)
                 if old.version == version
@@ -426,16 +426,23 @@ impl FederationPeers {
         match document::encode(observation.as_ref()) {
             Ok(body) => {
                 let change = self.mesh.changes.fetch_add(1, Ordering::Relaxed) + 1;
-                let entry =
-                    Said { envelope: from, body: body.into(), version, true_at, sites, partings, change };
-                said.insert(federation, entry);
+                let entry = PublishedView {
+                    envelope: from,
+                    body: body.into(),
+                    version,
+                    true_at,
+                    sites,
+                    partings,
+                    change,
+                };
+                published.insert(federation, entry);
             }
             Err(error) => {
                 self.mesh.refuse(self.mesh.site.as_str(), "ObservationTooLarge", &crate::chain(&error));
                 return;
             }
         }
-        drop(said);
+        drop(published);
         self.mesh.wake.send_modify(|count| *count += 1 + u64::from(sites_changed));
     }
 

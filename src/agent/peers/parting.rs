@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::peer::SyncMessage;
-use quorate_api::peer::sync_message::Message as Said;
+use quorate_api::peer::sync_message::Message as Body;
 use quorate_core::id::{Epoch, FederationKey, Generation, MemberId, SiteName, Uid};
 use quorate_core::intent::retirement::Retired;
 use tokio::sync::mpsc;
@@ -20,26 +20,26 @@ use crate::ports::Sender;
 const ALL: Duration = Duration::from_mins(1);
 
 /// Sends the notices to a peer on the answering side of its stream, until that ends.
-pub(super) async fn tell(
+pub(super) async fn send_notices(
     mesh: Arc<Mesh>,
     peer: SiteName,
     answers: mpsc::Sender<Result<SyncMessage, Status>>,
 ) {
-    let mut told: BTreeMap<FederationKey, Retired> = BTreeMap::new();
+    let mut reported: BTreeMap<FederationKey, Retired> = BTreeMap::new();
     let mut wake = mesh.wake.subscribe();
     let mut all = tokio::time::interval(ALL);
     loop {
         tokio::select! {
             () = answers.closed() => return,
-            _ = all.tick() => told.clear(),
+            _ = all.tick() => reported.clear(),
             changed = wake.changed() => if changed.is_err() { return },
         }
         for (key, retired) in partings(&mesh, &peer) {
-            if told.get(&key) == Some(&retired) {
+            if reported.get(&key) == Some(&retired) {
                 continue;
             }
             let from = Sender { uid: Some(retired.uid), epoch: retired.epoch };
-            let message = Said::Retired(quorate_api::peer::Retired {
+            let message = Body::Retired(quorate_api::peer::Retired {
                 envelope: Some(mesh.envelope(Some(&key), from)),
                 generation: retired.generation.0,
                 removed: retired.removed.iter().map(|id| id.0).collect(),
@@ -47,22 +47,22 @@ pub(super) async fn tell(
             if answers.send(Ok(SyncMessage { message: Some(message) })).await.is_err() {
                 return;
             }
-            told.insert(key, retired);
+            reported.insert(key, retired);
         }
     }
 }
 
 fn partings(mesh: &Mesh, peer: &SiteName) -> Vec<(FederationKey, Retired)> {
-    let said = mesh.said.lock();
-    let of = |key: &FederationKey, said: &super::Said| {
-        let parting = said.partings.iter().find(|parting| parting.site == *peer)?;
+    let published = mesh.published.lock();
+    let of = |key: &FederationKey, published: &super::PublishedView| {
+        let parting = published.partings.iter().find(|parting| parting.site == *peer)?;
         Some((key.clone(), parting.retired.clone()))
     };
-    said.iter().filter_map(|(key, said)| of(key, said)).collect()
+    published.iter().filter_map(|(key, published)| of(key, published)).collect()
 }
 
 /// Forwards the notice of a peer about the local site to the task of the federation.
-pub(super) async fn hear(
+pub(super) async fn receive_notice(
     mesh: &Mesh,
     peer: &SiteName,
     retired: quorate_api::peer::Retired,
@@ -73,7 +73,7 @@ pub(super) async fn hear(
     let key = checked.federation.ok_or_else(|| refusal("a retirement names no federation"))?;
     let uid: Uid =
         envelope.federation_uid.parse().map_err(|_| refusal("a retirement names no federation uid"))?;
-    let told = Retired {
+    let notice = Retired {
         uid,
         epoch: Epoch(envelope.epoch),
         generation: Generation(retired.generation),
@@ -81,7 +81,7 @@ pub(super) async fn hear(
     };
     // Without a task the federation has nothing here that could be removed.
     if let Some(handle) = mesh.handle(&key) {
-        handle.tell(Input::Retired { site: peer.clone(), told: Box::new(told) }).await;
+        handle.send(Input::Retired { site: peer.clone(), notice: Box::new(notice) }).await;
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ impl Mesh {
     /// Sends the message to every peer; returns why its demand is not known to hold there.
     pub(crate) async fn announce(&self, message: &Message) -> Vec<Reason> {
         let ask = async |(site, channel): (SiteName, Channel)| {
-            let answer = tokio::time::timeout(PATIENCE, self.tell_roots(channel, message)).await;
+            let answer = tokio::time::timeout(PATIENCE, self.send_roots(channel, message)).await;
             let answer = answer.unwrap_or_else(|_| Err("its agent does not answer".to_owned()));
             let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).place(why)]);
             waits.into_iter().take(NAMED).map(|reason| reason.site(&site)).collect::<Vec<_>>()
@@ -53,7 +53,7 @@ impl Mesh {
         futures::future::join_all(self.channels().into_iter().map(ask)).await.concat()
     }
 
-    async fn tell_roots(&self, channel: Channel, message: &Message) -> Result<Vec<Reason>, String> {
+    async fn send_roots(&self, channel: Channel, message: &Message) -> Result<Vec<Reason>, String> {
         let body = document::encode(message).map_err(|error| error.to_string())?;
         let envelope = Some(self.envelope(None, Sender::default()));
         let request = Document { envelope, format: format::ROTATION.to_owned(), body };
@@ -62,16 +62,16 @@ impl Mesh {
             tonic::Code::FailedPrecondition => status.message().to_owned(),
             _ => format!("its agent does not answer: {}", status.message()),
         })?;
-        let Document { format: told, body, .. } = reply.into_inner();
-        document::decode(format::ROTATION_REPLY, &told, &body).map_err(|error| error.to_string())
+        let Document { format: reported, body, .. } = reply.into_inner();
+        document::decode(format::ROTATION_REPLY, &reported, &body).map_err(|error| error.to_string())
     }
 
     /// Answers the announcement of a site.
-    pub(super) async fn take_roots(&self, site: &SiteName, told: &Document) -> Result<Document, Status> {
+    pub(super) async fn take_roots(&self, site: &SiteName, reported: &Document) -> Result<Document, Status> {
         let rotator = self.rotator.get().and_then(Weak::upgrade);
         let rotator = rotator.ok_or_else(|| Status::unavailable("the agent is starting"))?;
-        let message =
-            (told.body.len() <= LIMIT).then(|| document::decode(format::ROTATION, &told.format, &told.body));
+        let message = (reported.body.len() <= LIMIT)
+            .then(|| document::decode(format::ROTATION, &reported.format, &reported.body));
         let Some(Ok(message)) = message else {
             self.refuse(site.as_str(), "BadDocument", "an announcement of roots");
             return Err(Status::invalid_argument("BadDocument"));

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use axum::Router;
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_server::{Peer, PeerServer};
-use quorate_api::peer::sync_message::Message as Said;
+use quorate_api::peer::sync_message::Message as Body;
 use quorate_api::peer::{
     Document, HelloReply, HelloRequest, KeepPart, Ping, Pong, ReachReply, ReachRequest, SyncMessage,
     ViewUpdate,
@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
-use super::{Mesh, Offer, Rpc, TOLD_MAX, Told, copies, parting, questions};
+use super::{Mesh, Offer, RECEIVED_MAX, ReceivedView, Rpc, copies, parting, questions};
 use crate::backup::keeper::Keeper;
 use crate::backup::vault::Vault;
 use crate::federation::{Handle, Input, Question, Reply};
@@ -170,7 +170,7 @@ impl Peer for Service {
         let mesh = Arc::clone(&self.mesh);
         let mut incoming = request.into_inner();
         let (answers, stream) = mpsc::channel(4);
-        self.drain.spawn_until(parting::tell(Arc::clone(&mesh), site.clone(), answers.clone()));
+        self.drain.spawn_until(parting::send_notices(Arc::clone(&mesh), site.clone(), answers.clone()));
         self.drain.spawn_until(async move {
             let mut last = (Vec::new(), 0);
             loop {
@@ -259,22 +259,22 @@ impl Peer for Service {
 
 fn pong(mesh: &Mesh, seq: u64) -> SyncMessage {
     let envelope = Some(mesh.envelope(None, Sender::default()));
-    SyncMessage { message: Some(Said::Pong(Pong { envelope, seq })) }
+    SyncMessage { message: Some(Body::Pong(Pong { envelope, seq })) }
 }
 
 /// Processes one message of a stream.
 async fn listen(
     mesh: &Mesh,
     site: &SiteName,
-    message: Said,
+    message: Body,
     last: &mut (Vec<u8>, u64),
     answers: &mpsc::Sender<Result<SyncMessage, Status>>,
 ) -> Result<(), Refusal> {
     let envelope = match &message {
-        Said::View(view) => view.envelope.as_ref(),
-        Said::Ping(ping) => ping.envelope.as_ref(),
-        Said::Retired(retired) => retired.envelope.as_ref(),
-        Said::Pong(pong) => pong.envelope.as_ref(),
+        Body::View(view) => view.envelope.as_ref(),
+        Body::Ping(ping) => ping.envelope.as_ref(),
+        Body::Retired(retired) => retired.envelope.as_ref(),
+        Body::Pong(pong) => pong.envelope.as_ref(),
     };
     let checked = envelope::check(mesh, site, envelope)?;
     if last.0 == checked.boot && checked.seq <= last.1 {
@@ -282,17 +282,17 @@ async fn listen(
         return Err(Refusal { reason: "Replayed", detail });
     }
     *last = (checked.boot.clone(), checked.seq);
-    mesh.heard.lock().insert(site.clone(), mesh.clock.now_ms());
+    mesh.received_at.lock().insert(site.clone(), mesh.clock.now_ms());
     match message {
-        Said::View(view) => viewed(mesh, site, checked.federation, view).await,
-        Said::Ping(ping) => {
+        Body::View(view) => viewed(mesh, site, checked.federation, view).await,
+        Body::Ping(ping) => {
             // Answered immediately, for the round trip. A full channel contains enough answers already.
             let _ = answers.try_send(Ok(pong(mesh, checked.seq)));
             pinged(mesh, site, ping).await;
             Ok(())
         }
         // Only the answering side of a stream sends these.
-        Said::Retired(_) | Said::Pong(_) => Ok(()),
+        Body::Retired(_) | Body::Pong(_) => Ok(()),
     }
 }
 
@@ -315,14 +315,17 @@ async fn viewed(
     let true_at = mesh.clock.now_ms().saturating_sub(age_ms);
     let place = (site.clone(), key.clone());
     let message = {
-        let mut told = mesh.told.lock();
-        let same = |known: &&mut Told| known.version == view.version && known.observation == observation;
-        if let Some(known) = told.get_mut(&place).filter(same) {
+        let mut received = mesh.received.lock();
+        let same =
+            |known: &&mut ReceivedView| known.version == view.version && known.observation == observation;
+        if let Some(known) = received.get_mut(&place).filter(same) {
             // Peers repeat everything from time to time: then only the age is new.
             known.true_at = true_at;
             Input::Fresh { site: site.clone(), arrival: known.arrival, age_ms }
         } else {
-            if !told.contains_key(&place) && told.keys().filter(|(s, _)| s == site).count() >= TOLD_MAX {
+            if !received.contains_key(&place)
+                && received.keys().filter(|(s, _)| s == site).count() >= RECEIVED_MAX
+            {
                 return Err(Refusal {
                     reason: "NotAMember",
                     detail: format!("too many federations, {key} is one more"),
@@ -331,13 +334,16 @@ async fn viewed(
             // Under the lock, so that the number and the stored view belong together.
             let arrival = mesh.arrivals.fetch_add(1, Ordering::Relaxed);
             let version = view.version;
-            told.insert(place, Told { observation: Arc::clone(&observation), version, true_at, arrival });
+            received.insert(
+                place,
+                ReceivedView { observation: Arc::clone(&observation), version, true_at, arrival },
+            );
             Input::View { site: site.clone(), observation, age_ms, arrival }
         }
     };
     // After storing it: a task that is registered in between reads the stored view.
     if let Some(handle) = mesh.handle(&key) {
-        handle.tell(message).await;
+        handle.send(message).await;
     }
     Ok(())
 }
@@ -366,19 +372,19 @@ async fn pinged(mesh: &Mesh, site: &SiteName, ping: Ping) {
         };
         let key = FederationKey { namespace, name };
         let current = {
-            let mut told = mesh.told.lock();
-            match told.get_mut(&(site.clone(), key.clone())) {
+            let mut received = mesh.received.lock();
+            match received.get_mut(&(site.clone(), key.clone())) {
                 // Another version is not refreshed: its view is on the way.
-                Some(told) if told.version == fresh.version => {
-                    told.true_at = now.saturating_sub(fresh.sample_age_ms);
-                    Some(told.arrival)
+                Some(received) if received.version == fresh.version => {
+                    received.true_at = now.saturating_sub(fresh.sample_age_ms);
+                    Some(received.arrival)
                 }
                 _ => None,
             }
         };
         if let (Some(arrival), Some(handle)) = (current, mesh.handle(&key)) {
             let age_ms = fresh.sample_age_ms;
-            handle.tell(Input::Fresh { site: site.clone(), arrival, age_ms }).await;
+            handle.send(Input::Fresh { site: site.clone(), arrival, age_ms }).await;
         }
     }
 }

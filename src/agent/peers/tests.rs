@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
-use quorate_api::peer::sync_message::Message as Said;
+use quorate_api::peer::sync_message::Message as Body;
 use quorate_api::peer::{Document, Envelope, HelloRequest, Ping, SyncMessage, ViewUpdate};
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, ObjectName, SiteName};
@@ -115,7 +115,7 @@ impl Agent {
         self.metrics.render().contains(&format!("quorate_refusals_total{{reason=\"{reason}\"}} 1"))
     }
 
-    fn say(&self, version: u64) {
+    fn publish(&self, version: u64) {
         let observation = Arc::new(SiteObservation::empty(self.site.clone()));
         super::FederationPeers::new(Arc::clone(&self.mesh), key()).publish(Publication {
             federation: key(),
@@ -173,7 +173,7 @@ async fn a_federation_that_is_not_known_is_told_nothing() {
 async fn a_stream_is_cut_at_the_first_lie() {
     let Pair { east, west, _state } = pair().await;
     let view = |envelope: Envelope, observation: &SiteObservation| {
-        Said::View(ViewUpdate {
+        Body::View(ViewUpdate {
             envelope: Some(envelope),
             format: format::OBSERVATION.to_owned(),
             body: document::encode(observation).unwrap(),
@@ -183,7 +183,7 @@ async fn a_stream_is_cut_at_the_first_lie() {
     };
     let envelope = |seq| Envelope { seq, ..east.mesh.envelope(Some(&key()), Sender::default()) };
     let (own, other) = (SiteObservation::empty(east.site.clone()), SiteObservation::empty(west.site.clone()));
-    let ping = |seq| Said::Ping(Ping { envelope: Some(envelope(seq)), ..Ping::default() });
+    let ping = |seq| Body::Ping(Ping { envelope: Some(envelope(seq)), ..Ping::default() });
     let cases = [
         ("SpeaksForOthers", vec![view(envelope(1), &own), view(envelope(2), &other)]),
         ("Replayed", vec![ping(5), ping(5)]),
@@ -196,7 +196,7 @@ async fn a_stream_is_cut_at_the_first_lie() {
             loop {
                 // Only valid messages are answered.
                 match answers.message().await {
-                    Ok(Some(SyncMessage { message: Some(Said::Pong(answer)) })) => assert_eq!(answer.seq, 5),
+                    Ok(Some(SyncMessage { message: Some(Body::Pong(answer)) })) => assert_eq!(answer.seq, 5),
                     other => return other,
                 }
             }
@@ -210,27 +210,30 @@ async fn a_stream_is_cut_at_the_first_lie() {
 #[tokio::test]
 async fn views_arrive_and_are_renewed() {
     let Pair { east, west, _state } = pair().await;
-    east.say(1);
+    east.publish(1);
     east.mesh.start(&east.drain);
-    let told = |version: u64| {
-        let told = west.mesh.told.lock();
-        told.get(&(east.site.clone(), key())).filter(|told| told.version == version).map(|told| told.true_at)
+    let reported = |version: u64| {
+        let received = west.mesh.received.lock();
+        received
+            .get(&(east.site.clone(), key()))
+            .filter(|received| received.version == version)
+            .map(|received| received.true_at)
     };
     let wait = async |version: u64| {
-        while told(version).is_none() {
+        while reported(version).is_none() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(10), wait(1)).await.unwrap();
-    east.say(2);
+    east.publish(2);
     tokio::time::timeout(Duration::from_secs(10), wait(2)).await.unwrap();
-    let before = told(2).unwrap();
+    let before = reported(2).unwrap();
     let renewed = async {
         loop {
             // An unchanged view is not sent again; a ping refreshes its age.
-            east.say(2);
+            east.publish(2);
             tokio::time::sleep(Duration::from_millis(100)).await;
-            if told(2).unwrap() > before + 500 {
+            if reported(2).unwrap() > before + 500 {
                 return;
             }
         }

@@ -240,7 +240,7 @@ impl Supervisors {
             tokio::select! {
                 message = reports.message() => match message {
                     Ok(Some(report)) => {
-                        if let Err(error) = self.heed(&wanted.slot, &report) {
+                        if let Err(error) = self.take_report(&wanted.slot, &report) {
                             tracing::warn!(slot = %wanted.slot, %error, "cannot read a report");
                         }
                     }
@@ -267,14 +267,18 @@ impl Supervisors {
         Ok(Box::pin(async move { client.watch(WatchRequest { samples }).await }).await?.into_inner())
     }
 
-    fn heed(&self, slot: &Slot, Report { format: told, body, age_ms }: &Report) -> Result<(), DocumentError> {
-        if told == format::SAMPLE {
+    fn take_report(
+        &self,
+        slot: &Slot,
+        Report { format: kind, body, age_ms }: &Report,
+    ) -> Result<(), DocumentError> {
+        if kind == format::SAMPLE {
             let sample =
-                (!body.is_empty()).then(|| document::decode(format::SAMPLE, told, body)).transpose()?;
+                (!body.is_empty()).then(|| document::decode(format::SAMPLE, kind, body)).transpose()?;
             self.sampled(slot, sample, *age_ms);
             return Ok(());
         }
-        let report: MemberReport = document::decode(format::REPORT, told, body)?;
+        let report: MemberReport = document::decode(format::REPORT, kind, body)?;
         if report.slot == *slot {
             self.report(slot, Some(report));
         } else {

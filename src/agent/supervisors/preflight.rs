@@ -26,13 +26,13 @@ impl Supervisors {
     }
 
     async fn fit(&self, slot: &Slot) -> Result<Result<(), Reason>, Fault> {
-        let Report { format: told, body, .. } = match self.client(slot)?.preflight(PreflightRequest {}).await
+        let Report { format: kind, body, .. } = match self.client(slot)?.preflight(PreflightRequest {}).await
         {
             Ok(answer) => answer.into_inner(),
             // An older supervisor: the upgrade itself replaces its pod, and can be rolled back.
             Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Ok(())),
             Err(status) => return Err(refused(&status)),
         };
-        document::decode(format::PREFLIGHT, &told, &body).map_err(|error| Fault::from_error(&error))
+        document::decode(format::PREFLIGHT, &kind, &body).map_err(|error| Fault::from_error(&error))
     }
 }

@@ -72,8 +72,8 @@ impl Supervisors {
     async fn digests(&self, slot: &Slot) -> Result<Held, Fault> {
         let answer = tokio::time::timeout(PATIENCE, self.client(slot)?.roots(RootsRequest {})).await;
         let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
-        let Report { format: told, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();
-        document::decode(format::HELD, &told, &body).map_err(|error| Fault::from_error(&error))
+        let Report { format: kind, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();
+        document::decode(format::HELD, &kind, &body).map_err(|error| Fault::from_error(&error))
     }
 
     fn mark(&self, slot: &Slot, from: Option<&SiteName>, stale: Option<&Stale>) {

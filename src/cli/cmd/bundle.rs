@@ -60,8 +60,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     let output = output.unwrap_or_else(name);
     write::write(&bundle, &output).map_err(|error| unwritten(&output, error))?;
     let size: usize = bundle.files.values().map(Vec::len).sum();
-    let say: fn(&str) = if output == Path::new("-") { |text: &str| eprint!("{text}") } else { print };
-    say(&format!(
+    let print_line: fn(&str) = if output == Path::new("-") { |text: &str| eprint!("{text}") } else { print };
+    print_line(&format!(
         "{}: {}, {} before compression\n",
         output.display(),
         count(bundle.files.len(), "file"),

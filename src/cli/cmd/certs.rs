@@ -215,7 +215,7 @@ async fn rested(client: &Client, timeout: Duration) -> Result<Progress, Failure>
                 Failure::message(Exit::Timeout, message).hint("it goes on; see `quorate certs status`")
             );
         }
-        spinner.say(&format!("phase {phase:?}{waits}"));
+        spinner.set_message(&format!("phase {phase:?}{waits}"));
         tokio::time::sleep(LOOK).await;
     }
 }

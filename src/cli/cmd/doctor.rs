@@ -157,7 +157,7 @@ fn agents(agent: &SiteReport) -> String {
     let mut names: Vec<&str> = agent.peers.iter().map(|peer| peer.name.as_str()).collect();
     names.push(&agent.site);
     names.sort_unstable();
-    let heard = |from: &str, to: &str| -> String {
+    let reachable = |from: &str, to: &str| -> String {
         if from == to {
             return ".".to_owned();
         }
@@ -170,7 +170,7 @@ fn agents(agent: &SiteReport) -> String {
             let Some(peer) = peer.filter(|peer| peer.age_ms.is_some_and(|age| age < 30_000)) else {
                 return "?".to_owned();
             };
-            let Some(link) = peer.hears.iter().find(|link| link.site == to) else { return "?".to_owned() };
+            let Some(link) = peer.inbound.iter().find(|link| link.site == to) else { return "?".to_owned() };
             (link.age_ms, link.rtt_us)
         };
         match rtt(us) {
@@ -182,7 +182,7 @@ fn agents(agent: &SiteReport) -> String {
         .chain(names.iter().map(|name| name.to_uppercase()))
         .collect();
     let row = |from: &&str| {
-        std::iter::once((*from).to_owned()).chain(names.iter().map(|to| heard(from, to))).collect()
+        std::iter::once((*from).to_owned()).chain(names.iter().map(|to| reachable(from, to))).collect()
     };
     let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
     let mut text = format!("\n{}", table(0, &headings, names.iter().map(row).collect()));

@@ -126,12 +126,12 @@ pub(super) async fn run(args: Args) -> Outcome {
 
 /// The last report of a site, without what a recovery cannot use of it.
 fn usable(site: &SiteView, lost: &[SiteName]) -> Option<SiteObservation> {
-    let mut told = site.observation.as_deref()?.clone();
-    if !site.heard() {
-        told.backup = None;
-        told.members.retain(|_| !lost.contains(&site.name));
+    let mut observation = site.observation.as_deref()?.clone();
+    if !site.reachable() {
+        observation.backup = None;
+        observation.members.retain(|_| !lost.contains(&site.name));
     }
-    Some(told)
+    Some(observation)
 }
 
 /// The backups that may be restored: those of the record's uid, of the chosen one, or else of this name.

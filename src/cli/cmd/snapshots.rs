@@ -80,8 +80,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     let mut found = Vec::new();
     for status in &all {
         let view = client.view(&status.namespace, &status.name).await?.and_then(|report| report.view);
-        let held = view.iter().flat_map(backup::told);
-        let silent_s = |site: &SiteView| (!site.heard()).then(|| site.age_ms.unwrap_or_default() / 1_000);
+        let held = view.iter().flat_map(backup::reports);
+        let silent_s = |site: &SiteView| (!site.reachable()).then(|| site.age_ms.unwrap_or_default() / 1_000);
         let held = held
             .map(|(site, copies)| (site.name.clone(), copies.clone(), silent_s(site)))
             .collect::<Vec<_>>();
@@ -193,7 +193,7 @@ async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<()
             let hint = "the backup continues; condition BackupReady in `quorate status` shows what blocks it";
             return Err(Failure::message(Exit::Timeout, text).hint(hint));
         }
-        spinner.say(&format!("{name}: copying revision {wanted} to other sites"));
+        spinner.set_message(&format!("{name}: copying revision {wanted} to other sites"));
         tokio::time::sleep(LOOK).await;
     }
 }

@@ -127,7 +127,7 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
             match kind.as_str() {
                 "ReclaimingSpace" if !begun => {
                     begun = true;
-                    spinner.say(&format!("{full}: compacting"));
+                    spinner.set_message(&format!("{full}: compacting"));
                 }
                 "SpaceReclaimed" => return Ok(()),
                 "SpaceNotReclaimed" => return Err(Failure::message(Exit::Unsafe, format!("{full}: {text}"))),
@@ -138,7 +138,7 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
         if let Some(work) = now.due().iter().find(|work| work.kind == "Defragmentation") {
             // No voter counts as done while the leader changes.
             done = work.done.max(done);
-            spinner.say(&format!("{full}: {done} of {} voters are defragmented", work.of));
+            spinner.set_message(&format!("{full}: {done} of {} voters are defragmented", work.of));
         }
     }
     let message =

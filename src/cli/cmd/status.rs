@@ -436,10 +436,10 @@ fn next(status: &Status) -> String {
 /// Alarms, and the progress of planned work.
 fn planned(status: &Status) -> String {
     let alarms = status.alarms.iter().map(|alarm| field("alarm", &format!("{alarm}: etcd refuses writes")));
-    let said = status.reason.as_ref().map(ToString::to_string);
+    let text = status.reason.as_ref().map(ToString::to_string);
     let work = status.due().iter().map(|work| {
         let to = work.version.as_ref().map(|version| format!(" to etcd {version}")).unwrap_or_default();
-        let waits = work.waits_for.as_ref().filter(|waits| said.as_ref() != Some(waits));
+        let waits = work.waits_for.as_ref().filter(|waits| text.as_ref() != Some(waits));
         let waits = waits.map(|waits| format!("; {waits}")).unwrap_or_default();
         field("planned", &format!("{}{to}: {} of {} voters done{waits}", work.kind, work.done, work.of))
     });
@@ -449,14 +449,14 @@ fn planned(status: &Status) -> String {
 /// The conditions that are not good and not covered by the lines above.
 fn problems(status: &Status) -> String {
     let matters = |condition: &&Condition| {
-        let said = status.reason.as_ref().is_some_and(|reason| condition.message == reason.to_string());
+        let reported = status.reason.as_ref().is_some_and(|reason| condition.message == reason.to_string());
         let above = matches!(
             condition.kind,
             ConditionType::Ready | ConditionType::Quorate | ConditionType::Progressing
         );
         // Without quorum there is nothing left to be at risk.
         let past = condition.kind == ConditionType::QuorumAtRisk && health(status) == Health::NoQuorum;
-        condition.status != condition.kind.good() && !said && !above && !past
+        condition.status != condition.kind.good() && !reported && !above && !past
     };
     let rows: Vec<Vec<String>> = status
         .conditions

@@ -114,12 +114,14 @@ async fn checked(
 
 /// What each site has found, if it has reported.
 fn programs(view: &View, version: &str) -> Vec<(String, String)> {
-    let told =
-        view.sites.iter().filter_map(|site| Some((&site.name, view.heard(&site.name)?.installed.as_ref()?)));
-    let found = told.filter(|(_, told)| told.version == version).map(|(site, told)| {
+    let reported = view
+        .sites
+        .iter()
+        .filter_map(|site| Some((&site.name, view.reachable(&site.name)?.installed.as_ref()?)));
+    let found = reported.filter(|(_, installed)| installed.version == version).map(|(site, installed)| {
         (
             site.to_string(),
-            told.found.as_ref().map_or_else(|reason| reason.code.name().to_owned(), ToString::to_string),
+            installed.found.as_ref().map_or_else(|reason| reason.code.name().to_owned(), ToString::to_string),
         )
     });
     found.collect()

@@ -28,13 +28,13 @@ impl Spinner {
             bar.enable_steady_tick(Duration::from_millis(120));
             spinner.bar = Some(bar);
         }
-        spinner.say(text);
+        spinner.set_message(text);
         spinner
     }
 
     /// Shows what the command waits for now; the same text again has no effect. Without a terminal, neither has one
     /// that differs only in a number of milliseconds.
-    pub fn say(&mut self, text: &str) {
+    pub fn set_message(&mut self, text: &str) {
         if self.last == text || (self.bar.is_none() && timeless(&self.last) == timeless(text)) {
             return;
         }

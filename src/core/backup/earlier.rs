@@ -14,10 +14,9 @@ pub const STORE_PATIENCE_MS: u64 = 45_000;
 
 /// What each site has found for the local spec.
 fn surveys(s: Situation<'_>) -> impl Iterator<Item = (&SiteName, &Survey)> {
-    let all = s
-        .heard
-        .iter()
-        .filter_map(|(site, heard)| Some((site, heard.observation.backup.as_ref()?.survey.as_deref()?)));
+    let all = s.observations.iter().filter_map(|(site, received)| {
+        Some((site, received.observation.backup.as_ref()?.survey.as_deref()?))
+    });
     all.filter(move |(_, survey)| survey.spec == s.digest)
 }
 

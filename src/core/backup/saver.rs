@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::history::{self, Evidence, Verdict};
 use super::{Auth, Duty, Leader, LocalBackups, Set, Sets, Work};
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::id::{Epoch, FileId, Index, Revision, SiteName};
 
 /// The pause after a failure, and between full snapshots that replace a set; doubled each time.
@@ -320,7 +320,7 @@ impl LocalBackups {
     /// a set that an earlier leader has sent only to it. A new set then takes the place of both.
     pub fn offered(&mut self, site: &SiteName, in_vain: bool, now_ms: u64) {
         let since = self.saver.unsupplied.remove(site).unwrap_or(now_ms);
-        if in_vain && now_ms.saturating_sub(since) < 2 * HEARD_MS {
+        if in_vain && now_ms.saturating_sub(since) < 2 * REACHABLE_MS {
             self.saver.unsupplied.insert(site.clone(), since);
         } else if in_vain {
             self.saver.closed = self.sets.as_ref().and_then(|sets| sets.newest()).map(|set| set.head.set);

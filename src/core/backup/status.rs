@@ -14,20 +14,21 @@ use crate::reason::{Code, Reason};
 /// The last report of a site, unless it is about another federation of this name.
 fn report<'a>(view: &View, site: &'a SiteView) -> Option<&'a Copies> {
     let uid = view.site(&view.me).and_then(|own| own.observation.as_ref()).and_then(|own| own.record.uid);
-    let told = site.observation.as_ref()?;
-    told.backup
+    let observation = site.observation.as_ref()?;
+    observation
+        .backup
         .as_ref()
-        .filter(|copies| copies.uid.or(told.record.uid).is_none_or(|theirs| Some(theirs) == uid))
+        .filter(|copies| copies.uid.or(observation.record.uid).is_none_or(|theirs| Some(theirs) == uid))
 }
 
 /// The sites that keep backups, and what each has reported last.
-pub fn told(view: &View) -> impl Iterator<Item = (&SiteView, &Copies)> {
+pub fn reports(view: &View) -> impl Iterator<Item = (&SiteView, &Copies)> {
     view.sites.iter().filter_map(|site| Some((site, report(view, site)?)))
 }
 
 /// Those of them that are reachable. The disk of any other may be gone.
 pub fn reachable(view: &View) -> impl Iterator<Item = (&SiteName, &Copies)> {
-    told(view).filter(|(site, _)| site.heard()).map(|(site, copies)| (&site.name, copies))
+    reports(view).filter(|(site, _)| site.reachable()).map(|(site, copies)| (&site.name, copies))
 }
 
 /// Those of them that can restore the etcd of the present epoch.
@@ -39,12 +40,13 @@ fn counted(view: &View) -> impl Iterator<Item = (&SiteName, &Copies)> {
 
 /// The immediate backups that all sites request, combined.
 pub fn wanted(view: &View) -> Wanted {
-    told(view).fold(Wanted::default(), |all, (_, copies)| all.and(copies.wanted))
+    reports(view).fold(Wanted::default(), |all, (_, copies)| all.and(copies.wanted))
 }
 
 /// The number for a new request: higher than any that a site has requested or served.
 pub fn next_request(view: &View, unix_s: u64) -> u64 {
-    let known = told(view).map(|(_, copies)| copies.wanted.request.max(copies.audited.unwrap_or_default()));
+    let known =
+        reports(view).map(|(_, copies)| copies.wanted.request.max(copies.audited.unwrap_or_default()));
     // The clock keeps the numbers rising when agents restart.
     known.max().unwrap_or_default().saturating_add(1).max(unix_s)
 }
@@ -74,8 +76,11 @@ pub fn holders(view: &View, request: u64, revision: Revision) -> Vec<(&SiteName,
         (served >= request).then_some((copies, needed))
     });
     // Nothing changes after a seal; an older agent serves no requests.
-    let older =
-        |site| view.heard(site).and_then(|told| told.backup.as_ref()).is_some_and(|c| c.audited.is_none());
+    let older = |site| {
+        view.reachable(site)
+            .and_then(|observation| observation.backup.as_ref())
+            .is_some_and(|c| c.audited.is_none())
+    };
     let unserved = || {
         let sealed = hibernation::stopped(view).iter().find_map(|site| site.seal).map(|seal| seal.revision);
         let maker = view.leader.and_then(|leader| view.site_of(leader)).is_some_and(older);
@@ -113,14 +118,14 @@ fn minutes(site: &SiteView) -> u64 {
 /// The backup status for users: the revision up to which enough sites hold everything, and those sites. With too few
 /// sites, what they have in common.
 pub fn status(view: &View) -> BackupStatus {
-    let unreachable = told(view).filter(|(site, copies)| !site.heard() && copies.chain.is_some());
+    let unreachable = reports(view).filter(|(site, copies)| !site.reachable() && copies.chain.is_some());
     let unreachable = unreachable.map(|(site, copies)| UnreachableBackup {
         site: site.name.to_string(),
         revision: copies.last.0.try_into().unwrap_or_default(),
         report_age_seconds: minutes(site),
     });
     let mut status = BackupStatus {
-        enabled: told(view).next().is_some(),
+        enabled: reports(view).next().is_some(),
         moving: moving(view).cloned().map(Box::new),
         unreachable: unreachable.collect(),
         ..BackupStatus::default()
@@ -146,12 +151,12 @@ pub fn moving(view: &View) -> Option<&Moving> {
 
 /// The maximum age, in seconds, of changes that no verified backup contains.
 pub fn age_s(view: &View) -> Option<u64> {
-    view.sites.iter().filter(|s| s.heard()).filter_map(|s| s.observation.as_ref()?.backup_age_s).min()
+    view.sites.iter().filter(|s| s.reachable()).filter_map(|s| s.observation.as_ref()?.backup_age_s).min()
 }
 
 /// Whether enough sites hold a backup of everything that was written more than two intervals ago, as text; or why not.
 pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
-    if told(view).next().is_none() {
+    if reports(view).next().is_none() {
         return Err(Code::NoBackup.into());
     }
     let troubles = reachable(view).filter_map(|(_, copies)| copies.problem());
@@ -161,8 +166,9 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
     let holders: Vec<_> = counted(view).collect();
     if holders.len() < view.sites.len().min(SITES) {
         let missing = view.sites.iter().filter(|site| holders.iter().all(|(name, _)| **name != site.name));
-        let missing = missing.min_by_key(|site| site.heard());
-        let why = match missing.filter(|site| !site.heard()).map(|site| (site.age_ms, minutes(site) / 60)) {
+        let missing = missing.min_by_key(|site| site.reachable());
+        let why = match missing.filter(|site| !site.reachable()).map(|site| (site.age_ms, minutes(site) / 60))
+        {
             None => "it is on its way".to_owned(),
             Some((None, _)) => "the site is unreachable".to_owned(),
             Some((_, 0)) => {

@@ -259,9 +259,9 @@ fn nothing_of_one_uid_is_reported_for_the_next() {
 fn holding(facts: &str, held: [(&str, i64, i64); 3]) -> View {
     let mut view = Story::read(&format!("{THREE}\n{facts}")).view();
     for (site, (chain, full, last)) in view.sites.iter_mut().zip(held) {
-        let told = Arc::make_mut(site.observation.as_mut().unwrap());
-        let (epoch, chain) = (told.record.epoch, (!chain.is_empty()).then(|| chain.into()));
-        told.backup =
+        let observation = Arc::make_mut(site.observation.as_mut().unwrap());
+        let (epoch, chain) = (observation.record.epoch, (!chain.is_empty()).then(|| chain.into()));
+        observation.backup =
             Some(Copies { epoch, chain, full: Revision(full), last: Revision(last), ..Copies::default() });
     }
     view
@@ -281,16 +281,16 @@ fn a_backup_that_is_two_intervals_old_is_none() {
 
 #[test]
 fn what_is_said_to_be_saved_is_at_each_of_the_sites() {
-    let said = |held| {
+    let reported = |held| {
         let status = status(&holding("", held));
         (status.revision, status.sites.join(" "))
     };
-    assert_eq!(said([("", 0, 0), ("", 0, 0), ("", 0, 0)]), (None, String::new()));
-    assert_eq!(said([("a", 5, 5), ("a", 5, 5), ("", 0, 0)]), (Some(5), "east north".to_owned()));
+    assert_eq!(reported([("", 0, 0), ("", 0, 0), ("", 0, 0)]), (None, String::new()));
+    assert_eq!(reported([("a", 5, 5), ("a", 5, 5), ("", 0, 0)]), (Some(5), "east north".to_owned()));
     // Incremental backups count only where their full snapshot is, and only up to the revision that all sites have.
-    assert_eq!(said([("a", 5, 9), ("a", 5, 5), ("a", 5, 5)]), (Some(9), "east".to_owned()));
-    assert_eq!(said([("a", 5, 9), ("a", 5, 9), ("a", 5, 20)]), (Some(9), "east north west".to_owned()));
-    assert_eq!(said([("b", 20, 20), ("a", 5, 20), ("b", 20, 20)]), (Some(20), "east west".to_owned()));
+    assert_eq!(reported([("a", 5, 9), ("a", 5, 5), ("a", 5, 5)]), (Some(9), "east".to_owned()));
+    assert_eq!(reported([("a", 5, 9), ("a", 5, 9), ("a", 5, 20)]), (Some(9), "east north west".to_owned()));
+    assert_eq!(reported([("b", 20, 20), ("a", 5, 20), ("b", 20, 20)]), (Some(20), "east west".to_owned()));
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl World {
         LeaderClaim { member: MemberId(2), term: Term(2), commit: Index(1), list, checks: Vec::new() }
     }
 
-    fn heard(&self) -> Vec<(SiteName, Heard)> {
+    fn observed(&self) -> Vec<(SiteName, AgedObservation)> {
         let digest = self.spec.digest(&self.key);
         let seen = |(name, record): &(SiteName, Record)| {
             let leader = self.leads.as_ref().filter(|leader| *leader == name).map(|_| self.claim());
@@ -75,27 +75,35 @@ impl World {
                 .collect();
             let o = SiteObservation { spec: Some(digest), record, leader, peers, ..empty };
             let age_ms = if self.cut.contains(name) { 60_000 } else { 0 };
-            (name.clone(), Heard { observation: Arc::new(o), age_ms })
+            (name.clone(), AgedObservation { observation: Arc::new(o), age_ms })
         };
         self.records.iter().map(seen).collect()
     }
 
     fn next(&self, me: &SiteName) -> BallotMove {
-        let (heard, digest) = (self.heard(), self.spec.digest(&self.key));
+        let (observations, digest) = (self.observed(), self.spec.digest(&self.key));
         let (spec, layout, record) = (&self.spec, &self.layout, self.record(me));
-        next(Situation { me, spec, digest, layout, record, heard: &heard, measuring: self.measuring })
+        next(Situation {
+            me,
+            spec,
+            digest,
+            layout,
+            record,
+            observations: &observations,
+            measuring: self.measuring,
+        })
     }
 
     /// Asks a question about the situation of a site that received these observations.
     fn ask<T>(
         &self,
         me: &SiteName,
-        heard: &[(SiteName, Heard)],
+        observations: &[(SiteName, AgedObservation)],
         question: impl FnOnce(Situation<'_>) -> T,
     ) -> T {
         let digest = self.spec.digest(&self.key);
         let (spec, layout, record) = (&self.spec, &self.layout, self.record(me));
-        question(Situation { me, spec, digest, layout, record, heard, measuring: self.measuring })
+        question(Situation { me, spec, digest, layout, record, observations, measuring: self.measuring })
     }
 
     fn vote(&self, me: &SiteName, ballot: &Arc<Ballot>) -> Result<Record, Reason> {
@@ -106,9 +114,10 @@ impl World {
     }
 
     fn ballot(&self, me: &SiteName, uid: Uid, epoch: Epoch) -> Arc<Ballot> {
-        let (heard, digest) = (self.heard(), self.spec.digest(&self.key));
+        let (observations, digest) = (self.observed(), self.spec.digest(&self.key));
         let (spec, layout, record) = (&self.spec, &self.layout, self.record(me));
-        let situation = Situation { me, spec, digest, layout, record, heard: &heard, measuring: false };
+        let situation =
+            Situation { me, spec, digest, layout, record, observations: &observations, measuring: false };
         Arc::new(mint(situation, uid, epoch))
     }
 }
@@ -176,7 +185,7 @@ fn a_silent_site_is_waited_for_by_name() {
 #[test]
 fn the_local_site_is_judged_by_its_record_and_not_by_what_it_has_published() {
     let (mut w, east) = (three(), site("east"));
-    let others = |w: &World| w.ask(&east, &w.heard()[1..], next);
+    let others = |w: &World| w.ask(&east, &w.observed()[1..], next);
     w.put(&east, Record { effective: learn(&born(&w, 7), SEEDED).effective, ..Record::new(w.key.clone()) });
     assert!(matches!(others(&w), BallotMove::Wait(reason) if reason.code == Code::VoteRefused));
     w = three();
@@ -199,7 +208,7 @@ fn a_bootstrap_is_learned_only_for_the_own_uid_and_epoch() {
     assert_eq!(learn(&mine, Seeded { epoch: Epoch(2), ..SEEDED }), mine);
     w.put(&east, mine);
     w.put(&site("north"), stranger);
-    assert_eq!(w.ask(&east, &w.heard(), learned), None);
+    assert_eq!(w.ask(&east, &w.observed(), learned), None);
 }
 
 #[test]
@@ -272,21 +281,21 @@ fn a_skipped_site_joins_later() {
     let joined = join(w.record(&west), joining, w.spec.digest(&w.key), &w.spec);
     assert_eq!((joined.uid, joined.seeded), (Some(Uid(7)), Some(seeded)));
     let other_spec = |s: Situation<'_>| joinable(Situation { digest: Digest([9; 32]), ..s });
-    assert_eq!(w.ask(&west, &w.heard(), other_spec), None);
+    assert_eq!(w.ask(&west, &w.observed(), other_spec), None);
     // An old list proves nothing, and a site with any state is not new.
-    let mut heard = w.heard();
-    assert!(w.ask(&west, &heard, joinable).is_some());
-    for (_, heard) in &mut heard {
-        heard.age_ms = HEARD_MS;
+    let mut observations = w.observed();
+    assert!(w.ask(&west, &observations, joinable).is_some());
+    for (_, received) in &mut observations {
+        received.age_ms = REACHABLE_MS;
     }
-    assert_eq!(w.ask(&west, &heard, joinable), None);
+    assert_eq!(w.ask(&west, &observations, joinable), None);
     let fresh = w.record(&west).clone();
     let slot = Slot { site: west.clone(), ordinal: 0, zone: default_zone() };
     let planned = crate::node::planned(&fresh, &slot, IncarnationId(1), false);
     let bound = Record { uid: Some(Uid(7)), ..fresh.clone() };
     for record in [bound, Record { incarnations: vec![planned], ..fresh }] {
         w.put(&west, record);
-        assert_eq!(w.ask(&west, &w.heard(), joinable), None);
+        assert_eq!(w.ask(&west, &w.observed(), joinable), None);
     }
 }
 
@@ -420,14 +429,14 @@ fn a_vote_needs_a_record_the_same_spec_and_a_new_epoch() {
     let digest = Some(w.spec.digest(&w.key));
     let good =
         Voter { site: &west, digest, record_missing: false, foreign_data: false, unarchived_seed: false };
-    let said =
+    let verdict =
         |w: &World, voter| vote(w.record(&west), &ballot, voter).map(drop).map_err(|reason| reason.code);
-    assert_eq!(said(&w, good), Ok(()));
-    assert_eq!(said(&w, Voter { record_missing: true, ..good }), Err(Code::NoRecord));
-    assert_eq!(said(&w, Voter { digest: Some(Digest([9; 32])), ..good }), Err(Code::SpecMismatch));
+    assert_eq!(verdict(&w, good), Ok(()));
+    assert_eq!(verdict(&w, Voter { record_missing: true, ..good }), Err(Code::NoRecord));
+    assert_eq!(verdict(&w, Voter { digest: Some(Digest([9; 32])), ..good }), Err(Code::SpecMismatch));
     // It has joined in that epoch without a vote.
     w.put(&west, Record { uid: Some(Uid(7)), epoch: Epoch(1), ..Record::new(w.key.clone()) });
-    assert_eq!(said(&w, good), Err(Code::WrongEpoch));
+    assert_eq!(verdict(&w, good), Err(Code::WrongEpoch));
 }
 
 #[test]
@@ -435,9 +444,10 @@ fn who_holds_another_spec_or_another_uid_does_not_agree() {
     let mut w = three();
     let (east, west) = (site("east"), site("west"));
     let agreed = |w: &World, digest| {
-        let (heard, me, record) = (w.heard(), &east, w.record(&east));
+        let (observations, me, record) = (w.observed(), &east, w.record(&east));
         let (spec, layout, measuring) = (&w.spec, &w.layout, false);
-        let situation = Situation { me, spec, digest, layout, record, heard: &heard, measuring };
+        let situation =
+            Situation { me, spec, digest, layout, record, observations: &observations, measuring };
         agrees(situation, &west).map_err(|reason| reason.code)
     };
     let digest = w.spec.digest(&w.key);
@@ -455,7 +465,7 @@ fn a_ballot_counts_as_long_as_the_spec_says_the_same() {
     let ballot = w.ballot(&east, Uid(7), Epoch(1));
     let mine = w.vote(&east, &ballot).unwrap();
     w.put(&east, mine.clone());
-    let same = |ballot: &Ballot| w.ask(&east, &w.heard(), |s| current(s, ballot, &s.voting_sites()));
+    let same = |ballot: &Ballot| w.ask(&east, &w.observed(), |s| current(s, ballot, &s.voting_sites()));
     assert!(same(&ballot));
     let ballot = ballot.as_ref().clone();
     let others = [
@@ -479,11 +489,11 @@ fn the_coordinator_takes_over_the_one_uid_that_a_site_is_bound_to() {
     w.put(&west, bound(&w, 8));
     let BallotMove::Wait(reason) = w.next(&east) else { panic!("two uids") };
     assert_eq!((reason.code, reason.site), (Code::BallotConflict, Some(west.clone())));
-    let mut heard = w.heard();
-    for (_, heard) in &mut heard {
-        heard.age_ms = HEARD_MS;
+    let mut observations = w.observed();
+    for (_, received) in &mut observations {
+        received.age_ms = REACHABLE_MS;
     }
-    let silent = w.ask(&east, &heard, |s| agrees(s, &west)).unwrap_err();
+    let silent = w.ask(&east, &observations, |s| agrees(s, &west)).unwrap_err();
     assert_eq!(silent.code, Code::WaitingForClusters);
 }
 
@@ -553,13 +563,15 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
 #[test]
 fn backups_do_not_count_while_a_site_has_their_etcd() {
     let (w, east) = (three(), site("east"));
-    let mut heard = w.heard();
+    let mut observations = w.observed();
     let sites: Vec<SiteName> = w.spec.sites().cloned().collect();
-    let permitted = |heard: &[(SiteName, Heard)]| w.ask(&east, heard, |s| beside_backups(s, &sites)).is_ok();
+    let permitted = |observations: &[(SiteName, AgedObservation)]| {
+        w.ask(&east, observations, |s| beside_backups(s, &sites)).is_ok()
+    };
     let reading = crate::backup::Copies { audited: Some(0), ..Default::default() };
-    Arc::make_mut(&mut heard[1].1.observation).backup = Some(reading);
-    assert!(!permitted(&heard));
+    Arc::make_mut(&mut observations[1].1.observation).backup = Some(reading);
+    assert!(!permitted(&observations));
     let seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
-    Arc::make_mut(&mut Arc::make_mut(&mut heard[2].1.observation).record).seeded = Some(seeded);
-    assert!(permitted(&heard));
+    Arc::make_mut(&mut Arc::make_mut(&mut observations[2].1.observation).record).seeded = Some(seeded);
+    assert!(permitted(&observations));
 }

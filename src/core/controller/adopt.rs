@@ -182,7 +182,7 @@ impl Controller {
     /// The external members, for which this site speaks: nothing but their status is known.
     pub(super) fn foreign_members(&self) -> Vec<LocalMember> {
         let Some(adopt) = self.declares() else { return Vec::new() };
-        let speak = |m: &ListedMember| {
+        let report = |m: &ListedMember| {
             let slot = Slot::external(&adopt.cluster, m.id);
             let status = self.look.status(&slot).filter(|s| s.member == m.id).cloned();
             LocalMember {
@@ -203,7 +203,7 @@ impl Controller {
                 certificates_good: true,
             }
         };
-        self.listed().filter(|m| self.foreign(m)).map(speak).collect()
+        self.listed().filter(|m| self.foreign(m)).map(report).collect()
     }
 
     /// All votes are there: once the external etcd is seen as declared, the record adopts it. Nothing is started.

@@ -35,8 +35,8 @@ impl Requests {
         self.queue.push_back((site, Request::Question(id, question)));
     }
 
-    pub(super) fn notice(&mut self, site: SiteName, told: Box<Retired>) {
-        self.queue.push_back((site, Request::Notice(told)));
+    pub(super) fn notice(&mut self, site: SiteName, notice: Box<Retired>) {
+        self.queue.push_back((site, Request::Notice(notice)));
     }
 
     pub(super) fn led_by(&mut self, leader: Option<ListedMember>) {
@@ -71,7 +71,7 @@ impl Controller {
             }
             match request {
                 Request::Question(id, question) if allowed => self.answer_question(id, site, question),
-                Request::Notice(told) if allowed => self.retire(&site, &told),
+                Request::Notice(notice) if allowed => self.retire(&site, &notice),
                 Request::Question(id, _) => {
                     self.stranger(site, "refused a request from a site outside the federation");
                     self.commands.push(Command::Reply(id, Reply::NotAMember));
@@ -94,7 +94,7 @@ impl Controller {
             Request::Question(_, Question::NameTaken) => true,
             Request::Question(_, Question::Propose(intent)) if adds(intent) => true,
             Request::Question(_, Question::Resolve(resolution)) if adds(&resolution.intent) => true,
-            Request::Question(..) => self.may_speak(site),
+            Request::Question(..) => self.accepts_messages_of(site),
         }
     }
 
@@ -160,7 +160,9 @@ impl Controller {
     /// Records the result of an intent.
     fn ended(&mut self, id: RequestId, site: SiteName, resolution: &Resolution) {
         let removes = matches!(resolution.intent.kind, IntentKind::Change(Remove { .. }));
-        if self.missing.is_some() || !self.believes(&site, removes, "report rejected: result of an intent") {
+        if self.missing.is_some()
+            || !self.accepts_report(&site, removes, "report rejected: result of an intent")
+        {
             return self.refuse(id, &site, Reply::Resolved(Ok(false)));
         }
         self.look.soon();

@@ -5,7 +5,7 @@ use crate::backup::{self, Assignment, Copies, Duty, Earlier, Leader, Role, Run, 
 use crate::federation::change::Change::Remove;
 use crate::federation::member::{Incarnation, IncarnationState, Mark};
 use crate::federation::spec::{RestoreMode, RestoreSpec};
-use crate::federation::view::{Desired, HEARD_MS, View};
+use crate::federation::view::{Desired, REACHABLE_MS, View};
 use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
 use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
@@ -166,19 +166,25 @@ impl Controller {
         if self.facts.backups.as_ref().is_none_or(|own| own.survey.is_none()) {
             return Vec::new();
         }
-        let heard = self.tracker.heard(self.now);
-        let told =
-            || heard.iter().filter(|(_, heard)| heard.age_ms < HEARD_MS).map(|(_, heard)| &heard.observation);
-        let unknown = told().all(|told| told.record.uid.is_none());
-        let found =
-            told().filter_map(|told| told.backup.as_ref()?.survey.as_ref()).flat_map(|survey| &survey.found);
+        let observations = self.tracker.observations(self.now);
+        let reported = || {
+            observations
+                .iter()
+                .filter(|(_, received)| received.age_ms < REACHABLE_MS)
+                .map(|(_, received)| &received.observation)
+        };
+        let unknown = reported().all(|observation| observation.record.uid.is_none());
+        let found = reported()
+            .filter_map(|observation| observation.backup.as_ref()?.survey.as_ref())
+            .flat_map(|survey| &survey.found);
         found.filter(|earlier| unknown || Some(earlier.uid) == self.record.uid).cloned().collect()
     }
 
     /// How far the log of a local member was when it served the newest backup (rule I20).
     pub(super) fn served_mark(&self, incarnation: &Incarnation) -> Mark {
-        let told = self.tracker.known().filter_map(|site| self.tracker.observation(site)?.backup.as_ref());
-        let served = told.chain(&self.facts.backups).filter_map(|copies| copies.served);
+        let reported =
+            self.tracker.known().filter_map(|site| self.tracker.observation(site)?.backup.as_ref());
+        let served = reported.chain(&self.facts.backups).filter_map(|copies| copies.served);
         served
             .filter(|(member, _)| Some(*member) == incarnation.member)
             .fold(Mark::default(), |all, (_, mark)| all.max(mark))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::backup::earlier;
 use crate::ballot::{self, Ballot, BallotMove, Situation, Voter};
 use crate::federation::member::{Incarnation, IncarnationState};
-use crate::federation::observed::Heard;
+use crate::federation::observed::AgedObservation;
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::federation::view::MemberView;
 use crate::id::{IncarnationId, MemberId, SiteName, Slot, Uid};
@@ -64,7 +64,7 @@ impl OwnSpec {
         &'a self,
         me: &'a SiteName,
         record: &'a Record,
-        heard: &'a [(SiteName, Heard)],
+        reachable: &'a [(SiteName, AgedObservation)],
     ) -> Situation<'a> {
         Situation {
             me,
@@ -72,7 +72,7 @@ impl OwnSpec {
             digest: self.digest,
             layout: &self.layout,
             record,
-            heard,
+            observations: reachable,
             measuring: false,
         }
     }
@@ -84,7 +84,7 @@ impl Controller {
         // After a disaster a site may have no data left; the operator decides in spec.restore what happens then.
         if let Some(why) = self.unknown_past().filter(|_| !self.given_up()) {
             self.event("NoRecord", why.clone());
-            (self.missing, self.ending.hearsay) = (Some(why), self.record.uid.is_none());
+            (self.missing, self.ending.unverified) = (Some(why), self.record.uid.is_none());
             self.start_over();
         } else if let Some(own) = self.own.clone() {
             self.towards_birth(&own);
@@ -127,20 +127,20 @@ impl Controller {
     /// Performs the next move of the ballot.
     fn towards_birth(&mut self, own: &OwnSpec) {
         let (now, record) = (self.now, self.record.shared());
-        let (me, heard) = (self.names.site.clone(), self.tracker.heard(now));
+        let (me, observations) = (self.names.site.clone(), self.tracker.observations(now));
         let patient = |since| now.saturating_sub(since) < ballot::MEASURING_MS;
         let measuring = self.ballot.measuring_since.is_none_or(patient);
-        let situation = Situation { measuring, ..own.situation(&me, &record, &heard) };
+        let situation = Situation { measuring, ..own.situation(&me, &record, &observations) };
         let next = ballot::next(situation);
         if matches!(&next, BallotMove::Wait(reason) if reason.code == Code::MeasuringDistance) {
             self.ballot.measuring_since.get_or_insert(now);
         }
         self.ballot.may_seed = matches!(next, BallotMove::Seed(_));
         let before = std::mem::replace(&mut self.ballot.waits, waiting(&next));
-        let told = |now: &Reason| {
+        let reported = |now: &Reason| {
             now.rule() == Some(Rule::I20) && before.as_ref().is_none_or(|was| was.code != now.code)
         };
-        if let Some(reason) = self.ballot.waits.clone().filter(told) {
+        if let Some(reason) = self.ballot.waits.clone().filter(reported) {
             self.note(Note::Refusal(reason.code.name()));
             self.event(reason.code.name(), reason.to_string());
         }
@@ -175,10 +175,10 @@ impl Controller {
             BallotMove::Join(joining) => {
                 // With the former sites: they may have all the voters, and are not heard otherwise.
                 let joined = ballot::join(&record, joining, own.digest, &own.spec);
-                let former = |next: Record, (_, told): &(SiteName, Heard)| {
-                    next.catch_up_former(&told.observation.record).unwrap_or(next)
+                let former = |next: Record, (_, reported): &(SiteName, AgedObservation)| {
+                    next.catch_up_former(&reported.observation.record).unwrap_or(next)
                 };
-                let next = heard.iter().fold(joined, former);
+                let next = observations.iter().fold(joined, former);
                 let text = format!("bound to federation {} of epoch {}", joining.uid, next.epoch);
                 self.write(Change::record(next).event("Joined", text));
             }
@@ -241,8 +241,8 @@ impl Controller {
         let next = ballot::vote(&self.record, ballot, voter)?;
         // The coordinator may be an older agent, or have an older report of this site.
         if let Some(own) = self.own.as_ref().filter(|_| self.record.vote != next.vote) {
-            let (me, heard) = (&self.names.site, self.tracker.heard(self.now));
-            earlier::permits_empty(own.situation(me, &self.record, &heard), std::slice::from_ref(me))?;
+            let (me, observations) = (&self.names.site, self.tracker.observations(self.now));
+            earlier::permits_empty(own.situation(me, &self.record, &observations), std::slice::from_ref(me))?;
         }
         Ok(next)
     }
@@ -322,7 +322,7 @@ impl Controller {
                     let Some(old) = self.tracker.observation(&site) else { continue };
                     let mut observation = (**old).clone();
                     observation.record = Arc::new(summary);
-                    self.tracker.hear(Arc::new(observation), 0, self.now);
+                    self.tracker.receive(Arc::new(observation), 0, self.now);
                     self.ballot.again_at = self.now;
                 }
                 Err(reason) => self.refusal_of(&site, "site did not vote", &reason),

@@ -293,7 +293,7 @@ pub enum Moment {
     /// The intent is in the local record, and no other agent knows.
     ProposeOwn,
     /// The same for its result.
-    TellOwn,
+    ResolveLocal,
 }
 
 /// A restart token, as its executor has granted it.

@@ -66,8 +66,8 @@ impl Controller {
     /// member comes back, and every hour.
     pub(super) fn compare(&mut self) {
         let (now, all) = (self.now, &mut self.look.comparisons);
-        let told = self.last.view.iter().flat_map(|view| &view.checks);
-        all.equal_once.extend(told.filter(|c| c.as_voter && (c.equal || c.was_equal)).map(|c| c.member));
+        let reported = self.last.view.iter().flat_map(|view| &view.checks);
+        all.equal_once.extend(reported.filter(|c| c.as_voter && (c.equal || c.was_equal)).map(|c| c.member));
         if all.underway.is_some() || now < all.due {
             return;
         }

@@ -2,7 +2,7 @@
 
 use crate::ballot;
 use crate::deletion;
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::reason::{Code, Reason};
 
 use super::Controller;
@@ -15,8 +15,8 @@ impl Controller {
         if removed || !(self.deleted || self.record.deleted) {
             return;
         }
-        let (me, heard, parts) = (&self.names.site, self.tracker.heard(self.now), self.sites());
-        let deletion = deletion::judge(me, self.deleted, &self.record, &parts, &heard);
+        let (me, observations, parts) = (&self.names.site, self.tracker.observations(self.now), self.sites());
+        let deletion = deletion::judge(me, self.deleted, &self.record, &parts, &observations);
         let Some(next) = self.record.deleted_by(self.own.is_some(), &deletion) else { return };
         let stopped = "deleted in every cluster: members are stopped, data and record stay".to_owned();
         if !next.deleted {
@@ -40,12 +40,13 @@ impl Controller {
 
     /// The reason to report while there is no readable record.
     pub(super) fn why_missing(&self) -> Reason {
-        let heard = self.tracker.heard(self.now);
+        let observations = self.tracker.observations(self.now);
         let me = &self.names.site;
-        let speaks = |site| heard.iter().any(|(name, said)| name == site && said.age_ms < HEARD_MS);
+        let reports =
+            |site| observations.iter().any(|(name, reported)| name == site && reported.age_ms < REACHABLE_MS);
         let asked =
-            self.own.as_ref().is_some_and(|own| own.spec.sites().all(|site| site == me || speaks(site)));
-        let code = if asked { ballot::missing(&heard, false) } else { Code::NoRecord };
+            self.own.as_ref().is_some_and(|own| own.spec.sites().all(|site| site == me || reports(site)));
+        let code = if asked { ballot::missing(&observations, false) } else { Code::NoRecord };
         Reason::new(code).site(me)
     }
 }

@@ -39,7 +39,10 @@ fn own(declared: Declared) -> Option<OwnSpec> {
 /// The slots that other sites offer.
 fn offered(view: &View) -> impl Iterator<Item = &Slot> {
     let others = view.sites.iter().filter(|site| site.name != view.me);
-    others.filter_map(|site| site.observation.as_ref()).flat_map(|told| &told.offers).map(|offer| &offer.slot)
+    others
+        .filter_map(|site| site.observation.as_ref())
+        .flat_map(|observation| &observation.offers)
+        .map(|offer| &offer.slot)
 }
 
 /// What follows from the record, the local CR, and the listed and the offered slots. Nearly every step needs it.
@@ -66,7 +69,7 @@ pub(super) struct Last {
     /// Local clock at its start.
     pub(super) looked_at: u64,
     /// How many sites were reachable then.
-    pub(super) heard: usize,
+    pub(super) reachable: usize,
     /// An operation has failed since and is retried.
     pub(super) refused: bool,
 }
@@ -83,7 +86,7 @@ impl Last {
             leader: None,
             attention: true,
             looked_at: now,
-            heard: 0,
+            reachable: 0,
             refused: false,
         }
     }
@@ -253,10 +256,10 @@ impl Controller {
     /// Rule I17. Not applied where no backups are made: while an external member may lead, no agent backs it up. Only
     /// `ReplaceStopped` moves leadership away from all of them first.
     fn max_backup_age_s(&self, spec: &Spec) -> Option<u64> {
-        let told = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
+        let reported = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
         let saves = self.settings.backups.is_some()
             && (spec.adopt.is_none() || spec.adopt_mode() == AdoptMode::ReplaceStopped);
-        saves.then(|| u64::from(told.unwrap_or(BackupSpec::MAX_AGE_S)))
+        saves.then(|| u64::from(reported.unwrap_or(BackupSpec::MAX_AGE_S)))
     }
 
     /// The newest revision that any site has reported. Only writes that are not reported yet can have a newer one.

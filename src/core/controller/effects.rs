@@ -22,11 +22,11 @@ pub(super) enum Own {
     Ack(Arc<Intent>, Vec<SiteName>, bool),
     Sent,
     /// A result, and the sites to tell afterwards.
-    Result(Arc<Resolution>, Told),
+    Result(Arc<Resolution>, Recipients),
 }
 
 #[derive(Debug)]
-pub(super) enum Told {
+pub(super) enum Recipients {
     These(Vec<SiteName>),
     /// All participants, and these from before: an activation may remove sites that have to learn of it.
     AllAnd(Vec<SiteName>),
@@ -61,10 +61,14 @@ impl Controller {
                 self.commands.push(Command::Call { slot, call, deadline_ms, not_after_ms });
             }
             Effect::Wait(ms) => self.run.rest(self.now + ms),
-            Effect::Tell(resolution, sites) => {
-                let told = if sites.is_empty() { Told::AllAnd(self.others()) } else { Told::These(sites) };
+            Effect::SendResolution(resolution, sites) => {
+                let recipients = if sites.is_empty() {
+                    Recipients::AllAnd(self.others())
+                } else {
+                    Recipients::These(sites)
+                };
                 let change = Change::record(self.record.resolve(&resolution));
-                self.write(change.after(After::Effect(Own::Result(resolution, told))));
+                self.write(change.after(After::Effect(Own::Result(resolution, recipients))));
             }
             Effect::Finish(outcome) => self.finished(outcome),
         }
@@ -99,18 +103,18 @@ impl Controller {
                 self.hurry_after(enough);
             }
             // If it is not durable here, the intent stays pending and is judged again.
-            Own::Result(resolution, told) => {
-                self.reach_moment(Moment::TellOwn);
-                let mut sites = match told {
-                    Told::These(sites) => sites,
-                    Told::AllAnd(before) => [before, self.others()].concat(),
+            Own::Result(resolution, recipients) => {
+                self.reach_moment(Moment::ResolveLocal);
+                let mut sites = match recipients {
+                    Recipients::These(sites) => sites,
+                    Recipients::AllAnd(before) => [before, self.others()].concat(),
                 };
                 sites.retain(|site| *site != self.names.site);
                 sites.sort();
                 sites.dedup();
                 // One answer is enough: a lost message only costs another check.
                 let weights = sites.iter().map(|site| (site.clone(), 1)).collect();
-                self.ask(Purpose::Tell, sites, &Question::Resolve(resolution), PATIENCE_MS);
+                self.ask(Purpose::Resolution, sites, &Question::Resolve(resolution), PATIENCE_MS);
                 self.hurry_after(Enough { weights, need: 1, awaited: Vec::new() });
             }
         }
@@ -163,7 +167,7 @@ impl Controller {
 
     /// The other sites that have a recent observation and satisfy a condition.
     fn reachable(&self, holds: impl Fn(&SiteName) -> bool) -> Vec<SiteName> {
-        let recent = |site: &SiteName| self.view().is_some_and(|view| view.heard(site).is_some());
+        let recent = |site: &SiteName| self.view().is_some_and(|view| view.reachable(site).is_some());
         self.others().into_iter().filter(|site| recent(site) && holds(site)).collect()
     }
 

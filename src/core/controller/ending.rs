@@ -4,7 +4,7 @@
 
 use super::{Command, Controller};
 use crate::federation::observed::SiteObservation;
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::id::SiteName;
 
 /// The task of a deleted federation stays at least so long, so that its last status is written and received.
@@ -18,7 +18,7 @@ pub(super) struct Ending {
     /// Local clock since which nothing is left.
     since: Option<u64>,
     /// The record counts as missing only because other sites knew an earlier one.
-    pub(super) hearsay: bool,
+    pub(super) unverified: bool,
     pub(super) ended: bool,
 }
 
@@ -35,7 +35,7 @@ impl Controller {
         let lingered = self.ending.since.map(|since| self.now.saturating_sub(since));
         let why = if unbound && self.facts.record_changed && !self.facts.record_gone {
             "a record has appeared, and is read"
-        } else if unbound && self.ending.hearsay && self.unknown_everywhere() {
+        } else if unbound && self.ending.unverified && self.unknown_everywhere() {
             "no site has the earlier etcd of this name any more"
         } else if lingered.is_some_and(|ms| {
             self.own.is_some() || ms >= LINGER_MAX_MS || (ms >= LINGER_MS && self.concluded())
@@ -56,8 +56,11 @@ impl Controller {
 
     /// Whether the local members are stopped, and every other site has stopped its own or never had any.
     fn concluded(&self) -> bool {
-        let over = |told: &SiteObservation| told.record.deleted || told.record.uid != self.record.uid;
-        let over = |site: &SiteName| self.tracker.observation(site).is_none_or(|told| over(told));
+        let over = |observation: &SiteObservation| {
+            observation.record.deleted || observation.record.uid != self.record.uid
+        };
+        let over =
+            |site: &SiteName| self.tracker.observation(site).is_none_or(|observation| over(observation));
         self.facts.reports.is_empty()
             && !self.local.active()
             && (self.record.uid.is_none() || self.others().iter().all(over))
@@ -65,10 +68,10 @@ impl Controller {
 
     /// Whether all other sites are reachable, and none is bound to a federation.
     fn unknown_everywhere(&self) -> bool {
-        let heard = self.tracker.heard(self.now);
+        let observations = self.tracker.observations(self.now);
         let unbound = |site: &SiteName| {
-            heard.iter().any(|(name, told)| {
-                name == site && told.age_ms < HEARD_MS && told.observation.record.uid.is_none()
+            observations.iter().any(|(name, reported)| {
+                name == site && reported.age_ms < REACHABLE_MS && reported.observation.record.uid.is_none()
             })
         };
         self.own.is_some() && self.others().iter().all(unbound)

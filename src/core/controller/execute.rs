@@ -224,7 +224,7 @@ impl Controller {
             run.target = learner;
         }
         let look = Look {
-            raw: self.tracker.heard(self.now),
+            raw: self.tracker.observations(self.now),
             spec: desired
                 .pending
                 .as_ref()
@@ -332,7 +332,8 @@ impl Controller {
         if let Some(successor) = safety::transferee(view, desired, None) {
             self.run.successor = Some(successor.id);
         }
-        let heard = view.voters().filter(|m| m.site().is_some_and(|site| view.heard(site).is_some())).count();
+        let reachable =
+            view.voters().filter(|m| m.site().is_some_and(|site| view.reachable(site).is_some())).count();
         let dead = |life: Life| matches!(life, Life::DeadAttested | Life::DeadDeclared);
         let is_desired = desired.pending.is_some()
             || view.open.is_some()
@@ -341,7 +342,7 @@ impl Controller {
             || view
                 .voters()
                 .any(|m| dead(m.life) || m.slot.as_ref().is_none_or(|s| !desired.slots.contains(s)));
-        if is_desired && heard < quorum(view.voters().count()) {
+        if is_desired && reachable < quorum(view.voters().count()) {
             self.run.lonely_since.get_or_insert(self.now);
         } else if self.run.last_refusal.as_ref().is_none_or(|reason| reason.code != Code::NotAcknowledged) {
             self.run.lonely_since = None;
@@ -369,7 +370,7 @@ impl Controller {
     pub(super) fn note_move(&mut self, to: MemberId) {
         self.tracker.expect_leader_change(to, self.now);
         self.drains.tokens.hand_over(to, self.now);
-        self.say();
+        self.publish_if_changed();
     }
 
     pub(super) fn stepped_aside(&mut self, result: &CallResult) {

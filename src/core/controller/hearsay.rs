@@ -58,7 +58,7 @@ impl Controller {
 
     /// Whether a site's report is accepted: not if another site executes, which publishes the same or checks it again.
     /// `removes`: it is about the removal of a member or a site.
-    pub(super) fn believes(&mut self, site: &SiteName, removes: bool, otherwise: &'static str) -> bool {
+    pub(super) fn accepts_report(&mut self, site: &SiteName, removes: bool, otherwise: &'static str) -> bool {
         let waits = removes && self.hibernation().is_some();
         let contradicted =
             self.executes(site).err().filter(|reason| waits || reason.code == Code::NotExecutor);

@@ -69,12 +69,12 @@ impl Controller {
         }
         let effective = self.record.effective.as_ref().is_some_and(|effective| effective.spec.hibernates());
         // Without a leader no spec is activated: the local one is enough to wake, and its absence changes nothing.
-        let told = self
+        let reported = self
             .own
             .as_ref()
             .map(|own| own.spec.hibernates() && recovery::wanted(&self.record, &own.spec).is_none());
         let hibernated = self.record.hibernated.is_some();
-        let wanted = effective && told.unwrap_or(hibernated);
+        let wanted = effective && reported.unwrap_or(hibernated);
         let state = self.hibernating.take();
         let known = self
             .last
@@ -122,10 +122,11 @@ impl Controller {
     /// The incarnations whose marks rise by the ends of their logs. `local` are the ends of all local voters.
     fn raised(&self, ends: &[(IncarnationId, Mark)], local: &[Mark]) -> Vec<Incarnation> {
         let others = self.tracker.known().filter(|site| **site != self.names.site);
-        let told = others.filter_map(|site| self.tracker.observation(site));
-        let same =
-            told.filter(|told| (told.record.uid, told.record.epoch) == (self.record.uid, self.record.epoch));
-        let stopped = same.filter_map(|told| match told.hibernation.as_ref()? {
+        let reported = others.filter_map(|site| self.tracker.observation(site));
+        let same = reported.filter(|observation| {
+            (observation.record.uid, observation.record.epoch) == (self.record.uid, self.record.epoch)
+        });
+        let stopped = same.filter_map(|observation| match observation.hibernation.as_ref()? {
             Hibernation::Stopping => None,
             Hibernation::Stopped(hibernated) => Some(&hibernated.ends),
         });

@@ -49,7 +49,7 @@ pub enum Input {
         /// The peer.
         site: SiteName,
         /// The notice.
-        told: Box<Retired>,
+        notice: Box<Retired>,
     },
     /// A request of a peer; it gets exactly one reply.
     Request {
@@ -69,7 +69,7 @@ pub enum Input {
     /// The reports of the supervisors have changed.
     Reported,
     /// All supervisors that the controller [listens to](super::Controller::listens_to) have sent a sample.
-    Told(Box<Sampled>),
+    SupervisorSample(Box<Sampled>),
     /// Of `Sample`.
     Sampled(Box<Sampled>),
     /// Of `Probe`.

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use super::{Command, Controller, Due, Target};
 use crate::federation::distance::{Distance, Window};
 use crate::federation::observed::{Link, ListedMember, LocalMember, MemberList, PROBE_MS, PeerLink, Reached};
-use crate::federation::view::{HEARD_MS, View};
+use crate::federation::view::{REACHABLE_MS, View};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::membership::safety::PROVEN_MS;
 
@@ -66,7 +66,8 @@ impl Row {
     fn link(&self, member: MemberId, now: u64) -> Link {
         let good_ms = self.good_since.map_or(0, |since| now.saturating_sub(since).clamp(1, GOOD_CAP_MS));
         let stale = self.probed_at.is_none_or(|at| now.saturating_sub(at) > PROBE_MS);
-        let (rtt_us, least_us) = self.distance.told().map_or((0, 0), |told| (told.rtt_us, told.least_us));
+        let (rtt_us, least_us) =
+            self.distance.published().map_or((0, 0), |distance| (distance.rtt_us, distance.least_us));
         Link { member, misses: self.misses, good_ms, rtt_us, least_us, stale }
     }
 }
@@ -74,13 +75,13 @@ impl Row {
 impl Links {
     /// The worst round-trip time, ms.
     pub(super) fn rtt_ms(&self) -> u64 {
-        let known = self.listed.values().filter_map(|row| row.distance.told());
-        known.map(|told| u64::from(told.rtt_us) / 1_000).max().unwrap_or(0)
+        let known = self.listed.values().filter_map(|row| row.distance.published());
+        known.map(|distance| u64::from(distance.rtt_us) / 1_000).max().unwrap_or(0)
     }
 
     /// Rule I13: 5 s + 2 x the worst round-trip time.
     pub(super) fn settle_ms(&self) -> u64 {
-        HEARD_MS + 2 * self.rtt_ms()
+        REACHABLE_MS + 2 * self.rtt_ms()
     }
 
     /// Whether the peer port of some member is unreachable from here. The links of all sites together show who is cut
@@ -110,7 +111,7 @@ impl Controller {
         if let Some(list) = self.list() {
             return list.clone();
         }
-        let told = self.view().into_iter().flat_map(View::reported).filter(|m| m.state.may_have_run());
+        let reported = self.view().into_iter().flat_map(View::reported).filter(|m| m.state.may_have_run());
         let listed = |m: &LocalMember| {
             Some(ListedMember {
                 id: m.member?,
@@ -119,7 +120,7 @@ impl Controller {
                 learner: false,
             })
         };
-        MemberList::new(told.filter_map(listed).collect())
+        MemberList::new(reported.filter_map(listed).collect())
     }
 
     pub(super) fn probe(&mut self) {
@@ -178,8 +179,8 @@ impl Controller {
 
     pub(super) fn target(&self, member: &ListedMember) -> Option<Target> {
         let known = self.view().and_then(|view| view.site_of(member.id)).cloned();
-        let told = || member.peer_url.slot(&self.names.federation.name).map(|(site, _)| site);
-        let site = known.or_else(told).or_else(|| self.adopts().map(|adopt| adopt.cluster.clone()))?;
+        let reported = || member.peer_url.slot(&self.names.federation.name).map(|(site, _)| site);
+        let site = known.or_else(reported).or_else(|| self.adopts().map(|adopt| adopt.cluster.clone()))?;
         Some(Target {
             uid: self.record.uid?,
             sponsor: self.sponsor_of(&site),

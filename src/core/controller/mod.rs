@@ -193,7 +193,7 @@ pub struct Controller {
     recovery: recover::Recovery,
     specs: specs::Specs,
     look: observe::Look,
-    said: publish::Said,
+    published: publish::LastPublished,
     ballot: bootstrap::Asking,
     adopting: adopt::Adopting,
     local: local::Doing,
@@ -248,7 +248,7 @@ impl Controller {
             recovery: recover::Recovery::default(),
             specs: specs::Specs::default(),
             look: observe::Look::default(),
-            said: publish::Said::default(),
+            published: publish::LastPublished::default(),
             ballot: bootstrap::Asking::default(),
             adopting: adopt::Adopting::default(),
             local: local::Doing::default(),
@@ -284,7 +284,7 @@ impl Controller {
                 return if self.last.attention { Due::Reconcile } else { Due::Nothing };
             }
             Input::Sampled(sampled) => return self.sampled(*sampled),
-            Input::Told(sampled) => return self.told(*sampled),
+            Input::SupervisorSample(sampled) => return self.take_supervisor_sample(*sampled),
             Input::Probed { member, rtt_us } => return self.probed(member, rtt_us),
             Input::Replied { round, site, reply } => {
                 return self.rounds.replied(round, site, reply, self.now);
@@ -294,9 +294,9 @@ impl Controller {
             Input::Reconcile => self.reconcile(),
             Input::Backups => {}
             Input::View { site, observation, age_ms, arrival } => {
-                self.hear(&site, observation, age_ms, arrival);
+                self.receive_observation(&site, observation, age_ms, arrival);
             }
-            Input::Retired { site, told } => self.requests.notice(site, told),
+            Input::Retired { site, notice } => self.requests.notice(site, notice),
             Input::Request { id, site, question } => self.requests.question(id, site, question),
             Input::Reported | Input::Vouched => self.look.soon(),
             Input::Reached { member, peer_url, rtt_us } => self.reached(member, peer_url, rtt_us),
@@ -376,12 +376,12 @@ impl Controller {
     }
 
     fn begin(&mut self) {
-        (self.last.looked_at, self.last.heard) = (self.now, self.tracker.fresh(self.now));
+        (self.last.looked_at, self.last.reachable) = (self.now, self.tracker.fresh(self.now));
         self.last.refused = false;
     }
 
     fn end(&mut self) {
-        self.say();
+        self.publish_if_changed();
         self.commands.push(Command::Route);
         if self.run.ready(self.now) || self.requests.ready() || self.rounds.wait_ms(self.now) == Some(0) {
             self.due = Due::Reconcile;
@@ -402,7 +402,7 @@ impl Controller {
         self.now.saturating_sub(self.last.looked_at) < DOZE_MS
             && self.last.view.is_some()
             && !self.last.refused
-            && self.last.heard == self.tracker.fresh(self.now)
+            && self.last.reachable == self.tracker.fresh(self.now)
             && self.troubles().next().is_none()
             && self.missing.is_none()
             && self.rounds.is_empty()
@@ -416,7 +416,7 @@ impl Controller {
 
     /// Whether the federation is active here or at another site: then this agent polls every second.
     pub fn busy(&self) -> bool {
-        self.last.attention || self.run.active() || self.local.active() || self.tracker.others_attend()
+        self.last.attention || self.run.active() || self.local.active() || self.tracker.others_active()
     }
 
     fn note(&mut self, note: Note) {

@@ -12,7 +12,7 @@ use crate::federation::observed::{
     Hindrance, LeaderClaim, ListedMember, LocalMember, MemberList, SiteObservation, Status,
 };
 use crate::federation::spec::RestoreMode;
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::federation::watermark::Watermark;
 use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::{node, recovery};
@@ -22,7 +22,7 @@ use crate::{node, recovery};
 const SAMPLE_BUSY_MS: u64 = 500;
 const SAMPLE_CALM_MS: u64 = 1_500;
 /// A supervisor that sends samples sends the next one well before this; else the etcd is polled.
-const UNTOLD_MS: u64 = 2_500;
+const SAMPLE_OVERDUE_MS: u64 = 2_500;
 
 /// The results of the last polls and probes.
 #[derive(Debug, Default)]
@@ -129,11 +129,11 @@ impl Controller {
         (!self.look.sampling && !self.busy() && self.adopts().is_none()).then(|| self.running())
     }
 
-    pub(super) fn told(&mut self, sampled: Sampled) -> Due {
+    pub(super) fn take_supervisor_sample(&mut self, sampled: Sampled) -> Due {
         if self.look.sampling || sampled.true_at <= self.look.true_at {
             return Due::Nothing;
         }
-        self.look.due = self.now + UNTOLD_MS;
+        self.look.due = self.now + SAMPLE_OVERDUE_MS;
         self.sampled(sampled)
     }
 
@@ -174,7 +174,7 @@ impl Controller {
         let observation = self.observation();
         let age = self.now.saturating_sub(self.look.true_at);
         if self.tracker.observation(&self.names.site).is_none_or(|old| **old != observation) {
-            self.tracker.hear(Arc::new(observation), age, self.now);
+            self.tracker.receive(Arc::new(observation), age, self.now);
         } else {
             self.tracker.renew(&self.names.site, age, self.now);
         }
@@ -318,11 +318,11 @@ impl Controller {
             let other = self.record.uid.zip(o.record.uid).is_some_and(|(ours, theirs)| ours != theirs);
             !other && o.seen.iter().any(|seen| seen.site == self.names.site && (seen.epoch, seen.seq) > mine)
         };
-        let heard = self.tracker.heard(self.now);
+        let observations = self.tracker.observations(self.now);
         // Only reachable sites: they can be asked for what they know.
-        heard
+        observations
             .into_iter()
-            .find(|(_, heard)| heard.age_ms < HEARD_MS && knows(&heard.observation))
+            .find(|(_, received)| received.age_ms < REACHABLE_MS && knows(&received.observation))
             .map(|(site, _)| site)
     }
 }

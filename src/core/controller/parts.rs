@@ -59,16 +59,19 @@ impl Controller {
             // A federation may move here from sites that the CR does not name at all. They could bind this site with the
             // activation of that CR; if that has not arrived, their word that it is effective does the same.
             if let Some(own) = self.own.as_ref().filter(|_| self.missing.is_none()) {
-                let heard = self.tracker.known().filter_map(|site| self.tracker.observation(site));
-                let all = heard.chain(self.arrivals.strangers.values().map(|stranger| &stranger.observation));
+                let reachable = self.tracker.known().filter_map(|site| self.tracker.observation(site));
+                let all =
+                    reachable.chain(self.arrivals.strangers.values().map(|stranger| &stranger.observation));
                 sites.extend(
-                    all.filter(|told| told.record.effective == Some(own.digest))
-                        .map(|told| told.site.clone()),
+                    all.filter(|observation| observation.record.effective == Some(own.digest))
+                        .map(|observation| observation.site.clone()),
                 );
             }
             let others = sites.iter().filter(|site| **site != self.names.site);
-            let told = others.filter_map(|site| self.tracker.observation(site));
-            let peers = told.filter(|told| told.record.seeded.is_some()).flat_map(|told| &told.peers);
+            let reported = others.filter_map(|site| self.tracker.observation(site));
+            let peers = reported
+                .filter(|observation| observation.record.seeded.is_some())
+                .flat_map(|observation| &observation.peers);
             sites.extend(peers.map(|peer| peer.site.clone()).collect::<Vec<_>>());
             sites.sort();
             sites.dedup();
@@ -97,27 +100,27 @@ impl Controller {
 
     /// Accepts only sites of the effective, the pending or the local spec, and hosts of a listed member or of a pending
     /// intent; without a leader also former participants; without a record also those of [`Self::with_their_peers`].
-    fn speakers(&self) -> Vec<SiteName> {
+    fn senders(&self) -> Vec<SiteName> {
         if self.record.former.is_empty() {
             self.sites()
         } else {
-            self.with_their_peers(self.parts().speakers())
+            self.with_their_peers(self.parts().senders())
         }
     }
 
-    pub(super) fn may_speak(&self, site: &SiteName) -> bool {
-        self.speakers().contains(site)
+    pub(super) fn accepts_messages_of(&self, site: &SiteName) -> bool {
+        self.senders().contains(site)
     }
 
     /// Takes the observation of a peer.
-    pub(super) fn hear(
+    pub(super) fn receive_observation(
         &mut self,
         site: &SiteName,
         observation: Arc<SiteObservation>,
         age_ms: u64,
         arrival: u64,
     ) {
-        if !self.may_speak(site) {
+        if !self.accepts_messages_of(site) {
             self.note(Note::Refusal("NotAMember"));
             let stranger = Stranger { observation, true_at: self.now.saturating_sub(age_ms), arrival };
             self.arrivals.strangers.insert(site.clone(), stranger);
@@ -132,7 +135,7 @@ impl Controller {
             return;
         }
         self.arrivals.newest.insert(site.clone(), arrival);
-        self.tracker.hear(observation, age_ms, self.now);
+        self.tracker.receive(observation, age_ms, self.now);
     }
 
     /// The last observation of a peer is still valid.
@@ -149,7 +152,7 @@ impl Controller {
     /// Uses the stored observations of sites that participate now, and stores those of sites that no longer do: an
     /// observation is sent only once.
     pub(super) fn sort_out_strangers(&mut self) {
-        let (now, sites) = (self.now, self.speakers());
+        let (now, sites) = (self.now, self.senders());
         let me = &self.names.site;
         let gone: Vec<SiteName> =
             self.tracker.known().filter(|site| *site != me && !sites.contains(site)).cloned().collect();
@@ -175,22 +178,27 @@ impl Controller {
         if self.record.seeded.is_none() {
             return;
         }
-        let heard = self.tracker.heard(self.now);
-        let others =
-            || heard.iter().filter(|(site, _)| *site != self.names.site).map(|(_, h)| &h.observation.record);
+        let observations = self.tracker.observations(self.now);
+        let others = || {
+            observations
+                .iter()
+                .filter(|(site, _)| *site != self.names.site)
+                .map(|(_, h)| &h.observation.record)
+        };
         let list = self.view().filter(|v| v.leader.is_some()).and_then(|v| v.list.as_ref());
         let removed =
-            list.and_then(|list| others().find_map(|told| self.record.catch_up_removed(told, list)));
+            list.and_then(|list| others().find_map(|reported| self.record.catch_up_removed(reported, list)));
         let removed = removed.map(|next| self.undenied(next)).filter(|next| *next != *self.record);
         let own = self.own.as_ref().map(|own| own.digest);
         // The spec may come from any source: the published digest identifies it.
         let activated = || {
-            others().find_map(|told| {
-                let digest = told.effective.filter(|_| vouched(told, own, others().map(AsRef::as_ref)))?;
-                self.record.catch_up(told, digest, &self.spec_of(digest)?)
+            others().find_map(|reported| {
+                let digest =
+                    reported.effective.filter(|_| vouched(reported, own, others().map(AsRef::as_ref)))?;
+                self.record.catch_up(reported, digest, &self.spec_of(digest)?)
             })
         };
-        let former = || others().find_map(|told| self.record.catch_up_former(told));
+        let former = || others().find_map(|reported| self.record.catch_up_former(reported));
         if let Some(next) = removed.or_else(activated).or_else(former) {
             self.write(Change::record(next));
         }
@@ -215,30 +223,31 @@ impl Controller {
     /// that its own CR names.
     pub(super) fn may_retire(&self, site: &SiteName) -> bool {
         let effective = self.record.effective.as_ref().is_some_and(|e| e.spec.has_site(site));
-        self.missing.is_none() && (effective || self.record.former.contains(site) || self.may_speak(site))
+        self.missing.is_none()
+            && (effective || self.record.former.contains(site) || self.accepts_messages_of(site))
     }
 
     /// Such a site reports that this one was removed.
-    pub(super) fn retire(&mut self, site: &SiteName, told: &Retired) {
-        if !self.believes(site, true, "report rejected: removal of this site") {
+    pub(super) fn retire(&mut self, site: &SiteName, notice: &Retired) {
+        if !self.accepts_report(site, true, "report rejected: removal of this site") {
             return;
         }
-        let Some(next) = self.record.retire(told) else { return };
+        let Some(next) = self.record.retire(notice) else { return };
         let news = next.retired != self.record.retired;
-        let text = format!("site {site} reports: generation {} does not name this one", told.generation);
+        let text = format!("site {site} reports: generation {} does not name this one", notice.generation);
         let change = Change::record(next);
         self.write(if news { change.event("Retired", text) } else { change });
     }
 
     /// The notices for former participants.
     pub(super) fn partings(&self) -> Vec<Parting> {
-        let told = |site: &SiteName| {
+        let reported = |site: &SiteName| {
             let retired = self.record.retirement_of(site)?;
             Some(Parting { site: site.clone(), retired })
         };
         if self.missing.is_some() {
             return Vec::new();
         }
-        self.record.former.iter().filter_map(told).collect()
+        self.record.former.iter().filter_map(reported).collect()
     }
 }

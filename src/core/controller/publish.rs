@@ -23,7 +23,7 @@ const FIRST_LIST_MS: u64 = 10_000;
 
 /// What was published last.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct LastPublished {
     observation: Option<Arc<SiteObservation>>,
     true_at: u64,
     sites: Vec<SiteName>,
@@ -78,8 +78,8 @@ impl Controller {
     pub(super) fn still_true(&mut self) {
         let (now, true_at) = (self.now, self.look.true_at);
         self.tracker.renew(&self.names.site, now.saturating_sub(true_at), now);
-        if let Some(observation) = self.said.observation.clone() {
-            self.said.true_at = true_at;
+        if let Some(observation) = self.published.observation.clone() {
+            self.published.true_at = true_at;
             self.publish(observation);
         }
     }
@@ -90,35 +90,35 @@ impl Controller {
             federation: self.names.federation.clone(),
             from: self.sender(),
             observation,
-            true_at: self.said.true_at,
-            sites: self.said.sites.clone(),
-            version: self.said.version,
+            true_at: self.published.true_at,
+            sites: self.published.sites.clone(),
+            version: self.published.version,
             partings: self.partings(),
         };
         self.commands.push(Command::Publish(Box::new(publication)));
     }
 
     /// Publishes the local observation if it is new, and updates the status.
-    pub(super) fn say(&mut self) {
+    pub(super) fn publish_if_changed(&mut self) {
         self.note_own();
         let Some(observation) = self.tracker.observation(&self.names.site).cloned() else { return };
         let sites = self.audience();
-        let changed = self.said.observation.as_ref() != Some(&observation);
+        let changed = self.published.observation.as_ref() != Some(&observation);
         if changed {
-            self.said.version += 1;
+            self.published.version += 1;
         }
-        if changed || self.said.true_at != self.look.true_at || self.said.sites != sites {
-            self.said.true_at = self.look.true_at;
-            self.said.observation = Some(Arc::clone(&observation));
-            self.said.sites = sites;
+        if changed || self.published.true_at != self.look.true_at || self.published.sites != sites {
+            self.published.true_at = self.look.true_at;
+            self.published.observation = Some(Arc::clone(&observation));
+            self.published.sites = sites;
             self.publish(observation);
         }
         let now = self.now;
         let period = if self.last.attention { STATUS_BUSY_MS } else { STATUS_CALM_MS };
         if self.first_list_is_near() {
-            self.said.status_at = None;
-        } else if changed || self.said.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
-            self.said.status_at = Some(now);
+            self.published.status_at = None;
+        } else if changed || self.published.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
+            self.published.status_at = Some(now);
             self.commands.push(Command::Show);
         }
     }
@@ -134,7 +134,7 @@ impl Controller {
         let down = |report: &MemberReport| {
             matches!(report.process, Process::Exited | Process::Quarantined(_) | Process::Fenced)
         };
-        let since = *self.said.unlisted_since.get_or_insert(self.now);
+        let since = *self.published.unlisted_since.get_or_insert(self.now);
         self.now.saturating_sub(since) < FIRST_LIST_MS && !self.facts.reports.iter().any(down)
     }
 
@@ -157,12 +157,12 @@ impl Controller {
                 self.drains.refused.as_ref(),
             )
         } else {
-            let heard = self.tracker.heard(self.now);
+            let observations = self.tracker.observations(self.now);
             let own = self.hindrances().map(|h| h.reason).next();
             // The fault of a seed that an earlier spec has started is no longer what the restore waits for.
             let outdated = self.ballot.waits.clone().filter(|reason| reason.code == Code::RestoreOutdated);
             let waits = outdated.or(own).or_else(|| self.ballot.waits.clone());
-            status::unborn(&self.names, &self.record, &self.sites(), &heard, waits.as_ref())
+            status::unborn(&self.names, &self.record, &self.sites(), &observations, waits.as_ref())
         };
         let status = match &self.missing {
             Some(why) => status::without_record(status, &self.why_missing(), why),

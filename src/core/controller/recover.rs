@@ -45,7 +45,7 @@ impl Controller {
         if self.given_up() {
             self.event("RecordGivenUp", "the record is lost, and spec.restore replaces it".to_owned());
             self.record = Stored::empty(&self.names.federation, self.record.version());
-            (self.missing, self.ending.hearsay) = (None, false);
+            (self.missing, self.ending.unverified) = (None, false);
             return;
         }
         let now = self.now;
@@ -68,9 +68,9 @@ impl Controller {
         if now.saturating_sub(since) < self.deadline_ms() {
             return;
         }
-        let told: Vec<Record> = records.values().cloned().collect();
+        let reported: Vec<Record> = records.values().cloned().collect();
         let (federation, seen) = (self.names.federation.clone(), self.tracker.seen_record());
-        let Some(mut next) = Record::recover(federation, &self.names.site, &told, seen) else { return };
+        let Some(mut next) = Record::recover(federation, &self.names.site, &reported, seen) else { return };
         let Some(lives) = self.lives(&next, &listed_here) else { return };
         next.incarnations = lives;
         let text = format!("from {} sites", records.len());
@@ -78,7 +78,7 @@ impl Controller {
     }
 
     pub(super) fn recovered(&mut self) {
-        (self.missing, self.ending.hearsay) = (None, false);
+        (self.missing, self.ending.unverified) = (None, false);
         self.recovery = Recovery::default();
     }
 
@@ -132,8 +132,8 @@ impl Controller {
 
     fn hosts(&self, site: &SiteName, member: &ListedMember) -> bool {
         // Only the local CR shows which site speaks for external members.
-        let speaks = self.own.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
-        member.peer_url.slot(&self.names.federation.name).map_or(speaks, |(host, _)| host == *site)
+        let reports = self.own.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
+        member.peer_url.slot(&self.names.federation.name).map_or(reports, |(host, _)| host == *site)
     }
 
     /// The local incarnations: from the file next to the directory, unless the guard refuses that; else the slot is

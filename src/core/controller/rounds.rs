@@ -21,7 +21,7 @@ pub(super) enum Purpose {
     /// The executor's; for `Propose` with the local `sent_by_me`.
     Collect,
     Propose(bool),
-    Tell,
+    Resolution,
 }
 
 /// The agreement after which the remaining sites only get [`GRACE_MS`].
@@ -142,7 +142,7 @@ impl Controller {
                 Purpose::Token => self.drains.answered(replies),
                 Purpose::Collect => self.collected(replies),
                 Purpose::Propose(sent) => self.acknowledged(sent, replies),
-                Purpose::Tell => self.run.answer(crate::executor::Answer::Told),
+                Purpose::Resolution => self.run.answer(crate::executor::Answer::ResolutionSent),
             }
         }
         // A thousand idle federations keep no room for rounds.

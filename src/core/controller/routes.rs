@@ -32,7 +32,7 @@ impl Controller {
             .zip(self.desired())
             .map(|(view, desired)| self.about_to_leave(view, &desired))
             .unwrap_or_default();
-        Others { endpoints: self.heard_endpoints(), slots: self.all_slots(), fallbacks, leaves }
+        Others { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
     }
 
     /// The local slots whose members are to be removed, once another voter serves and stays.
@@ -53,11 +53,13 @@ impl Controller {
     }
 
     /// The addresses that other sites publish for their members. A site speaks only for its own.
-    fn heard_endpoints(&self) -> Vec<MemberEndpoint> {
-        let said =
+    fn remote_endpoints(&self) -> Vec<MemberEndpoint> {
+        let reported =
             |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();
         let others = self.others().into_iter();
-        others.flat_map(|site| said(&site).into_iter().filter(move |told| told.slot.site == site)).collect()
+        others
+            .flat_map(|site| reported(&site).into_iter().filter(move |endpoint| endpoint.slot.site == site))
+            .collect()
     }
 
     /// The slots of all sites that have a member or should have one; none without the list of a leader.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::federation::layout::Layout;
 use crate::federation::spec::Spec;
-use crate::federation::view::{HEARD_MS, Pending};
+use crate::federation::view::{Pending, REACHABLE_MS};
 use crate::id::{Digest, MemberId, SiteName};
 use crate::membership::agreement;
 use crate::timing;
@@ -46,9 +46,9 @@ impl Controller {
 
     /// The newest effective digest in this record and those of the other sites.
     fn newest_digest(&self) -> Option<Digest> {
-        let heard = self.tracker.heard(self.now);
-        let told = heard.iter().map(|(_, h)| h.observation.record.as_ref());
-        self.record.newest_effective(told).map(|(_, digest)| digest)
+        let observations = self.tracker.observations(self.now);
+        let reported = observations.iter().map(|(_, h)| h.observation.record.as_ref());
+        self.record.newest_effective(reported).map(|(_, digest)| digest)
     }
 
     /// The spec that waits for its activation: the one in a quorum's CRs or, while there is none, that of the local CR.
@@ -90,13 +90,13 @@ impl Controller {
         let missing = needed.into_iter().find(|digest| self.spec_of(*digest).is_none());
         self.specs.wanting = missing.is_some();
         let Some(digest) = missing else { return };
-        let heard = self.tracker.heard(now);
-        let has = |(site, h): &&(SiteName, crate::federation::observed::Heard)| {
+        let observations = self.tracker.observations(now);
+        let has = |(site, h): &&(SiteName, crate::federation::observed::AgedObservation)| {
             let o = &h.observation;
             let holds = o.spec == Some(digest) || o.record.effective == Some(digest);
-            *site != self.names.site && h.age_ms < HEARD_MS && holds
+            *site != self.names.site && h.age_ms < REACHABLE_MS && holds
         };
-        let Some((site, _)) = heard.iter().find(has) else { return };
+        let Some((site, _)) = observations.iter().find(has) else { return };
         self.specs.asking = true;
         self.specs.again_at = now + AGAIN_MS;
         self.ask(Purpose::Spec(digest), vec![site.clone()], &Question::Spec(digest), PATIENCE_MS);

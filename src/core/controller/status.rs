@@ -6,7 +6,7 @@ use crate::condition::{
     TimingStatus,
 };
 use crate::federation::member::{IncarnationState, Process};
-use crate::federation::observed::{AlarmKind, Heard, LocalMember, SiteObservation};
+use crate::federation::observed::{AgedObservation, AlarmKind, LocalMember, SiteObservation};
 use crate::federation::view::{Desired, MemberView, SiteView, View};
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
@@ -56,11 +56,12 @@ pub(super) fn unborn(
     names: &Names,
     record: &Record,
     expected: &[SiteName],
-    heard: &[(SiteName, Heard)],
+    observations: &[(SiteName, AgedObservation)],
     waits: Option<&Reason>,
 ) -> Status {
     let site = |name: &SiteName| {
-        let found = heard.iter().find(|(n, h)| n == name && h.age_ms < crate::federation::view::HEARD_MS);
+        let found =
+            observations.iter().find(|(n, h)| n == name && h.age_ms < crate::federation::view::REACHABLE_MS);
         SiteStatus {
             name: name.to_string(),
             reachable: found.is_some(),
@@ -124,7 +125,7 @@ pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, 
 fn sites(view: &View) -> Vec<SiteStatus> {
     let site = |site: &SiteView| SiteStatus {
         name: site.name.to_string(),
-        reachable: site.heard(),
+        reachable: site.reachable(),
         spec_digest: site.observation.as_ref().and_then(|o| o.spec).map(|d| d.to_string()),
     };
     view.sites.iter().map(site).collect()
@@ -202,7 +203,7 @@ fn without_list(mut status: Status, record: &Record, view: &View, desired: &Desi
         return status;
     };
     let down = view.reported().find(|m| m.status.is_none());
-    let silent = view.sites.iter().find(|site| !site.heard()).map(|site| &site.name);
+    let silent = view.sites.iter().find(|site| !site.reachable()).map(|site| &site.name);
     let reason = Reason { member: down.and_then(|m| m.member), ..before.clone() };
     let reason = reason.maybe_site(down.map(|m| &m.slot.site).or(silent)).numbers(0, counted.quorum as u64);
     for condition in &mut status.conditions {
@@ -288,12 +289,12 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
             (_, Process::Quarantined(reason)) => ("unknown", Some(reason.to_string())),
             (_, _) => {
                 let cut = view
-                    .heard(&view.me)
+                    .reachable(&view.me)
                     .and_then(|own| own.link(m.member?))
                     .is_some_and(|link| link.misses >= 3);
                 let code = match view.hindrance(&m.slot) {
                     Some(hindrance) => hindrance.code,
-                    None if view.heard(&m.slot.site).is_none() => Code::PeerUnreachable,
+                    None if view.reachable(&m.slot.site).is_none() => Code::PeerUnreachable,
                     None if m.status.is_none() => Code::MemberUnresponsive,
                     None if cut => Code::LearnerUnreachable,
                     None => Code::QuorumLost,

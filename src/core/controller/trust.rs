@@ -177,7 +177,8 @@ impl Controller {
         let (roots, alone) = (&self.facts.roots, view.voters().count() == 1);
         // A single voter pauses writes only for a site whose agent is too old for a sponsor.
         let needed = |site: &SiteName| {
-            effective.spec.has_site(site) && (!alone || view.heard(site).is_some_and(|told| !told.sponsoring))
+            effective.spec.has_site(site)
+                && (!alone || view.reachable(site).is_some_and(|observation| !observation.sponsoring))
         };
         match self.reading(slot).map(|reading| &reading.answer) {
             Some(Answer::Held(held)) => {

@@ -168,10 +168,13 @@ impl Controller {
     fn asked(&mut self, view: &View) -> Option<SmolStr> {
         self.updating.asked.take_if(|(_, until)| self.now >= *until);
         let others = view.sites.iter().filter(|site| site.name != view.me);
-        let told =
-            others.filter_map(|site| view.heard(&site.name)?.installed.as_ref()).filter(|told| told.asks);
+        let reported = others
+            .filter_map(|site| view.reachable(&site.name)?.installed.as_ref())
+            .filter(|installed| installed.asks);
         let own = self.updating.asked.iter().map(|(version, _)| version);
-        own.chain(told.map(|told| &told.version)).find(|version| layout::supported(version).is_ok()).cloned()
+        own.chain(reported.map(|installed| &installed.version))
+            .find(|version| layout::supported(version).is_ok())
+            .cloned()
     }
 
     /// Keeps checking the program of this version; none forgets the result.

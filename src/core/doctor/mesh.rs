@@ -1,14 +1,14 @@
 //! Checks of the links between the agents.
 
 use super::{Finding, Severity, error, finding, warning};
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::report::{PeerReport, SiteReport};
 
 /// Larger clock differences are reported. They affect certificates and logs, but no decisions.
 pub(super) const SKEW_MS: u64 = 5_000;
 
 const fn fresh(age_ms: Option<u64>) -> bool {
-    matches!(age_ms, Some(age) if age < HEARD_MS)
+    matches!(age_ms, Some(age) if age < REACHABLE_MS)
 }
 
 fn ago(age_ms: Option<u64>) -> String {
@@ -54,7 +54,7 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
 fn one_way(agent: &SiteReport, peer: &PeerReport) -> Vec<Finding> {
     let here =
         |name: &str| name == agent.site || agent.peers.iter().any(|p| p.name == name && fresh(p.age_ms));
-    let broken = peer.hears.iter().filter(|link| !fresh(link.age_ms) && here(&link.site));
+    let broken = peer.inbound.iter().filter(|link| !fresh(link.age_ms) && here(&link.site));
     broken
         .map(|link| {
             let message = format!(

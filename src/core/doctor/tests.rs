@@ -1,7 +1,7 @@
 use super::*;
 use crate::condition::{ArithmeticStatus, BackupStatus};
 use crate::reason::Reason;
-use crate::report::{Hears, PeerReport};
+use crate::report::{InboundLink, PeerReport};
 
 const NOW: u64 = 2_000_000_000;
 
@@ -17,8 +17,8 @@ fn agent() -> SiteReport {
         clock_skew_ms: Some(-12),
         certificate_ends: Some(NOW + 60 * DAY),
         trouble: None,
-        hears: ["east", other]
-            .map(|site| Hears { site: site.to_owned(), age_ms: Some(700), rtt_us: Some(800) })
+        inbound: ["east", other]
+            .map(|site| InboundLink { site: site.to_owned(), age_ms: Some(700), rtt_us: Some(800) })
             .to_vec(),
     };
     SiteReport {
@@ -80,9 +80,9 @@ fn an_agent_that_is_silent_never_heard_or_heard_one_way_is_told_apart() {
     assert!(never.contains("last message from west: never"), "{never}");
     let there = only(&examined(|a, _| a.peers[0].trouble = Some("timed out".to_owned())));
     assert!(there.starts_with("Error mesh east to west: west is reachable, but west.test:8443"), "{there}");
-    let deaf = only(&examined(|a, _| a.peers[0].hears[0].age_ms = Some(60_000)));
+    let deaf = only(&examined(|a, _| a.peers[0].inbound[0].age_ms = Some(60_000)));
     assert!(deaf.starts_with("Error mesh east to west: last message from east at west: 60 s ago"), "{deaf}");
-    let between = only(&examined(|a, _| a.peers[0].hears[1].age_ms = None));
+    let between = only(&examined(|a, _| a.peers[0].inbound[1].age_ms = None));
     assert!(
         between.starts_with("Error mesh north to west: last message from north at west: never"),
         "{between}"

@@ -42,7 +42,7 @@ enum State {
     RestingUnknown,
     ReadingUnknown,
     Unmarking(Reason),
-    Telling(Outcome),
+    SendingResolution(Outcome),
     /// Leadership is moved without an intent.
     FencingMove(MemberId),
     Moving(MemberId),
@@ -127,7 +127,7 @@ impl Executor {
             (State::RestingUnknown, Answer::Waited) => self.go(State::ReadingUnknown, Effect::ProveRole),
             (State::ReadingUnknown, Answer::Role(role)) => self.read_unknown(role),
             (State::Unmarking(reason), Answer::Marked(_)) => self.void(reason),
-            (State::Telling(outcome), Answer::Told) => finish(outcome),
+            (State::SendingResolution(outcome), Answer::ResolutionSent) => finish(outcome),
             (State::FencingMove(to), Answer::Role(role)) => self.fenced_move(to, role),
             (State::Moving(to), Answer::Sent(result)) => finish(match result {
                 CallResult::Done => Outcome::Moved(to),
@@ -192,8 +192,8 @@ impl Executor {
         }
         if let Some(known) = self.known_ending(&opens) {
             let reason = resolve::unresolved(&known.intent);
-            self.state = State::Telling(Outcome::Interrupted(reason));
-            return Effect::Tell(known, Vec::new());
+            self.state = State::SendingResolution(Outcome::Interrupted(reason));
+            return Effect::SendResolution(known, Vec::new());
         }
         // What a pending intent was to close is pending itself: closing it may not have succeeded.
         let readable = self.records.iter().filter_map(|(_, r)| r.as_ref()).filter(bound);
@@ -223,11 +223,11 @@ impl Executor {
         // A single other site may report anything: then the list and the executors decide, as if it had not.
         let backed = |held: &&Arc<HeldIntent>| {
             let same = |h: &HeldIntent| h.state == held.state && h.intent.same_step(&held.intent);
-            let says = |r: &RecordSummary| r.intent.as_ref().is_some_and(|held| same(held));
-            resolve::confirmed(&resolve::who_says(&self.records, says), &self.id.me)
+            let reports = |r: &RecordSummary| r.intent.as_ref().is_some_and(|held| same(held));
+            resolve::confirmed(&resolve::sites_reporting(&self.records, reports), &self.id.me)
         };
-        let told = self.records.iter().filter_map(|(_, r)| r.as_ref()?.intent.as_ref());
-        let held = told.filter(resolved).find(backed)?;
+        let reported = self.records.iter().filter_map(|(_, r)| r.as_ref()?.intent.as_ref());
+        let held = reported.filter(resolved).find(backed)?;
         // Only if the op was not proposed again under a higher number since.
         let latest = opens.iter().all(|open| open.op != held.intent.op || open.seq <= held.intent.seq);
         // What it closed ended with it only if it was applied.
@@ -249,11 +249,11 @@ impl Executor {
     /// honest record reaches, so that a false report cannot use the numbers up.
     fn furthest(&self, number: impl Fn(&RecordSummary) -> u64) -> u64 {
         let bound = |r: &&RecordSummary| r.uid == Some(self.id.uid) && r.epoch == self.id.epoch;
-        let told = |own: bool| {
+        let reported = |own: bool| {
             let records = self.records.iter().filter(move |(site, _)| !own || *site == self.id.me);
             records.filter_map(|(_, r)| r.as_ref()).filter(bound).map(&number).max().unwrap_or(0)
         };
-        told(false).min(told(true).saturating_add(u64::from(u32::MAX)))
+        reported(false).min(reported(true).saturating_add(u64::from(u32::MAX)))
     }
 
     /// The number of voters whose agents answered with a readable record of this federation.
@@ -346,7 +346,7 @@ impl Executor {
             if let Some(intent) =
                 happened.clone().find(bare).filter(|_| endings.iter().all(|one| ended(&one)))
             {
-                return self.tell(intent, IntentState::Applied, Vec::new());
+                return self.send_resolution(intent, IntentState::Applied, Vec::new());
             }
             // It was applied despite a Void in progress: it is proposed under a new number, which closes the Void too.
             self.closing.clone_from(&self.opens);
@@ -573,11 +573,11 @@ impl Executor {
         match intent.kind {
             _ if happened => {
                 let closed = self.closed_ops(intent.op);
-                self.tell(&intent, IntentState::Applied, closed)
+                self.send_resolution(&intent, IntentState::Applied, closed)
             }
             IntentKind::Void { .. } => {
                 let closed = self.closed_ops(intent.op);
-                self.tell(&intent, IntentState::Applied, closed)
+                self.send_resolution(&intent, IntentState::Applied, closed)
             }
             // An activation is announced instead of called: marked and fenced like a call, so that "not sent" is true.
             IntentKind::ActivateSpec { .. } | IntentKind::Change(_) => {
@@ -627,13 +627,13 @@ impl Executor {
         };
         let outcome = Outcome::Voided(intent.kind.clone(), reason);
         let resolution = Self::resolution(&intent, IntentState::Void, Vec::new());
-        self.go(State::Telling(outcome), Effect::Tell(resolution, Vec::new()))
+        self.go(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
     }
 
-    fn tell(&mut self, intent: &Arc<Intent>, state: IntentState, closed: Vec<OpId>) -> Effect {
+    fn send_resolution(&mut self, intent: &Arc<Intent>, state: IntentState, closed: Vec<OpId>) -> Effect {
         let outcome = Outcome::Applied(intent.kind.clone(), intent.operation);
         let resolution = Self::resolution(intent, state, closed);
-        self.go(State::Telling(outcome), Effect::Tell(resolution, Vec::new()))
+        self.go(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
     }
 
     fn resolution(intent: &Arc<Intent>, state: IntentState, closed: Vec<OpId>) -> Arc<Resolution> {
@@ -678,7 +678,7 @@ impl Executor {
             IntentKind::Change(UpdateUrl { member, peer_url }) => Call::Update(*member, peer_url.clone()),
             IntentKind::ActivateSpec { .. } => {
                 let closed = self.closed_ops(intent.op);
-                return self.tell(&intent, IntentState::Applied, closed);
+                return self.send_resolution(&intent, IntentState::Applied, closed);
             }
             IntentKind::Void { .. } => return self.not_leader(None),
         };
@@ -718,7 +718,7 @@ impl Executor {
         };
         if resolve::effect_present(&intent, &role.list) {
             let closed = self.closed_ops(intent.op);
-            return self.tell(&intent, IntentState::Applied, closed);
+            return self.send_resolution(&intent, IntentState::Applied, closed);
         }
         if let Some(reason) = refused {
             return self.unmark(reason);
@@ -735,7 +735,7 @@ impl Executor {
         let present = role.is_some_and(|role| resolve::effect_present(&intent, &role.list));
         if present {
             let closed = self.closed_ops(intent.op);
-            return self.tell(&intent, IntentState::Applied, closed);
+            return self.send_resolution(&intent, IntentState::Applied, closed);
         }
         finish(Outcome::Interrupted(self.unknown()))
     }

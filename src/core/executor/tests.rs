@@ -132,7 +132,7 @@ impl Stage<'_> {
     }
 
     fn answers(&self, site: &SiteName) -> bool {
-        self.view.heard(site).is_some() && !self.odd(site.as_str(), "gone")
+        self.view.reachable(site).is_some() && !self.odd(site.as_str(), "gone")
     }
 
     fn role(&self) -> Option<Role> {
@@ -207,13 +207,13 @@ impl Stage<'_> {
                 Answer::Sent(end.map_or(CallResult::Done, |(_, end)| end))
             }
             Effect::Wait(_) => Answer::Waited,
-            Effect::Tell(resolution, _) => {
-                let told = sites.iter().filter(|site| self.answers(site));
-                let told = told
+            Effect::SendResolution(resolution, _) => {
+                let reported = sites.iter().filter(|site| self.answers(site));
+                let reported = reported
                     .map(|site| (site.clone(), self.records[site].resolve(&resolution)))
                     .collect::<Vec<_>>();
-                self.records.extend(told);
-                Answer::Told
+                self.records.extend(reported);
+                Answer::ResolutionSent
             }
             Effect::Finish(_) => return None,
         })
@@ -224,7 +224,7 @@ fn shown(effect: &Effect) -> String {
     match effect {
         Effect::Propose(intent, sites) => proposal(intent, sites),
         Effect::Send { call, not_after_ms, .. } => format!("\nsend {call:?} until {not_after_ms}\n"),
-        Effect::Tell(r, _) => {
+        Effect::SendResolution(r, _) => {
             format!(
                 "\ntell {} {} {:?} {}",
                 name(r.op),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::federation::observed::{Heard, MemberList, RecordSummary};
+use crate::federation::observed::{AgedObservation, MemberList, RecordSummary};
 use crate::federation::spec::Spec;
 use crate::federation::view::{Desired, View};
 use crate::id::{Epoch, MemberId, OpId, PeerUrl, Seq, SiteName, Term, Uid};
@@ -84,8 +84,8 @@ pub enum Effect {
     },
     /// Wait so many milliseconds. Answer: `Waited`.
     Wait(u64),
-    /// Send the resolution of an intent to all agents; the local agent persists first. Answer: `Told`.
-    Tell(Arc<Resolution>, Vec<SiteName>),
+    /// Send the resolution of an intent to all agents; the local agent persists first. Answer: `ResolutionSent`.
+    SendResolution(Arc<Resolution>, Vec<SiteName>),
     /// The end of this run.
     Finish(Outcome),
 }
@@ -109,8 +109,8 @@ pub enum Answer {
     Sent(CallResult),
     /// Of `Wait`.
     Waited,
-    /// Of `Tell`.
-    Told,
+    /// Of `SendResolution`.
+    ResolutionSent,
 }
 
 /// Fresh observations of everything that a decision needs.
@@ -121,7 +121,7 @@ pub struct Look {
     /// The desired state.
     pub desired: Desired,
     /// The raw observations for the independent check.
-    pub raw: Vec<(SiteName, Heard)>,
+    pub raw: Vec<(SiteName, AgedObservation)>,
     /// The spec that waits for its activation.
     pub spec: Option<Arc<Spec>>,
     /// A fresh operation id.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::federation::observed::{LeaderClaim, MemberList};
-use crate::federation::view::HEARD_MS;
+use crate::federation::view::REACHABLE_MS;
 use crate::id::{Index, MemberId, Term};
 
 /// See the module. Times are milliseconds of the local clock.
@@ -27,8 +27,8 @@ impl Commits {
         if self.seen.back().is_none_or(|(last, _)| *last < at) {
             self.seen.push_back((at, claim.commit));
         }
-        // Only observations younger than `HEARD_MS` count as alive; one older entry stays for the oldest of them.
-        while self.seen.get(1).is_some_and(|(next, _)| next + HEARD_MS < at) {
+        // Only observations younger than `REACHABLE_MS` count as alive; one older entry stays for the oldest of them.
+        while self.seen.get(1).is_some_and(|(next, _)| next + REACHABLE_MS < at) {
             self.seen.pop_front();
         }
     }

@@ -36,7 +36,7 @@ const PAUSES_US: u32 = 20_000;
 #[derive(Debug, Clone, Default)]
 pub struct Window {
     samples: VecDeque<(u64, u32)>,
-    told: Option<Distance>,
+    published: Option<Distance>,
 }
 
 impl Window {
@@ -53,21 +53,24 @@ impl Window {
         let (Some(rtt_us), Some(least_us)) = (percentile(samples()), samples().min()) else { return };
         // Small variations would change the value with each sample, and every change is sent to all other sites: only a
         // clear difference counts.
-        let clear = |now: u32, told: u32| now.abs_diff(told) > told / 8 + 500;
-        if self.told.is_none_or(|told| clear(rtt_us, told.rtt_us) || clear(least_us, told.least_us)) {
-            self.told = Some(Distance { rtt_us, least_us });
+        let clear = |now: u32, reported: u32| now.abs_diff(reported) > reported / 8 + 500;
+        if self
+            .published
+            .is_none_or(|distance| clear(rtt_us, distance.rtt_us) || clear(least_us, distance.least_us))
+        {
+            self.published = Some(Distance { rtt_us, least_us });
         }
     }
 
     /// The published distance; none before the first sample.
-    pub const fn told(&self) -> Option<Distance> {
-        self.told
+    pub const fn published(&self) -> Option<Distance> {
+        self.published
     }
 
     /// The same, only if there are enough samples and the newest is not older than the window.
     pub fn proven(&self, now_ms: u64) -> Option<Distance> {
         let young = self.samples.back().is_some_and(|(at, _)| now_ms.saturating_sub(*at) <= WINDOW_MS);
-        self.told.filter(|_| young && self.samples.len() >= ENOUGH)
+        self.published.filter(|_| young && self.samples.len() >= ENOUGH)
     }
 
     /// Whether further samples can wait. A distance that would lengthen the timers needs many, since the next spec
@@ -172,7 +175,7 @@ mod tests {
     #[test]
     fn one_pause_is_no_distance_and_trembling_is_no_news() {
         let mut window = Window::default();
-        assert_eq!((window.told().map(|d| d.rtt_us), window.settled()), (None, false));
+        assert_eq!((window.published().map(|d| d.rtt_us), window.settled()), (None, false));
         for (i, us) in [900, 70_000, 1_000, 1_100].into_iter().enumerate() {
             window.add(i as u64 * 200, us);
         }
@@ -181,14 +184,14 @@ mod tests {
         assert_eq!(window.proven(800), Some(Distance { rtt_us: 1_100, least_us: 900 }));
         for at in 5..60 {
             window.add(at * 200, 1_050 + u32::try_from(at % 7).unwrap() * 40);
-            assert_eq!(window.told().map(|d| d.rtt_us), Some(1_100), "at {at}");
+            assert_eq!(window.published().map(|d| d.rtt_us), Some(1_100), "at {at}");
         }
         assert_eq!(window.proven(80_000), None, "nothing is proven by old samples");
         // The distance has grown: after a while the window contains nothing else.
         for at in 60..400 {
             window.add(at * 200, 120_000);
         }
-        assert_eq!(window.told().map(|d| d.rtt_us), Some(120_000));
+        assert_eq!(window.published().map(|d| d.rtt_us), Some(120_000));
     }
 
     #[test]
@@ -218,14 +221,14 @@ mod tests {
     #[test]
     fn the_worst_pair_counts_and_an_unknown_one_is_named() {
         let row = |to: &str, ms: u32| PeerLink { site: site(to), rtt_us: ms * 1_000, least_us: ms * 500 };
-        let said = |name: &str, peers: Vec<PeerLink>| SiteObservation {
+        let reported = |name: &str, peers: Vec<PeerLink>| SiteObservation {
             peers,
             ..SiteObservation::empty(site(name))
         };
         let all = [
-            said("a", vec![row("b", 10), row("c", 80)]),
-            said("b", vec![row("a", 12)]),
-            said("c", vec![row("a", 75)]),
+            reported("a", vec![row("b", 10), row("c", 80)]),
+            reported("b", vec![row("a", 12)]),
+            reported("c", vec![row("a", 75)]),
         ];
         let find = |name: &SiteName| all.iter().find(|o| o.site == *name);
         assert_eq!(between(&site("a"), &site("b"), find), Some(12_000));
@@ -241,8 +244,8 @@ mod tests {
         assert_eq!(found, Worst { rtt_us: 80_000, likely_us: 80_000, unknown: Some((site("b"), site("c"))) });
         assert_eq!(worst(&sites[..1], find), Worst { rtt_us: 0, likely_us: 0, unknown: None });
         let pausing = PeerLink { site: site("b"), rtt_us: 600_000, least_us: 1_500 };
-        let paused = said("a", vec![pausing]);
-        let two = [paused, said("b", vec![])];
+        let paused = reported("a", vec![pausing]);
+        let two = [paused, reported("b", vec![])];
         let find = |name: &SiteName| two.iter().find(|o| o.site == *name);
         assert_eq!(worst(&sites[..2], find).likely_us, 23_000, "a busy machine is not a far one");
     }

@@ -196,11 +196,11 @@ fn backup(spec: &Spec, errors: &mut Vec<SpecError>) {
     if previous_store.is_some() && (store.is_none() || store == previous_store) {
         errors.push(error("spec.backup", "previousStore is copied to store, which must be another one"));
     }
-    for (field, told, least) in [
+    for (field, reported, least) in [
         ("fullIntervalSeconds", full_interval_seconds, 600),
         ("changesIntervalSeconds", changes_interval_seconds, 10),
     ] {
-        if told.is_some_and(|seconds| seconds < least) {
+        if reported.is_some_and(|seconds| seconds < least) {
             errors.push(error(format!("spec.backup.{field}"), format!("must be at least {least}")));
         }
     }

@@ -650,7 +650,7 @@ impl SiteObservation {
 
 /// An observation with its age, as the receiver counts it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heard {
+pub struct AgedObservation {
     /// The observation.
     pub observation: Arc<SiteObservation>,
     /// Milliseconds since it was true: local receive time on the monotonic clock plus the sample's age when sent.

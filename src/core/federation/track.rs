@@ -11,7 +11,7 @@ use crate::federation::observed::{
     Alarm, LeaderClaim, Link, ListedMember, LocalMember, MemberList, Seen, SiteObservation, Status,
 };
 use crate::federation::view::{
-    Desired, HEARD_MS, LearnerTrack, Life, MAX_LAG, MemberView, SiteView, Space, View,
+    Desired, LearnerTrack, Life, MAX_LAG, MemberView, REACHABLE_MS, SiteView, Space, View,
 };
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term, Uid,
@@ -32,12 +32,12 @@ const FREED_MS: u64 = 10_000;
 /// A member that has not applied a committed index for so many election timeouts is not alive.
 const STALLED_ELECTIONS: u64 = 5;
 
-struct Told {
+struct Received {
     observation: Arc<SiteObservation>,
     /// Local time at which the sample was true.
     true_at: u64,
     /// Local time of its agent's last message, which is recent even if etcd hangs and the sample is old.
-    heard_at: u64,
+    arrived_at: u64,
 }
 
 struct Learner {
@@ -71,7 +71,7 @@ struct Progress {
 pub struct Tracker {
     me: SiteName,
     federation: FederationKey,
-    sites: BTreeMap<SiteName, Told>,
+    sites: BTreeMap<SiteName, Received>,
     /// Highest (epoch, seq) seen in each site's record. A lower one later means that the record was rolled back.
     highest: BTreeMap<SiteName, (Option<Uid>, (Epoch, Seq))>,
     list: Option<MemberList>,
@@ -146,7 +146,7 @@ impl Tracker {
     }
 
     /// Records an observation that was true `age_ms` ago.
-    pub fn hear(&mut self, observation: Arc<SiteObservation>, age_ms: u64, now: u64) {
+    pub fn receive(&mut self, observation: Arc<SiteObservation>, age_ms: u64, now: u64) {
         let record = &observation.record;
         let seen = (record.epoch, record.seq());
         if !record.missing {
@@ -160,8 +160,8 @@ impl Tracker {
             }
         }
         let true_at = now.saturating_sub(age_ms);
-        let last = self.sites.get(&self.me).filter(|_| observation.site == self.me).map(|own| own.heard_at);
-        if last.is_some_and(|last| now.saturating_sub(last) > HEARD_MS) {
+        let last = self.sites.get(&self.me).filter(|_| observation.site == self.me).map(|own| own.arrived_at);
+        if last.is_some_and(|last| now.saturating_sub(last) > REACHABLE_MS) {
             // This process was suspended. Meanwhile a member may have come and gone, and the list look the same again.
             self.changed_at = Some(now);
         }
@@ -183,24 +183,24 @@ impl Tracker {
         if let Some(claim) = &observation.leader {
             self.commits.note(claim, true_at);
         }
-        self.sites.insert(observation.site.clone(), Told { observation, true_at, heard_at: now });
+        self.sites.insert(observation.site.clone(), Received { observation, true_at, arrived_at: now });
         self.explain(now);
     }
 
     /// Records that the last observation of a site is still true.
     pub fn renew(&mut self, site: &SiteName, age_ms: u64, now: u64) {
-        if let Some(told) = self.sites.get_mut(site) {
-            told.true_at = told.true_at.max(now.saturating_sub(age_ms));
-            told.heard_at = now;
-            if let Some(claim) = &told.observation.leader {
-                self.commits.note(claim, told.true_at);
+        if let Some(received) = self.sites.get_mut(site) {
+            received.true_at = received.true_at.max(now.saturating_sub(age_ms));
+            received.arrived_at = now;
+            if let Some(claim) = &received.observation.leader {
+                self.commits.note(claim, received.true_at);
             }
         }
     }
 
     /// Drops the observation of a non-participant; returns it with the local time at which it was true.
     pub fn forget(&mut self, site: &SiteName) -> Option<(Arc<SiteObservation>, u64)> {
-        self.sites.remove(site).map(|told| (told.observation, told.true_at))
+        self.sites.remove(site).map(|received| (received.observation, received.true_at))
     }
 
     /// The sites with an observation, including the local one.
@@ -210,17 +210,17 @@ impl Tracker {
 
     /// How many sites have reported recently, including the local one: this alone reveals an unreachable site.
     pub fn fresh(&self, now: u64) -> usize {
-        self.sites.values().filter(|told| now.saturating_sub(told.true_at) < HEARD_MS).count()
+        self.sites.values().filter(|received| now.saturating_sub(received.true_at) < REACHABLE_MS).count()
     }
 
     /// Whether another site is active, which means that it polls everything every second.
-    pub fn others_attend(&self) -> bool {
-        self.sites.iter().any(|(site, told)| *site != self.me && told.observation.attention)
+    pub fn others_active(&self) -> bool {
+        self.sites.iter().any(|(site, received)| *site != self.me && received.observation.attention)
     }
 
     /// The last observation of a site.
     pub fn observation(&self, site: &SiteName) -> Option<&Arc<SiteObservation>> {
-        self.sites.get(site).map(|told| &told.observation)
+        self.sites.get(site).map(|received| &received.observation)
     }
 
     /// Highest (epoch, seq) that was ever seen in a site's record.
@@ -251,8 +251,11 @@ impl Tracker {
         let others = self.highest.iter().filter(|(site, (uid, _))| **site != self.me && *uid == self.uid());
         others
             .map(|(site, (_, (epoch, seq)))| {
-                let members =
-                    self.sites.get(site).map(|told| told.observation.members.as_slice()).unwrap_or_default();
+                let members = self
+                    .sites
+                    .get(site)
+                    .map(|received| received.observation.members.as_slice())
+                    .unwrap_or_default();
                 let mark = |m: &LocalMember| {
                     let proven = self.marks.get(&m.incarnation)?.proven;
                     (proven != Mark::default()).then_some((m.incarnation, proven))
@@ -265,7 +268,7 @@ impl Tracker {
 
     /// The highest mark at which other agents saw a local incarnation (rule I5).
     pub fn seen_mark(&self, id: IncarnationId) -> Mark {
-        let marks = self.told_of_me().flat_map(|seen| seen.marks.iter());
+        let marks = self.reports_about_me().flat_map(|seen| seen.marks.iter());
         marks
             .filter(|(incarnation, _)| *incarnation == id)
             .fold(Mark::default(), |max, (_, mark)| max.max(*mark))
@@ -273,15 +276,15 @@ impl Tracker {
 
     /// The highest epoch and number at which other agents saw the local record.
     pub fn seen_record(&self) -> (Epoch, Seq) {
-        self.told_of_me().map(|seen| (seen.epoch, seen.seq)).max().unwrap_or_default()
+        self.reports_about_me().map(|seen| (seen.epoch, seen.seq)).max().unwrap_or_default()
     }
 
-    fn told_of_me(&self) -> impl Iterator<Item = &Seen> {
-        let same = |told: &Told| {
-            self.uid().is_none_or(|uid| told.observation.record.uid.is_none_or(|other| other == uid))
+    fn reports_about_me(&self) -> impl Iterator<Item = &Seen> {
+        let same = |received: &Received| {
+            self.uid().is_none_or(|uid| received.observation.record.uid.is_none_or(|other| other == uid))
         };
-        let others = self.sites.iter().filter(move |(site, told)| **site != self.me && same(told));
-        others.flat_map(|(_, told)| told.observation.seen.iter()).filter(|seen| seen.site == self.me)
+        let others = self.sites.iter().filter(move |(site, received)| **site != self.me && same(received));
+        others.flat_map(|(_, received)| received.observation.seen.iter()).filter(|seen| seen.site == self.me)
     }
 
     fn note_progress(&mut self, observation: &SiteObservation) {
@@ -304,13 +307,16 @@ impl Tracker {
     }
 
     /// All observations with their ages, for the ballot and for the independent check.
-    pub fn heard(&self, now: u64) -> Vec<(SiteName, crate::federation::observed::Heard)> {
-        let age = |told: &Told| now.saturating_sub(told.true_at);
+    pub fn observations(&self, now: u64) -> Vec<(SiteName, crate::federation::observed::AgedObservation)> {
+        let age = |received: &Received| now.saturating_sub(received.true_at);
         self.sites
             .iter()
-            .map(|(site, told)| {
-                let observation = Arc::clone(&told.observation);
-                (site.clone(), crate::federation::observed::Heard { observation, age_ms: age(told) })
+            .map(|(site, received)| {
+                let observation = Arc::clone(&received.observation);
+                (
+                    site.clone(),
+                    crate::federation::observed::AgedObservation { observation, age_ms: age(received) },
+                )
             })
             .collect()
     }
@@ -353,13 +359,14 @@ impl Tracker {
 
     /// Whether the process or the site of a member is known to be down.
     fn gone(&self, member: MemberId, now: u64) -> bool {
-        let own = |told: &&Told| told.observation.members.iter().any(|m| m.member == Some(member));
-        let Some(told) = self.sites.values().find(own) else { return true };
+        let own =
+            |received: &&Received| received.observation.members.iter().any(|m| m.member == Some(member));
+        let Some(received) = self.sites.values().find(own) else { return true };
         // The site is unreachable, or its supervisor reports that etcd is not running. A process that runs but does not
         // respond lacks disk or CPU time, and leader changes because of that are what the rule is about.
-        let silent = now.saturating_sub(told.heard_at) >= 2_500;
+        let silent = now.saturating_sub(received.arrived_at) >= 2_500;
         let running = |m: &LocalMember| m.member == Some(member) && m.process == Process::Running;
-        silent || !told.observation.members.iter().any(running)
+        silent || !received.observation.members.iter().any(running)
     }
 
     /// Merges all observations into the view.
@@ -368,7 +375,7 @@ impl Tracker {
         self.adopts = frame.desired.and_then(|desired| desired.adopts.clone());
         let claim = self.newest_claim(frame);
         let (list, own_leads) = match &claim {
-            Some((told, claim)) => (Some(claim.list.clone()), told.site == self.me),
+            Some((observation, claim)) => (Some(claim.list.clone()), observation.site == self.me),
             None => (self.list.clone(), false),
         };
         self.note_list(claim.as_ref().map(|(_, c)| &c.list), now);
@@ -413,25 +420,25 @@ impl Tracker {
 
     /// The leader claim with the highest term among recent ones for the etcd cluster of this federation.
     fn newest_claim(&self, frame: Frame<'_>) -> Option<(Arc<SiteObservation>, LeaderClaim)> {
-        let fresh = |told: &&Told| frame.now.saturating_sub(told.true_at) < HEARD_MS;
+        let fresh = |received: &&Received| frame.now.saturating_sub(received.true_at) < REACHABLE_MS;
         let ours = |o: &SiteObservation, claim: &LeaderClaim| {
             let status =
                 o.members.iter().find(|m| m.member == Some(claim.member)).and_then(|m| m.status.as_ref());
             frame.cluster.is_none_or(|cluster| status.is_some_and(|s| s.cluster == cluster))
         };
-        let claims = self.sites.values().filter(fresh).filter_map(|told| {
-            let claim = told.observation.leader.as_ref()?;
-            ours(&told.observation, claim).then_some((told, claim))
+        let claims = self.sites.values().filter(fresh).filter_map(|received| {
+            let claim = received.observation.leader.as_ref()?;
+            ours(&received.observation, claim).then_some((received, claim))
         });
-        let (told, claim) = claims.max_by_key(|(_, claim)| claim.term)?;
-        Some((Arc::clone(&told.observation), claim.clone()))
+        let (received, claim) = claims.max_by_key(|(_, claim)| claim.term)?;
+        Some((Arc::clone(&received.observation), claim.clone()))
     }
 
     fn note_arrears(&mut self, claim: &LeaderClaim) {
         self.arrears.retain(&claim.list);
         for listed in claim.list.iter() {
-            let Some((told, local)) = self.owner(listed.id, &listed.peer_url) else { continue };
-            let (applied, at) = (local.status.as_ref().map(|status| status.applied), told.true_at);
+            let Some((received, local)) = self.owner(listed.id, &listed.peer_url) else { continue };
+            let (applied, at) = (local.status.as_ref().map(|status| status.applied), received.true_at);
             self.arrears.note(listed.id, applied, self.commits.by(claim, at), at);
         }
     }
@@ -454,7 +461,8 @@ impl Tracker {
             // The first list that this agent sees. It cannot know when the list changed last. With one member and no
             // intent ever acknowledged here there was no change with which the next one could collide.
             None => {
-                let own = self.sites.get(&self.me).and_then(|told| told.observation.record.intent.as_ref());
+                let own =
+                    self.sites.get(&self.me).and_then(|received| received.observation.record.intent.as_ref());
                 self.changed_at = (list.iter().count() > 1 || own.is_some()).then_some(now);
             }
         }
@@ -472,10 +480,11 @@ impl Tracker {
 
     /// The alarms that listed members report. A site may keep publishing the last status of a removed member.
     fn alarms(&self, list: Option<&MemberList>, now: u64) -> Vec<Alarm> {
-        let fresh = self.sites.values().filter(|told| now.saturating_sub(told.true_at) < HEARD_MS);
+        let fresh =
+            self.sites.values().filter(|received| now.saturating_sub(received.true_at) < REACHABLE_MS);
         let listed =
             |m: &&LocalMember| m.member.is_some_and(|id| list.is_some_and(|list| list.get(id).is_some()));
-        let members = fresh.flat_map(|told| &told.observation.members).filter(listed);
+        let members = fresh.flat_map(|received| &received.observation.members).filter(listed);
         let all: BTreeSet<Alarm> =
             members.filter_map(|m| m.status.as_ref()).flat_map(Status::alarms).collect();
         all.into_iter().collect()
@@ -488,22 +497,24 @@ impl Tracker {
         frame: Frame<'_>,
     ) -> MemberView {
         let local = self.owner(listed.id, &listed.peer_url);
-        let fresh =
-            local.filter(|(told, _)| frame.now.saturating_sub(told.true_at) < HEARD_MS).map(|(_, m)| m);
+        let fresh = local
+            .filter(|(received, _)| frame.now.saturating_sub(received.true_at) < REACHABLE_MS)
+            .map(|(_, m)| m);
         let status = fresh.and_then(|m| m.status.as_ref());
         let lag = match (claim, status, local) {
-            (Some((_, claim)), Some(status), Some((told, _))) => {
-                Some(self.commits.by(claim, told.true_at).0.saturating_sub(status.applied.0))
+            (Some((_, claim)), Some(status), Some((received, _))) => {
+                Some(self.commits.by(claim, received.true_at).0.saturating_sub(status.applied.0))
             }
             _ => None,
         };
-        let linked_ms = Self::linked_ms(listed.id, local.map(|(told, _)| told), claim, frame.now);
+        let linked_ms = Self::linked_ms(listed.id, local.map(|(received, _)| received), claim, frame.now);
         let stall_ms = STALLED_ELECTIONS
             * frame.desired.map_or(1_000, |desired| desired.options.election_ms.max(1_000).into());
-        let stalled = local.is_some_and(|(told, _)| self.arrears.age_ms(listed.id, told.true_at) > stall_ms);
+        let stalled =
+            local.is_some_and(|(received, _)| self.arrears.age_ms(listed.id, received.true_at) > stall_ms);
         let seen = match Self::seen_alive(fresh, claim, linked_ms, lag, frame.cluster) {
             Ok(()) if stalled => Err(Code::MemberStalled),
-            Err(Code::Starting) if local.is_some_and(|(told, m)| exits(&told.observation, m)) => {
+            Err(Code::Starting) if local.is_some_and(|(received, m)| exits(&received.observation, m)) => {
                 Err(Code::EtcdExits)
             }
             seen => seen,
@@ -517,7 +528,7 @@ impl Tracker {
             life: Self::life(listed.id, local.map(|(_, m)| m), seen, frame),
             lag,
             list: status.and_then(|s| s.list),
-            says_learner: status.map(|s| s.learner),
+            reports_learner: status.map(|s| s.learner),
             ready: status.is_some_and(|s| s.ready),
             downgrading: status.is_some_and(|s| s.downgrading),
             version: status.map(|s| s.version),
@@ -539,24 +550,25 @@ impl Tracker {
 
     /// The report about a member by the agent of the site that hosts it. No other agent may report it: the site follows
     /// from the peer URL. The URL of an external member names no site; the spec names the site that may report it.
-    fn owner(&self, id: MemberId, url: &PeerUrl) -> Option<(&Told, &LocalMember)> {
-        let its = |told: &'_ Told| told.observation.members.iter().position(|m| m.member == Some(id));
-        let told = match url.slot(&self.federation.name) {
+    fn owner(&self, id: MemberId, url: &PeerUrl) -> Option<(&Received, &LocalMember)> {
+        let its =
+            |received: &'_ Received| received.observation.members.iter().position(|m| m.member == Some(id));
+        let received = match url.slot(&self.federation.name) {
             Some((site, _)) => self.sites.get(&site)?,
             None => self.sites.get(self.adopts.as_ref()?)?,
         };
-        Some((told, told.observation.members.get(its(told)?)?))
+        Some((received, received.observation.members.get(its(received)?)?))
     }
 
     /// How long the leader's site and the member's site have reached each other's member, in both directions.
     fn linked_ms(
         id: MemberId,
-        owner: Option<&Told>,
+        owner: Option<&Received>,
         claim: Option<&(Arc<SiteObservation>, LeaderClaim)>,
         now: u64,
     ) -> u64 {
-        let (Some((from, claim)), Some(told)) = (claim, owner) else { return 0 };
-        if now.saturating_sub(told.true_at) >= HEARD_MS {
+        let (Some((from, claim)), Some(received)) = (claim, owner) else { return 0 };
+        if now.saturating_sub(received.true_at) >= REACHABLE_MS {
             return 0;
         }
         let good = |link: Option<&Link>| link.filter(|l| l.up()).map_or(0, |l| l.good_ms.max(1));
@@ -564,7 +576,7 @@ impl Tracker {
         if claim.member == id {
             return there.max(1);
         }
-        there.min(good(told.observation.link(claim.member)))
+        there.min(good(received.observation.link(claim.member)))
     }
 
     fn life(id: MemberId, local: Option<&LocalMember>, seen: Result<(), Code>, frame: Frame<'_>) -> Life {
@@ -636,7 +648,7 @@ impl Tracker {
         };
         let owner = self.owner(member.id, &member.peer_url);
         let applied = owner.and_then(|(_, m)| m.status.as_ref()).map_or(0, |status| status.applied.0);
-        let sample = owner.map_or(0, |(told, _)| told.true_at);
+        let sample = owner.map_or(0, |(received, _)| received.true_at);
         let fresh = Learner {
             member: member.id,
             good_samples: 0,
@@ -679,11 +691,11 @@ impl Tracker {
     }
 
     fn open_intent(&self) -> Option<(SiteName, Arc<HeldIntent>)> {
-        let epoch = self.sites.get(&self.me).map(|told| told.observation.record.epoch);
-        let held = |told: &'_ Told| -> Option<(SiteName, Arc<HeldIntent>)> {
-            let held = told.observation.record.intent.as_ref()?;
+        let epoch = self.sites.get(&self.me).map(|received| received.observation.record.epoch);
+        let held = |received: &'_ Received| -> Option<(SiteName, Arc<HeldIntent>)> {
+            let held = received.observation.record.intent.as_ref()?;
             let current = epoch.is_none_or(|epoch| held.intent.epoch == epoch);
-            (held.open() && current).then(|| (told.observation.site.clone(), Arc::clone(held)))
+            (held.open() && current).then(|| (received.observation.site.clone(), Arc::clone(held)))
         };
         self.sites.values().filter_map(held).max_by_key(|(_, held)| held.intent.seq)
     }
@@ -692,10 +704,10 @@ impl Tracker {
         let mut views: Vec<SiteView> = self
             .sites
             .iter()
-            .map(|(name, told)| SiteView {
+            .map(|(name, received)| SiteView {
                 name: name.clone(),
-                age_ms: Some(frame.now.saturating_sub(told.true_at)),
-                observation: Some(Arc::clone(&told.observation)),
+                age_ms: Some(frame.now.saturating_sub(received.true_at)),
+                observation: Some(Arc::clone(&received.observation)),
             })
             .collect();
         for site in frame.expected {

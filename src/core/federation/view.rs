@@ -61,7 +61,8 @@ pub struct MemberView {
     /// Digest of its local member list.
     pub list: Option<Digest>,
     /// Whether it reports that it is a learner.
-    pub says_learner: Option<bool>,
+    #[serde(rename = "says_learner")]
+    pub reports_learner: Option<bool>,
     /// `/readyz` succeeds.
     pub ready: bool,
     /// A downgrade is enabled.
@@ -147,13 +148,13 @@ pub struct SiteView {
 
 impl SiteView {
     /// Whether it is reachable: its last observation was true less than 5 s ago.
-    pub fn heard(&self) -> bool {
-        self.age_ms.is_some_and(|age| age < HEARD_MS)
+    pub fn reachable(&self) -> bool {
+        self.age_ms.is_some_and(|age| age < REACHABLE_MS)
     }
 }
 
 /// A site whose last observation is older counts as unreachable.
-pub const HEARD_MS: u64 = 5_000;
+pub const REACHABLE_MS: u64 = 5_000;
 
 /// A member with a larger lag does not count as alive. etcd keeps 5 000 catch-up entries and more.
 pub const MAX_LAG: u64 = 1_000;
@@ -221,12 +222,12 @@ pub struct Maintenance {
 impl Maintenance {
     /// That of a spec at a time.
     pub fn of(spec: &Spec, unix_s: u64, opening: Option<Opening>) -> Self {
-        let told = spec.maintenance.as_ref().and_then(|maintenance| maintenance.defragmentation);
+        let reported = spec.maintenance.as_ref().and_then(|maintenance| maintenance.defragmentation);
         // Windows that cannot be read here permit nothing.
         let never = || Opening { unix_s: u64::MAX, text: "an unknown time".into() };
         let opening = (!spec.windows().is_empty()).then(|| opening.unwrap_or_else(never));
         Self {
-            defragments: told != Some(Defragmentation::Off),
+            defragments: reported != Some(Defragmentation::Off),
             unix_s,
             opening,
             hibernates: spec.hibernates(),
@@ -352,7 +353,10 @@ impl View {
 
     /// The members that the sites have reported last. Without quorum nothing else may be known of them.
     pub fn reported(&self) -> impl Iterator<Item = &LocalMember> {
-        self.sites.iter().filter_map(|site| site.observation.as_deref()).flat_map(|told| &told.members)
+        self.sites
+            .iter()
+            .filter_map(|site| site.observation.as_deref())
+            .flat_map(|observation| &observation.members)
     }
 
     /// Finds a site.
@@ -366,8 +370,8 @@ impl View {
     }
 
     /// The observation of a site, if that is reachable.
-    pub fn heard(&self, name: &SiteName) -> Option<&SiteObservation> {
-        self.site(name).filter(|site| site.heard()).and_then(|site| site.observation.as_deref())
+    pub fn reachable(&self, name: &SiteName) -> Option<&SiteObservation> {
+        self.site(name).filter(|site| site.reachable()).and_then(|site| site.observation.as_deref())
     }
 
     /// The shortest round trip between two sites, microseconds, as far as it was measured.
@@ -377,7 +381,7 @@ impl View {
 
     /// What on its host prevents the member of a slot from running, as its agent reports now.
     pub fn hindrance(&self, slot: &Slot) -> Option<&Reason> {
-        let hindered = &self.heard(&slot.site)?.hindered;
+        let hindered = &self.reachable(&slot.site)?.hindered;
         hindered.iter().find(|h| h.slot.as_ref().is_none_or(|s| s == slot)).map(|h| &h.reason)
     }
 

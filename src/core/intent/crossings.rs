@@ -176,36 +176,36 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
     // answer. If its process has ended, that explains the change that follows.
     for (process, unplanned) in [(Process::Running, 1), (Process::Exited, 0)] {
         let mut starved = Tracker::new(me.clone(), key(), 0);
-        starved.hear(obs("east", 1, Some(1), None), 0, 1_000);
+        starved.receive(obs("east", 1, Some(1), None), 0, 1_000);
         let mut silent = (*obs("east", 1, None, None)).clone();
         (silent.members[0].status, silent.members[0].process) = (None, process.clone());
         // Its agent waits for an answer of etcd and keeps sending meanwhile: its observation gets old.
-        starved.hear(Arc::new(silent), 0, 2_000);
+        starved.receive(Arc::new(silent), 0, 2_000);
         starved.renew(&site("east"), 2_900, 4_900);
-        starved.hear(obs("west", 2, Some(2), None), 0, 5_000);
+        starved.receive(obs("west", 2, Some(2), None), 0, 5_000);
         assert_eq!(changes(&mut starved, 5_100), unplanned, "{process:?}");
     }
     // The site of the leader fails. The others have a new leader before they notice the failure. The site stays away,
     // or is back before it was noticed and then starts its etcd.
     for back in [false, true] {
         let mut bereft = Tracker::new(me.clone(), key(), 0);
-        bereft.hear(obs("east", 1, Some(1), None), 0, 1_000);
-        bereft.hear(obs("west", 2, Some(2), None), 0, 2_100);
+        bereft.receive(obs("east", 1, Some(1), None), 0, 1_000);
+        bereft.receive(obs("west", 2, Some(2), None), 0, 2_100);
         if back {
             let mut starts = (*obs("east", 1, None, None)).clone();
             (starts.members[0].status, starts.members[0].process) = (None, Process::Starting);
-            bereft.hear(Arc::new(starts), 0, 2_900);
-            bereft.hear(obs("east", 1, None, None), 0, 3_500);
+            bereft.receive(Arc::new(starts), 0, 2_900);
+            bereft.receive(obs("east", 1, None, None), 0, 3_500);
         }
         assert_eq!(changes(&mut bereft, 4_000), 0, "back: {back}");
     }
-    t.hear(obs("east", 1, Some(1), None), 0, 1_000);
-    t.hear(obs("west", 2, None, None), 0, 1_000);
+    t.receive(obs("east", 1, Some(1), None), 0, 1_000);
+    t.receive(obs("west", 2, None, None), 0, 1_000);
     // east's executor: MoveLeader west (I10 before its removal); then west's: MoveLeader east.
-    t.hear(obs("west", 2, Some(2), None), 0, 2_000);
-    t.hear(obs("east", 1, None, Some((2, 1))), 0, 2_000);
-    t.hear(obs("east", 1, Some(3), Some((2, 1))), 0, 3_000);
-    t.hear(obs("west", 2, None, Some((1, 2))), 0, 3_000);
+    t.receive(obs("west", 2, Some(2), None), 0, 2_000);
+    t.receive(obs("east", 1, None, Some((2, 1))), 0, 2_000);
+    t.receive(obs("east", 1, Some(3), Some((2, 1))), 0, 3_000);
+    t.receive(obs("west", 2, None, Some((1, 2))), 0, 3_000);
     let counted = changes(&mut t, 3_100);
     assert!(counted < 2, "{counted} planned moves freeze this agent for five minutes");
 }

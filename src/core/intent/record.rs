@@ -261,45 +261,46 @@ impl Record {
     }
 
     /// Whether a peer's record is readable and of the same federation and epoch.
-    pub(super) fn kin(&self, told: &RecordSummary) -> bool {
-        self.uid.is_some() && told.uid == self.uid && told.epoch == self.epoch && !told.missing
+    pub(super) fn kin(&self, summary: &RecordSummary) -> bool {
+        self.uid.is_some() && summary.uid == self.uid && summary.epoch == self.epoch && !summary.missing
     }
 
     /// The newest effective spec of this federation, from this record and the reports of peers. A pending spec that is
     /// compared with an older one might not be recognised as pending.
     pub fn newest_effective<'a>(
         &self,
-        told: impl Iterator<Item = &'a RecordSummary>,
+        reported: impl Iterator<Item = &'a RecordSummary>,
     ) -> Option<(Generation, Digest)> {
-        let told = told.filter(|told| self.kin(told)).filter_map(|r| Some((r.generation, r.effective?)));
+        let reported =
+            reported.filter(|reported| self.kin(reported)).filter_map(|r| Some((r.generation, r.effective?)));
         let own = self.effective.as_ref().map(|e| (e.generation, e.digest));
-        told.chain(own).max_by_key(|(generation, _)| *generation)
+        reported.chain(own).max_by_key(|(generation, _)| *generation)
     }
 
     /// Applies an activation that was missed, as a peer of the same federation reports it: its effective spec is newer,
     /// and equal to the local one. Without this a site that was unreachable during an activation would use the old spec
     /// until the next one.
-    pub fn catch_up(&self, told: &RecordSummary, digest: Digest, spec: &Arc<Spec>) -> Option<Self> {
+    pub fn catch_up(&self, summary: &RecordSummary, digest: Digest, spec: &Arc<Spec>) -> Option<Self> {
         let mine = self.effective.as_ref().map_or(Generation(0), |e| e.generation);
-        if !self.kin(told)
+        if !self.kin(summary)
             || self.seeded.is_none()
-            || told.generation <= mine
-            || told.effective != Some(digest)
+            || summary.generation <= mine
+            || summary.effective != Some(digest)
         {
             return None;
         }
         let mut next = self.clone();
-        let (generation, spec, timing) = (told.generation, Arc::clone(spec), told.timing);
+        let (generation, spec, timing) = (summary.generation, Arc::clone(spec), summary.timing);
         next.activate(Activated { generation, digest, spec, timing });
         Some(next)
     }
 
     /// Applies removals that were missed, as a peer of the same federation recorded them, if the newest linearizable
     /// list does not contain the ids either.
-    pub fn catch_up_removed(&self, told: &RecordSummary, list: &MemberList) -> Option<Self> {
+    pub fn catch_up_removed(&self, summary: &RecordSummary, list: &MemberList) -> Option<Self> {
         let missed =
-            |id: &&MemberId| self.kin(told) && list.get(**id).is_none() && !self.removed.contains(*id);
-        let missed: Vec<MemberId> = told.removed.iter().filter(missed).copied().collect();
+            |id: &&MemberId| self.kin(summary) && list.get(**id).is_none() && !self.removed.contains(*id);
+        let missed: Vec<MemberId> = summary.removed.iter().filter(missed).copied().collect();
         (!missed.is_empty()).then(|| {
             let mut next = self.clone();
             next.removed.extend(missed);
@@ -390,16 +391,16 @@ fn remembered<'a>(steps: impl Iterator<Item = &'a Arc<Intent>>, held: OpId) -> V
 /// Whether an effective spec that a peer reports is confirmed by another site: by the local CR, or by another peer. If
 /// there is only one peer, its report is enough.
 pub fn vouched<'a>(
-    told: &RecordSummary,
+    summary: &RecordSummary,
     own: Option<Digest>,
     peers: impl Iterator<Item = &'a RecordSummary>,
 ) -> bool {
     let (mut all, mut same) = (0, 0);
     for peer in peers {
         all += 1;
-        same += usize::from((peer.generation, peer.effective) == (told.generation, told.effective));
+        same += usize::from((peer.generation, peer.effective) == (summary.generation, summary.effective));
     }
-    own == told.effective || same > 1 || all == 1
+    own == summary.effective || same > 1 || all == 1
 }
 
 #[cfg(test)]
@@ -540,13 +541,13 @@ mod tests {
 
     #[test]
     fn a_spec_is_taken_only_if_its_digest_is_the_one_that_was_agreed_on() {
-        let told = activation(5, 2);
-        let other = Arc::new(Intent { spec: Some(spec(&["west"])), ..told.as_ref().clone() });
-        let none = Arc::new(Intent { spec: None, ..told.as_ref().clone() });
-        let asked = [&told, &other, &none].map(|intent| ask(&record(), intent).err());
+        let reported = activation(5, 2);
+        let other = Arc::new(Intent { spec: Some(spec(&["west"])), ..reported.as_ref().clone() });
+        let none = Arc::new(Intent { spec: None, ..reported.as_ref().clone() });
+        let asked = [&reported, &other, &none].map(|intent| ask(&record(), intent).err());
         assert_eq!(asked, [None, Some(Code::SpecDrift), Some(Code::SpecDrift)]);
         let end = |intent| record().resolve(&resolution(intent, IntentState::Applied, vec![])).effective;
-        assert_eq!([end(&told), end(&other), end(&none)], [activated(2), None, None]);
+        assert_eq!([end(&reported), end(&other), end(&none)], [activated(2), None, None]);
     }
 
     #[test]
@@ -615,26 +616,26 @@ mod tests {
         let mine = Record { seeded, effective: effective(1, 1), removed: [MemberId(4)].into(), ..record() };
         let newer =
             Record { effective: effective(3, 3), removed: [4, 5, 6].map(MemberId).into(), ..mine.clone() };
-        let told = newer.summary();
+        let summary = newer.summary();
         let strangers = [
-            RecordSummary { uid: Some(Uid(8)), ..told.clone() },
-            RecordSummary { epoch: Epoch(2), ..told.clone() },
-            RecordSummary { missing: true, ..told.clone() },
+            RecordSummary { uid: Some(Uid(8)), ..summary.clone() },
+            RecordSummary { epoch: Epoch(2), ..summary.clone() },
+            RecordSummary { missing: true, ..summary.clone() },
         ];
-        let unbound = RecordSummary { uid: None, ..told.clone() };
-        assert!(mine.kin(&told) && !strangers.iter().any(|told| mine.kin(told)));
+        let unbound = RecordSummary { uid: None, ..summary.clone() };
+        assert!(mine.kin(&summary) && !strangers.iter().any(|summary| mine.kin(summary)));
         assert!(!Record { uid: None, ..mine.clone() }.kin(&unbound));
 
-        let newest = |told: &[RecordSummary]| mine.newest_effective(told.iter());
-        assert_eq!(newest(std::slice::from_ref(&told)), Some((Generation(3), Digest([3; 32]))));
+        let newest = |reported: &[RecordSummary]| mine.newest_effective(reported.iter());
+        assert_eq!(newest(std::slice::from_ref(&summary)), Some((Generation(3), Digest([3; 32]))));
         assert_eq!(newest(&strangers), Some((Generation(1), Digest([1; 32]))));
 
         let (digest, spec) = (Digest([3; 32]), spec(&["east"]));
-        assert_eq!(mine.catch_up(&told, digest, &spec).unwrap().effective, effective(3, 3));
+        assert_eq!(mine.catch_up(&summary, digest, &spec).unwrap().effective, effective(3, 3));
         assert_eq!(mine.catch_up(&strangers[0], digest, &spec), None);
-        assert_eq!(mine.catch_up(&told, Digest([4; 32]), &spec), None, "it is not what lies here");
-        assert_eq!(newer.catch_up(&told, digest, &spec), None, "nothing was missed");
-        assert_eq!(Record { seeded: None, ..mine.clone() }.catch_up(&told, digest, &spec), None);
+        assert_eq!(mine.catch_up(&summary, Digest([4; 32]), &spec), None, "it is not what lies here");
+        assert_eq!(newer.catch_up(&summary, digest, &spec), None, "nothing was missed");
+        assert_eq!(Record { seeded: None, ..mine.clone() }.catch_up(&summary, digest, &spec), None);
 
         let member = crate::federation::observed::ListedMember {
             id: MemberId(6),
@@ -643,9 +644,9 @@ mod tests {
             learner: false,
         };
         let list = MemberList::new(vec![member]);
-        let caught_up = mine.catch_up_removed(&told, &list).unwrap();
+        let caught_up = mine.catch_up_removed(&summary, &list).unwrap();
         assert_eq!(caught_up.removed, [4, 5].map(MemberId).into(), "6 is listed");
-        assert_eq!(caught_up.catch_up_removed(&told, &list), None);
+        assert_eq!(caught_up.catch_up_removed(&summary, &list), None);
         assert_eq!(mine.catch_up_removed(&strangers[0], &list), None);
     }
 
@@ -654,12 +655,12 @@ mod tests {
         let [old, new] = [(1, 1), (2, 2)].map(|(generation, digest)| {
             Record { effective: effective(generation, digest), ..record() }.summary()
         });
-        let told =
+        let reported =
             |own: u8, peers: &[&RecordSummary]| vouched(&new, Some(Digest([own; 32])), peers.iter().copied());
-        assert!(!told(1, &[&new, &old]));
-        assert!(told(1, &[&new, &old, &new]), "two say so");
-        assert!(told(2, &[&new, &old]), "it is what lies here");
-        assert!(told(1, &[&new]), "nobody else is there");
+        assert!(!reported(1, &[&new, &old]));
+        assert!(reported(1, &[&new, &old, &new]), "two say so");
+        assert!(reported(2, &[&new, &old]), "it is what lies here");
+        assert!(reported(1, &[&new]), "nobody else is there");
     }
 
     #[test]

@@ -85,7 +85,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
     if !void && intent.executors.iter().all(|site| not_sent(site, intent.op, e) || gone(site, e)) {
         return Ending::Voidable;
     }
-    if hearsay(intent, e) {
+    if is_unverified(intent, e) {
         return closed_by_others(intent, e);
     }
     match &intent.kind {
@@ -129,7 +129,7 @@ pub fn ending(intent: &Intent, e: Evidence<'_>) -> Ending {
 
 /// A step that only one site reports may be invented: a sent step had the acknowledgements of more agents, and they
 /// remember it. Such a step is not repeated, unless it matches the desired state anyway.
-fn hearsay(intent: &Intent, e: Evidence<'_>) -> bool {
+fn is_unverified(intent: &Intent, e: Evidence<'_>) -> bool {
     let is_desired = match &intent.kind {
         // A learner may be removed at any time; a member that was one when the intent was made may be a voter by now.
         IntentKind::Change(Remove { member, .. }) => e.view.member(*member).is_none_or(|m| {
@@ -161,12 +161,13 @@ pub fn credible(opens: &[Arc<Intent>], e: Evidence<'_>) -> Vec<Arc<Intent>> {
 }
 
 /// The sites whose readable record satisfies a condition.
-pub fn who_says(
+pub fn sites_reporting(
     records: &[(SiteName, Option<RecordSummary>)],
-    says: impl Fn(&RecordSummary) -> bool,
+    reports: impl Fn(&RecordSummary) -> bool,
 ) -> Vec<&SiteName> {
-    let told = records.iter().filter(|(_, record)| record.as_ref().is_some_and(|r| !r.missing && says(r)));
-    told.map(|(site, _)| site).collect()
+    let reported =
+        records.iter().filter(|(_, record)| record.as_ref().is_some_and(|r| !r.missing && reports(r)));
+    reported.map(|(site, _)| site).collect()
 }
 
 /// Whether more than one site reports it, or the local one: any other single report may be false.
@@ -175,8 +176,8 @@ pub fn confirmed(sites: &[&SiteName], me: &SiteName) -> bool {
 }
 
 /// The same, or one site that hosts a quorum of the voters.
-fn backed(e: Evidence<'_>, says: impl Fn(&RecordSummary) -> bool) -> bool {
-    let sites = who_says(e.records, says);
+fn backed(e: Evidence<'_>, reports: impl Fn(&RecordSummary) -> bool) -> bool {
+    let sites = sites_reporting(e.records, reports);
     confirmed(&sites, &e.view.me) || voters_at(e, &sites) >= quorum(e.view.voters().count())
 }
 
@@ -197,8 +198,8 @@ fn closed_by_others(intent: &Intent, e: Evidence<'_>) -> Ending {
 fn in_force_nowhere(intent: &Intent, e: Evidence<'_>) -> bool {
     let IntentKind::ActivateSpec { generation, .. } = &intent.kind else { return false };
     let before = |r: &RecordSummary| r.uid == Some(intent.uid) && r.generation < *generation;
-    let say = who_says(e.records, before);
-    reached(intent, e).all(|site| say.contains(&site))
+    let reporting = sites_reporting(e.records, before);
+    reached(intent, e).all(|site| reporting.contains(&site))
 }
 
 /// Every site that an activation is announced to.
@@ -303,7 +304,7 @@ fn overtaken(intent: &Intent, e: Evidence<'_>) -> bool {
     let voters = e.view.voters().count();
     let same = intent.list == e.list.digest();
     let enough = if same { voters + 1 - quorum(voters) } else { quorum(voters) };
-    voters_at(e, &who_says(e.records, held)) >= enough || backed(e, |r| applied(r) && held(r))
+    voters_at(e, &sites_reporting(e.records, held)) >= enough || backed(e, |r| applied(r) && held(r))
 }
 
 /// Its agent answered and reports that it did not send.

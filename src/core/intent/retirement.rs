@@ -61,27 +61,27 @@ impl Record {
     }
 
     /// Applies such a notice. One with a generation below the local effective one is old and no longer holds.
-    pub fn retire(&self, told: &Retired) -> Option<Self> {
-        let same = self.uid == Some(told.uid) && self.epoch == told.epoch;
+    pub fn retire(&self, notice: &Retired) -> Option<Self> {
+        let same = self.uid == Some(notice.uid) && self.epoch == notice.epoch;
         let mine = self.effective.as_ref().map_or(Generation(0), |e| e.generation);
-        let holds = told.generation > mine || (told.generation == mine && self.retired.is_some());
+        let holds = notice.generation > mine || (notice.generation == mine && self.retired.is_some());
         if !same || !holds {
             return None;
         }
         let mut next = self.clone();
-        next.retired = self.retired.max(Some(told.generation));
-        next.removed.extend(&told.removed);
+        next.retired = self.retired.max(Some(notice.generation));
+        next.removed.extend(&notice.removed);
         (next != *self).then_some(next)
     }
 
     /// Adds sites that participated before this one did: a site that was added later must be able to inform them.
-    pub fn catch_up_former(&self, told: &RecordSummary) -> Option<Self> {
+    pub fn catch_up_former(&self, summary: &RecordSummary) -> Option<Self> {
         let effective = self.effective.as_ref()?;
         // Only of the same spec: another one may name a site that this one does not.
-        let current = self.kin(told) && told.generation == effective.generation;
+        let current = self.kin(summary) && summary.generation == effective.generation;
         let missed =
             |site: &&SiteName| current && !self.former.contains(*site) && !effective.spec.has_site(site);
-        let missed: Vec<SiteName> = told.former.iter().filter(missed).cloned().collect();
+        let missed: Vec<SiteName> = summary.former.iter().filter(missed).cloned().collect();
         (!missed.is_empty()).then(|| {
             let mut next = self.clone();
             next.former.extend(missed);
@@ -166,7 +166,7 @@ impl Parts<'_> {
 
     /// The sites whose messages are accepted and answered: the participants and, while no leader is reachable, the
     /// former ones. The list may be old then, and today's leader at a site that is about to be removed.
-    pub fn speakers(&self) -> Vec<SiteName> {
+    pub fn senders(&self) -> Vec<SiteName> {
         let mut sites = self.sites();
         // A removed site accepts no messages.
         if !self.led && !sites.is_empty() {
@@ -272,21 +272,21 @@ mod tests {
         let mut east = away.clone();
         east.activate(activated(2, &["east", "north", "south"]));
         east.removed.insert(MemberId(2));
-        let told = east.retirement_of(&west).unwrap();
-        let retired = away.retire(&told).unwrap();
+        let notice = east.retirement_of(&west).unwrap();
+        let retired = away.retire(&notice).unwrap();
         assert_eq!(retired.retired, Some(Generation(2)));
         assert!(retired.removed.contains(&MemberId(2)));
         assert_eq!(retired.standing(&west), None, "the own effective spec is older than the word");
-        assert_eq!(retired.retire(&told), None, "told twice");
-        let more = Retired { removed: vec![MemberId(2), MemberId(3)], ..told.clone() };
+        assert_eq!(retired.retire(&notice), None, "told twice");
+        let more = Retired { removed: vec![MemberId(2), MemberId(3)], ..notice.clone() };
         assert!(retired.retire(&more).unwrap().removed.contains(&MemberId(3)));
-        assert_eq!(away.retire(&Retired { uid: Uid(8), ..told.clone() }), None);
-        assert_eq!(away.retire(&Retired { epoch: Epoch(2), ..told.clone() }), None);
+        assert_eq!(away.retire(&Retired { uid: Uid(8), ..notice.clone() }), None);
+        assert_eq!(away.retire(&Retired { epoch: Epoch(2), ..notice.clone() }), None);
         let mut back = retired.clone();
         back.activate(activated(3, &["east", "north", "west"]));
         let back = back.standing(&west).unwrap();
         assert_eq!(back.retired, None);
-        assert_eq!(back.retire(&told), None, "a lower generation no longer holds");
+        assert_eq!(back.retire(&notice), None, "a lower generation no longer holds");
         let same = Retired { generation: Generation(3), ..more.clone() };
         assert_eq!(back.retire(&same), None, "that very generation names it");
         // The local effective spec removed it, too: then only an older notice contains nothing new.
@@ -358,14 +358,14 @@ mod tests {
         let mut record = record(1, &["east", "north", "west"]);
         record.activate(activated(2, &["east", "north", "south"]));
         let listed = sites(&["east", "north"]);
-        let speakers = |record: &Record, led| {
-            Parts { me: &me, record, own: None, hosts: Some(listed.clone()), led }.speakers()
+        let senders = |record: &Record, led| {
+            Parts { me: &me, record, own: None, hosts: Some(listed.clone()), led }.senders()
         };
-        assert_eq!(speakers(&record, true), sites(&["east", "north", "south"]));
-        assert_eq!(speakers(&record, false), sites(&["east", "north", "south", "west"]));
+        assert_eq!(senders(&record, true), sites(&["east", "north", "south"]));
+        assert_eq!(senders(&record, false), sites(&["east", "north", "south", "west"]));
         record.activate(activated(3, &["north", "south"]));
         let record = record.standing(&me).unwrap();
-        assert_eq!(speakers(&record, false), [], "it left");
+        assert_eq!(senders(&record, false), [], "it left");
     }
 
     #[test]

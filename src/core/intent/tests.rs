@@ -35,7 +35,7 @@ fn each_kind_says_what_it_changes_and_of_whom() {
     let add = |peer_url| {
         IntentKind::Change(AddLearner { slot: slot("west"), peer_url, incarnation: IncarnationId(1) })
     };
-    let told = [
+    let reported = [
         (add(peer_url.clone()), true, None, "AddLearner west/default-0 https://west:2380"),
         (add(PeerUrl("".into())), true, None, "AddLearner west/default-0"),
         (PROMOTE, true, Some(member), "Promote 3"),
@@ -48,7 +48,7 @@ fn each_kind_says_what_it_changes_and_of_whom() {
             "UpdateUrl 3 https://west:2380",
         ),
     ];
-    for (kind, changes, target, text) in told {
+    for (kind, changes, target, text) in reported {
         assert_eq!((kind.changes_membership(), kind.target()), (changes, target), "{kind}");
         assert_eq!(kind.to_string(), text);
     }
@@ -216,34 +216,34 @@ fn whoever_holds_a_void_and_never_acknowledged_what_it_closes_never_will() {
 fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
     let end = |intent: &Arc<Intent>, held: &[Holds<'_>]| with(FIVE, held, |e| ending(intent, e));
     let remove = intent(5, 1, REMOVE, &["west"]);
-    let told = ("west", &remove, Open, true);
+    let reported = ("west", &remove, Open, true);
     let [north, south] = [("north", &remove, Open, false), ("south", &remove, Open, false)];
-    assert_eq!(end(&remove, &[told, north]), Ending::Again(REMOVE), "two remember it");
+    assert_eq!(end(&remove, &[reported, north]), Ending::Again(REMOVE), "two remember it");
     assert_eq!(
-        end(&remove, &[told, ("east", &remove, Open, false)]),
+        end(&remove, &[reported, ("east", &remove, Open, false)]),
         Ending::Again(REMOVE),
         "the own agent does"
     );
     let other = intent(4, 2, PROMOTE, &["north"]);
-    let unaware = [told, ("north", &other, Applied, false), ("south", &other, Applied, false)];
+    let unaware = [reported, ("north", &other, Applied, false), ("south", &other, Applied, false)];
     assert_eq!(end(&remove, &unaware), Ending::Voidable);
     // Once every agent that answers holds the Void, there is nothing to do but wait.
     let waits = |ending| matches!(ending, Ending::Wait(reason) if reason.code == Code::IntentUnresolved);
-    assert!(waits(end(&remove, &[told])));
+    assert!(waits(end(&remove, &[reported])));
     // Another step under an op that other agents know.
     let kind = IntentKind::Change(Remove { member: MemberId(4), learner: false });
     let changed = Arc::new(Intent { kind, ..remove.as_ref().clone() });
     assert!(waits(end(&changed, &[north, south, ("west", &changed, Open, true)])));
     let dead = FIVE.replace("3 north", "3 north dead");
-    assert_eq!(with(&dead, &[told], |e| ending(&remove, e)), Ending::Again(REMOVE), "it goes anyway");
+    assert_eq!(with(&dead, &[reported], |e| ending(&remove, e)), Ending::Again(REMOVE), "it goes anyway");
 
     let (generation, digest) = (Generation(2), Digest([7; 32]));
     let spec = intent(5, 1, IntentKind::ActivateSpec { generation, digest, timing: None }, &["west"]);
-    let told = [("west", &spec, Open, true)];
-    assert!(waits(end(&spec, &told)));
+    let reported = [("west", &spec, Open, true)];
+    assert!(waits(end(&spec, &reported)));
     // Whatever that one site reports: it is what the local file requests.
     let desired = |digest: u8| {
-        with(&format!("{FIVE}\nretimed 200"), &told, |e| {
+        with(&format!("{FIVE}\nretimed 200"), &reported, |e| {
             let mut desired = e.desired.clone();
             desired.retimed.as_mut().unwrap().digest = Digest([digest; 32]);
             ending(&spec, Evidence { desired: &desired, ..e })
@@ -338,7 +338,7 @@ fn a_late_copy_changes_nothing_where_its_effect_is_or_its_member_is_not() {
         member: MemberId(9),
         peer_url: PeerUrl("https://elsewhere:2380".into()),
     });
-    let told = |effective: bool| {
+    let reported = |effective: bool| {
         with(THREE, &[("east", &activation, Open, false), ("west", &activation, Open, false)], |e| {
             let mut records = e.records.to_vec();
             for record in records.iter_mut().filter_map(|(_, record)| record.as_mut()).filter(|_| effective) {
@@ -353,8 +353,8 @@ fn a_late_copy_changes_nothing_where_its_effect_is_or_its_member_is_not() {
                 .collect::<Vec<_>>()
         })
     };
-    assert_eq!(told(false), [false, true, false, true, true]);
-    assert_eq!(told(true), [true, true, false, true, true]);
+    assert_eq!(reported(false), [false, true, false, true, true]);
+    assert_eq!(reported(true), [true, true, false, true, true]);
 }
 
 /// East led, and has lost the record that would tell whether it announced that the spec is effective.

@@ -18,8 +18,8 @@ pub fn url_changes(view: &View) -> Vec<(MemberId, PeerUrl, bool)> {
         .map(|(id, url)| {
             let mut others = view.voters().filter(|other| other.id != id);
             let proven = others.all(|other| {
-                let said = other.site().and_then(|site| view.heard(site));
-                said.is_some_and(|o| {
+                let reported = other.site().and_then(|site| view.reachable(site));
+                reported.is_some_and(|o| {
                     let good = |r: &crate::federation::observed::Reached| {
                         r.member == id && r.peer_url == url && r.good_ms >= PROVEN_MS
                     };

@@ -10,10 +10,10 @@ use crate::reason::Code;
 pub fn held_by_quorum(view: &View) -> Option<Digest> {
     let need = quorum(view.voters().count());
     let held = |digest: Digest| -> usize {
-        let holds = |site: &&SiteView| view.heard(&site.name).is_some_and(|o| o.spec == Some(digest));
+        let holds = |site: &&SiteView| view.reachable(&site.name).is_some_and(|o| o.spec == Some(digest));
         view.sites.iter().filter(holds).map(|site| view.voters_at(&site.name)).sum()
     };
-    let digests = view.sites.iter().filter_map(|site| view.heard(&site.name)?.spec);
+    let digests = view.sites.iter().filter_map(|site| view.reachable(&site.name)?.spec);
     digests.into_iter().find(|digest| held(*digest) >= need)
 }
 
@@ -22,18 +22,18 @@ pub fn held_by_quorum(view: &View) -> Option<Digest> {
 /// outweighs any number of sites without one.
 pub fn differing<'a>(view: &'a View, desired: &Desired) -> Option<(&'a SiteView, Code)> {
     let is_desired = |site: &&SiteView| desired.slots.iter().any(|slot| slot.site == site.name);
-    let heard = || view.sites.iter().filter(|site| site.heard()).filter(is_desired);
+    let reachable = || view.sites.iter().filter(|site| site.reachable()).filter(is_desired);
     let spec = |site: &SiteView| site.observation.as_ref().and_then(|o| o.spec);
     let own = view.site(&view.me).and_then(|site| site.observation.as_ref());
     let effective = own.and_then(|o| o.record.effective);
     let weight = |site: &SiteView| {
-        let said = spec(site);
-        let holders = heard().filter(|other| spec(other) == said).count();
-        (said.is_some(), holders, effective.is_some() && said == effective)
+        let reported = spec(site);
+        let holders = reachable().filter(|other| spec(other) == reported).count();
+        (reported.is_some(), holders, effective.is_some() && reported == effective)
     };
     // `max_by_key` takes the last of equals, the first by name is wanted.
-    let most = heard().rev().max_by_key(|site| weight(site)).map(spec)?;
-    let wrong = heard().find(|site| spec(site) != most || most.is_none())?;
+    let most = reachable().rev().max_by_key(|site| weight(site)).map(spec)?;
+    let wrong = reachable().find(|site| spec(site) != most || most.is_none())?;
     let code = match &wrong.observation {
         Some(o) if o.spec.is_some() => Code::SpecDrift,
         Some(o) if o.deleted => Code::SpecDeleted,

@@ -43,18 +43,22 @@ pub fn corrupt(view: &View) -> Option<&MemberView> {
 
 /// The one voter whose data differ from those of all others, which agree with each other.
 fn contradicted(view: &View) -> Option<&MemberView> {
-    let said = |m: &MemberView| view.checks.iter().find(|c| c.member == m.id && c.as_voter);
-    let others: Vec<_> = view.voters().filter(|m| view.leader != Some(m.id)).map(|m| (m, said(m))).collect();
-    let (equal, different): (Vec<_>, Vec<_>) =
-        others.iter().filter_map(|(m, said)| Some((*m, (*said)?))).partition(|(_, said)| said.equal);
+    let reported = |m: &MemberView| view.checks.iter().find(|c| c.member == m.id && c.as_voter);
+    let others: Vec<_> =
+        view.voters().filter(|m| view.leader != Some(m.id)).map(|m| (m, reported(m))).collect();
+    let (equal, different): (Vec<_>, Vec<_>) = others
+        .iter()
+        .filter_map(|(m, reported)| Some((*m, (*reported)?)))
+        .partition(|(_, reported)| reported.equal);
     if equal.len() + different.len() < others.len() {
         return None;
     }
     match (equal.as_slice(), different.as_slice()) {
         ([_, ..], [(one, _)]) => Some(one),
         ([], [(_, first), rest @ ..]) if !rest.is_empty() => {
-            let same = |said: &DataCheck| (said.revision, said.other) == (first.revision, first.other);
-            let agree = first.other.is_some() && rest.iter().all(|(_, said)| same(said));
+            let same =
+                |reported: &DataCheck| (reported.revision, reported.other) == (first.revision, first.other);
+            let agree = first.other.is_some() && rest.iter().all(|(_, reported)| same(reported));
             view.leader.and_then(|leader| view.member(leader)).filter(|_| agree)
         }
         _ => None,
@@ -100,31 +104,33 @@ mod tests {
         let story = Story::read(&format!("wish east west north\n{facts}"));
         let mut view = story.view();
         view.alarms.extend(gone);
-        let said = match plan::next(&view, &story.desired()) {
+        let text = match plan::next(&view, &story.desired()) {
             Decision::Step(step) => format!("{} {}", step.kind, step.operation),
             Decision::Done => "Done".to_owned(),
             Decision::Wait(reason) | Decision::Refuse(reason) => reason.to_string(),
         };
-        (said, outlived(&view).map(|alarm| alarm.member.0))
+        (text, outlived(&view).map(|alarm| alarm.member.0))
     }
 
     #[test]
     fn the_member_whose_data_differ_is_replaced_although_etcd_raised_an_alarm() {
-        let said = |facts: &str| done(facts, None).0;
+        let reported = |facts: &str| done(facts, None).0;
         let two = "member 1 east leader\nmember 2 west\n";
-        assert_eq!(said(&format!("{two}member 3 north corrupt different")), "Remove 3 ReplaceLive/3");
+        assert_eq!(reported(&format!("{two}member 3 north corrupt different")), "Remove 3 ReplaceLive/3");
         assert_eq!(
-            said("member 1 east leader corrupt\nmember 2 west different\nmember 3 north different"),
+            reported("member 1 east leader corrupt\nmember 2 west different\nmember 3 north different"),
             "MoveLeader 2 ReplaceLive/1"
         );
         let unproven =
-            said("member 1 east leader\nmember 2 west uncompared\nmember 3 north corrupt different");
+            reported("member 1 east leader\nmember 2 west uncompared\nmember 3 north corrupt different");
         assert!(unproven.starts_with("I15 DataUnproven: voter 2"), "{unproven}");
-        let both = said("member 1 east leader\nmember 2 west different\nmember 3 north corrupt different");
+        let both =
+            reported("member 1 east leader\nmember 2 west different\nmember 3 north corrupt different");
         assert!(both.starts_with("DivergentData") && both.contains("member 2"), "{both}");
-        let another = said("member 1 east leader\nmember 2 west alarm\nmember 3 north corrupt different");
+        let another = reported("member 1 east leader\nmember 2 west alarm\nmember 3 north corrupt different");
         assert!(another.contains("member 3"), "{another}");
-        let degraded = said("member 1 east leader\nmember 2 west unknown\nmember 3 north corrupt different");
+        let degraded =
+            reported("member 1 east leader\nmember 2 west unknown\nmember 3 north corrupt different");
         assert!(degraded.starts_with("I2 NewQuorumNotAlive"), "{degraded}");
     }
 
@@ -144,13 +150,13 @@ mod tests {
     #[test]
     fn where_etcd_names_nobody_it_is_the_one_that_all_others_contradict() {
         let nobody = Some(Alarm { member: MemberId(0), kind: AlarmKind::Corrupt });
-        let said = |facts: &str| done(facts, nobody);
+        let reported = |facts: &str| done(facts, nobody);
         let two = "member 1 east leader\nmember 2 west\n";
-        let (step, ended) = said(&format!("{two}member 3 north different"));
+        let (step, ended) = reported(&format!("{two}member 3 north different"));
         assert_eq!((step.as_str(), ended), ("Remove 3 ReplaceLive/3", None));
-        let (step, _) = said("member 1 east leader\nmember 2 west different\nmember 3 north different");
+        let (step, _) = reported("member 1 east leader\nmember 2 west different\nmember 3 north different");
         assert_eq!(step, "MoveLeader 2 ReplaceLive/1");
-        let (unclear, _) = said(&format!("{two}member 3 north uncompared"));
+        let (unclear, _) = reported(&format!("{two}member 3 north uncompared"));
         assert!(!unclear.starts_with("Remove") && !unclear.starts_with("MoveLeader"), "{unclear}");
         let five = "member 3 north different\nmember 4 south\nmember 5 centre uncompared";
         for unclear in [format!("{two}{five}"), "member 1 east leader\nmember 2 west different".to_owned()] {
@@ -171,16 +177,16 @@ mod tests {
     fn an_alarm_is_taken_back_when_its_member_is_gone_and_the_rest_is_equal() {
         let three = "member 1 east leader\nmember 2 west\nmember 3 north";
         let alarm = |member, kind| Some(Alarm { member: MemberId(member), kind });
-        let (said, ended) = done(three, alarm(9, AlarmKind::Corrupt));
-        assert_eq!((said.as_str(), ended), ("Done", Some(9)));
+        let (text, ended) = done(three, alarm(9, AlarmKind::Corrupt));
+        assert_eq!((text.as_str(), ended), ("Done", Some(9)));
         let uncompared = format!("{three} uncompared");
         assert_eq!(done(&uncompared, alarm(9, AlarmKind::Corrupt)).1, None);
         assert_eq!(done(&uncompared, alarm(9, AlarmKind::NoSpace)).1, Some(9));
         assert_eq!(done(three, alarm(3, AlarmKind::NoSpace)).1, None, "it is full still");
         assert_eq!(done(three, alarm(0, AlarmKind::Corrupt)).1, Some(0), "nobody differs any more");
         assert_eq!(done(&uncompared, alarm(0, AlarmKind::Corrupt)).1, None);
-        let (said, _) =
+        let (text, _) =
             done("member 1 east leader\nmember 2 west\noffer north", alarm(9, AlarmKind::NoSpace));
-        assert!(said.starts_with("I13 AlarmActive: etcd refuses writes: member 9"), "{said}");
+        assert!(text.starts_with("I13 AlarmActive: etcd refuses writes: member 9"), "{text}");
     }
 }

@@ -4,7 +4,7 @@
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::IncarnationState;
 use crate::federation::observed::{
-    Alarm, AlarmKind, Heard, LeaderClaim, ListedMember, LocalMember, SiteObservation,
+    AgedObservation, Alarm, AlarmKind, LeaderClaim, ListedMember, LocalMember, SiteObservation,
 };
 use crate::federation::view::Desired;
 use crate::id::{MemberId, SiteName};
@@ -59,17 +59,18 @@ const LAG: u64 = 1_000;
 
 /// Judges a step on raw observations. `overridden`: the operator has overridden I3 or I13 for it.
 pub fn verify(
-    raw: &[(SiteName, Heard)],
+    raw: &[(SiteName, AgedObservation)],
     me: &SiteName,
     desired: &Desired,
     kind: &StepKind,
     overridden: bool,
 ) -> Result<(), Violation> {
-    let own = raw.iter().find(|(site, heard)| site == me && heard.age_ms < OLD_MS);
-    let own = own.and_then(|(_, heard)| Some((&*heard.observation, heard.observation.leader.as_ref()?)));
+    let own = raw.iter().find(|(site, received)| site == me && received.age_ms < OLD_MS);
+    let own =
+        own.and_then(|(_, received)| Some((&*received.observation, received.observation.leader.as_ref()?)));
     let Some((own, claim)) = own else { return Err(Violation::NotLeader) };
     let newer = |o: &SiteObservation| o.leader.as_ref().is_some_and(|other| other.term > claim.term);
-    if raw.iter().any(|(_, heard)| heard.age_ms < OLD_MS && newer(&heard.observation)) {
+    if raw.iter().any(|(_, received)| received.age_ms < OLD_MS && newer(&received.observation)) {
         return Err(Violation::NotLeader);
     }
     let facts = Facts { raw, own, claim, desired };
@@ -123,7 +124,7 @@ pub fn verify(
 
 /// The report of a site on a member that it is responsible for: the slot is at that site, and the URL is the listed
 /// one. For a member that quorate did not create only the site that the spec names is responsible.
-fn spoken_for<'a>(
+fn reported_for<'a>(
     site: &'a SiteObservation,
     member: &ListedMember,
     adopts: Option<&SiteName>,
@@ -135,7 +136,7 @@ fn spoken_for<'a>(
 }
 
 struct Facts<'a> {
-    raw: &'a [(SiteName, Heard)],
+    raw: &'a [(SiteName, AgedObservation)],
     own: &'a SiteObservation,
     claim: &'a LeaderClaim,
     desired: &'a Desired,
@@ -145,14 +146,14 @@ impl Facts<'_> {
     fn fresh(&self) -> impl Iterator<Item = &SiteObservation> {
         self.raw
             .iter()
-            .filter(|(_, heard)| heard.age_ms < OLD_MS)
-            .map(|(_, heard)| heard.observation.as_ref())
+            .filter(|(_, received)| received.age_ms < OLD_MS)
+            .map(|(_, received)| received.observation.as_ref())
     }
 
     fn alive(&self, member: &ListedMember) -> bool {
         let seen = self.fresh().any(|site| {
-            let spoken = spoken_for(site, member, self.desired.adopts.as_ref());
-            let Some(status) = spoken.and_then(|m| m.status.as_ref()) else { return false };
+            let reported = reported_for(site, member, self.desired.adopts.as_ref());
+            let Some(status) = reported.and_then(|m| m.status.as_ref()) else { return false };
             let mut leaders =
                 self.fresh().filter(|o| o.leader.as_ref().is_some_and(|c| c.term == self.claim.term));
             let sees =
@@ -170,7 +171,8 @@ impl Facts<'_> {
 
     fn attested(&self, member: &ListedMember) -> bool {
         let adopts = self.desired.adopts.as_ref();
-        let mut all = self.raw.iter().filter_map(|(_, heard)| spoken_for(&heard.observation, member, adopts));
+        let mut all =
+            self.raw.iter().filter_map(|(_, received)| reported_for(&received.observation, member, adopts));
         all.any(|m| m.state == IncarnationState::Lost && !m.slot.is_external())
     }
 
@@ -211,7 +213,7 @@ impl Facts<'_> {
         }
         // The site of a removed member may keep reporting its last status.
         let listed = |m: &&LocalMember| m.member.is_some_and(|id| self.claim.list.get(id).is_some());
-        let mut heard =
+        let mut reachable =
             self.fresh().flat_map(|o| &o.members).filter(listed).filter_map(|m| m.status.as_ref());
         // CORRUPT blocks all writes until the member that it names is removed; under NOSPACE a dead one may go.
         let ends = |alarm: &Alarm| {
@@ -224,7 +226,7 @@ impl Facts<'_> {
                 AlarmKind::NoSpace => self.claim.list.get(*member).is_some_and(|m| self.dead(m)),
             }
         };
-        if heard.any(|status| !status.alarms().all(|alarm| ends(&alarm))) {
+        if reachable.any(|status| !status.alarms().all(|alarm| ends(&alarm))) {
             return Err(Violation::Alarm);
         }
         let concerned = |o: &&SiteObservation| self.desired.slots.iter().any(|slot| slot.site == o.site);
@@ -375,24 +377,27 @@ mod tests {
     }
 
     /// The verdict on moving leadership to member 2, after a change to the reports of the sites.
-    fn told(change: impl Fn(&str, &mut Heard)) -> Result<(), Violation> {
+    fn reported(change: impl Fn(&str, &mut AgedObservation)) -> Result<(), Violation> {
         judged(&StepKind::MoveLeader { to: MemberId(2) }, change)
     }
 
-    fn judged(step: &StepKind, change: impl Fn(&str, &mut Heard)) -> Result<(), Violation> {
+    fn judged(step: &StepKind, change: impl Fn(&str, &mut AgedObservation)) -> Result<(), Violation> {
         let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
         let mut raw = story.raw();
-        for (site, heard) in &mut raw {
-            change(site.as_str(), heard);
+        for (site, received) in &mut raw {
+            change(site.as_str(), received);
         }
         let east = SiteName::new("east").unwrap();
         verify(&raw, &east, &story.desired(), step, false)
     }
 
-    fn at<T>(place: &'static str, change: impl Fn(&mut SiteObservation) -> T) -> impl Fn(&str, &mut Heard) {
-        move |site, heard| {
+    fn at<T>(
+        place: &'static str,
+        change: impl Fn(&mut SiteObservation) -> T,
+    ) -> impl Fn(&str, &mut AgedObservation) {
+        move |site, received| {
             if site == place {
-                change(std::sync::Arc::make_mut(&mut heard.observation));
+                change(std::sync::Arc::make_mut(&mut received.observation));
             }
         }
     }
@@ -402,22 +407,24 @@ mod tests {
         use crate::federation::observed::Status;
         use crate::id::Index;
         let missed = Err(Violation::WrongTarget(MemberId(2)));
-        assert_eq!(told(|_, _| {}), Ok(()));
+        assert_eq!(reported(|_, _| {}), Ok(()));
         let status = |change: fn(&mut Status)| {
-            told(at("west", move |o| change(o.members[0].status.as_mut().unwrap())))
+            reported(at("west", move |o| change(o.members[0].status.as_mut().unwrap())))
         };
         assert_eq!(status(|s| s.leader = Some(MemberId(3))), missed);
         assert_eq!(status(|s| s.term.0 += 1), missed);
         assert_eq!(status(|s| s.faulty = true), missed);
         assert_eq!(status(|s| s.applied = Index(0)), missed);
         let unseen = |site, member: u64| {
-            told(at(site, move |o| {
+            reported(at(site, move |o| {
                 o.links.iter_mut().find(|l| l.member == MemberId(member)).unwrap().misses = 3;
             }))
         };
         assert_eq!([unseen("west", 1), unseen("east", 2), unseen("west", 3)], [missed, missed, Ok(())]);
         let old = |place: &'static str| {
-            told(move |site, heard| heard.age_ms = if site == place { OLD_MS } else { heard.age_ms })
+            reported(move |site, received| {
+                received.age_ms = if site == place { OLD_MS } else { received.age_ms }
+            })
         };
         assert_eq!([old("west"), old("east"), old("north")], [missed, Err(Violation::NotLeader), Ok(())]);
     }
@@ -439,10 +446,10 @@ mod tests {
     #[test]
     fn a_leader_of_a_higher_term_ends_the_own_claim_while_it_is_heard() {
         let two = |age_ms| {
-            told(move |site, heard| {
+            reported(move |site, received| {
                 if site == "north" {
-                    heard.age_ms = age_ms;
-                    let o = std::sync::Arc::make_mut(&mut heard.observation);
+                    received.age_ms = age_ms;
+                    let o = std::sync::Arc::make_mut(&mut received.observation);
                     let (list, checks) =
                         (crate::federation::observed::MemberList::new(Vec::new()), Vec::new());
                     let (term, commit) = (crate::id::Term(99), crate::id::Index(1));
@@ -456,15 +463,15 @@ mod tests {
     #[test]
     fn who_is_promoted_was_compared_and_leaves_a_majority() {
         let promote = StepKind::Change(Promote { member: MemberId(3) });
-        let said = |west: &str, learner: &str| {
+        let verdict = |west: &str, learner: &str| {
             let story = format!(
                 "wish east west north\nmember 1 east leader\nmember 2 west {west}\nmember 3 north learner {learner}"
             );
             Story::read(&story).check(&promote)
         };
-        assert_eq!(said("", ""), Ok(()));
-        assert_eq!(said("", "uncompared"), Err(Violation::NotPromotable(MemberId(3))), "another one was");
-        assert_eq!(said("different", ""), Ok(()), "another one differs");
+        assert_eq!(verdict("", ""), Ok(()));
+        assert_eq!(verdict("", "uncompared"), Err(Violation::NotPromotable(MemberId(3))), "another one was");
+        assert_eq!(verdict("different", ""), Ok(()), "another one differs");
         let four = "wish a b c d e\nmember 1 a leader\nmember 2 b unknown\nmember 4 c unknown\nmember 5 d unknown\n\
                     member 3 e learner";
         assert_eq!(Story::read(four).check(&promote), Err(Violation::NoMajority { alive: 2, voters: 5 }));

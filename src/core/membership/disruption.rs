@@ -82,7 +82,11 @@ pub struct Tokens {
 
 /// The state of its etcd, as its own agent reports it now.
 fn process<'a>(view: &'a View, m: &MemberView) -> Option<&'a Process> {
-    let mut local = m.site().and_then(|site| view.heard(site)).into_iter().flat_map(|told| &told.members);
+    let mut local = m
+        .site()
+        .and_then(|site| view.reachable(site))
+        .into_iter()
+        .flat_map(|observation| &observation.members);
     local.find(|local| local.member == Some(m.id)).map(|local| &local.process)
 }
 
@@ -503,8 +507,8 @@ mod tests {
         assert_eq!(ask(&both, &mut settled(), 2, TOKEN_MS), Err(Code::QuorumLost));
 
         let mut view = Story::read(&one).view();
-        let told = view.sites.iter_mut().filter_map(|site| site.observation.as_mut());
-        let mut local = told.flat_map(|told| &mut std::sync::Arc::make_mut(told).members);
+        let reported = view.sites.iter_mut().filter_map(|site| site.observation.as_mut());
+        let mut local = reported.flat_map(|observation| &mut std::sync::Arc::make_mut(observation).members);
         local.find(|local| local.member == Some(MemberId(2))).unwrap().process = Process::Exited;
         let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
         let granted = Tokens::default().grant(&view, request, false, 0);

@@ -49,7 +49,9 @@ impl Handovers {
         // A recovered etcd has other members, and counts its terms anew.
         self.completed = self.completed.filter(|handover| view.member(handover.to).is_some());
         self.followed.retain(|(member, ..)| view.member(*member).is_some());
-        for status in view.heard(&view.me).into_iter().flat_map(|own| &own.members).flat_map(|m| &m.status) {
+        for status in
+            view.reachable(&view.me).into_iter().flat_map(|own| &own.members).flat_map(|m| &m.status)
+        {
             if let Some(leader) = status.leader.filter(|leader| *leader != status.member) {
                 self.followed.retain(|(member, ..)| *member != status.member);
                 self.followed.push((status.member, leader, status.term));
@@ -64,7 +66,7 @@ impl Handovers {
     pub(super) fn received(&self, view: &View) -> bool {
         self.followed.iter().any(|&(to, predecessor, term)| {
             let handover = Handover { term, to };
-            let reported = view.site_of(predecessor).and_then(|site| view.heard(site)?.handover);
+            let reported = view.site_of(predecessor).and_then(|site| view.reachable(site)?.handover);
             reported == Some(handover) && handover.led_to(view)
         })
     }

@@ -14,8 +14,8 @@ use crate::membership::quorum::quorum;
 use crate::membership::{disruption, safety};
 use crate::reason::{Code, Reason};
 
-fn heard(view: &View) -> impl Iterator<Item = &SiteObservation> {
-    view.sites.iter().filter_map(|site| view.heard(&site.name))
+fn reachable(view: &View) -> impl Iterator<Item = &SiteObservation> {
+    view.sites.iter().filter_map(|site| view.reachable(&site.name))
 }
 
 /// Whether the federation is in a state to which it can return. The backup is judged by [`held`].
@@ -54,7 +54,7 @@ pub fn kept(end: Mark, all: &[Mark], voters: usize) -> Option<Mark> {
 
 /// Whether the members of a site are stopped for a hibernation, or are about to be.
 pub fn stops(view: &View, site: &SiteName) -> bool {
-    view.heard(site).is_some_and(|told| told.hibernation.is_some())
+    view.reachable(site).is_some_and(|observation| observation.hibernation.is_some())
 }
 
 /// Whether another site has passed the gate: that of the leader, or any if there is no leader.
@@ -86,7 +86,7 @@ pub fn sealed(sites: &[&Hibernated], voters: usize) -> Option<Revision> {
 
 /// The reachable sites whose members are stopped. What an unreachable one has said may be over.
 pub fn stopped(view: &View) -> Vec<&Hibernated> {
-    let stopped = heard(view).filter_map(|told| match told.hibernation.as_ref()? {
+    let stopped = reachable(view).filter_map(|observation| match observation.hibernation.as_ref()? {
         Hibernation::Stopping => None,
         Hibernation::Stopped(hibernated) => Some(&**hibernated),
     });
@@ -105,7 +105,7 @@ mod tests {
 
     const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
 
-    fn told(view: &mut View, site: usize) -> &mut SiteObservation {
+    fn observation(view: &mut View, site: usize) -> &mut SiteObservation {
         Arc::make_mut(view.sites[site].observation.as_mut().unwrap())
     }
 
@@ -153,9 +153,9 @@ mod tests {
         let holds = |facts: &str, second: Option<Copies>| {
             let story = Story::read(facts);
             let mut view = story.view();
-            told(&mut view, 0).backup = Some(good.clone());
+            observation(&mut view, 0).backup = Some(good.clone());
             if second.is_some() {
-                told(&mut view, 1).backup = second;
+                observation(&mut view, 1).backup = second;
             }
             held(
                 &view,
@@ -191,7 +191,7 @@ mod tests {
         let story = Story::read(&format!("{THREE}\nwish east west south\noffer south"));
         let with = |site, led: bool| {
             let mut view = story.view();
-            told(&mut view, site).hibernation = Some(Hibernation::Stopping);
+            observation(&mut view, site).hibernation = Some(Hibernation::Stopping);
             view.leader = view.leader.filter(|_| led);
             (begun(&view), plan::next(&view, &story.desired()).reason().map(|reason| reason.code))
         };

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::federation::view::{Desired, HEARD_MS, Life, View};
+use crate::federation::view::{Desired, Life, REACHABLE_MS, View};
 use crate::id::{MemberId, SiteName, ZoneName};
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{Arithmetic, arithmetic};
@@ -129,7 +129,7 @@ fn lose(model: &mut View, loss: &Loss) -> Option<()> {
         && let Some(site) = model.sites.iter_mut().find(|site| site.name == *name)
     {
         hit = true;
-        site.age_ms = Some(site.age_ms.unwrap_or(0).saturating_add(HEARD_MS));
+        site.age_ms = Some(site.age_ms.unwrap_or(0).saturating_add(REACHABLE_MS));
     }
     hit.then_some(())
 }
@@ -256,7 +256,7 @@ mod tests {
         elect(&mut model);
         assert_eq!(model.leader, Some(MemberId(3)), "it stays");
         lose(&mut model, &site("w")).unwrap();
-        assert!(model.heard(&west).is_none() && model.heard(&east).is_some());
+        assert!(model.reachable(&west).is_none() && model.reachable(&east).is_some());
         elect(&mut model);
         assert_eq!((model.leader, model.own_leads), (None, false));
         lose(&mut model, &site("e")).unwrap();

@@ -39,7 +39,7 @@ pub fn next(view: &View, desired: &Desired) -> Decision {
     if let Some(reason) = &desired.restarting {
         return Decision::Wait(reason.clone());
     }
-    if let Some(site) = view.sites.iter().find(|site| view.heard(&site.name).is_some_and(|o| o.paused)) {
+    if let Some(site) = view.sites.iter().find(|site| view.reachable(&site.name).is_some_and(|o| o.paused)) {
         return Decision::Wait(Reason::new(Code::Paused).site(&site.name));
     }
     if !only_forward(view, desired)
@@ -101,7 +101,8 @@ pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
     if let Some(hindrance) = m.slot.as_ref().and_then(|slot| view.hindrance(slot)) {
         return hindrance.clone().member(m.id);
     }
-    let unrecorded = m.site().and_then(|site| view.heard(site)).is_some_and(|told| told.record.missing);
+    let unrecorded =
+        m.site().and_then(|site| view.reachable(site)).is_some_and(|observation| observation.record.missing);
     let code = match m.life {
         Life::Unknown(_) if unrecorded => Code::NoRecord,
         Life::Unknown(code @ (Code::Starting | Code::MemberUnresponsive | Code::MemberStalled)) => code,
@@ -239,7 +240,7 @@ fn activate(view: &View, desired: &Desired, pending: &Pending) -> Decision {
     if let (None, Some(m)) = (&pending.adopts, view.members.iter().find(|m| m.external())) {
         return Decision::Refuse(Reason::new(Code::AdoptUnfinished).member(m.id).maybe_site(m.site()));
     }
-    let holds = |site: &SiteName| view.heard(site).is_some_and(|o| o.spec == Some(pending.digest));
+    let holds = |site: &SiteName| view.reachable(site).is_some_and(|o| o.spec == Some(pending.digest));
     let voters = view.voters().count();
     let held = view.voters().filter(|m| m.site().is_some_and(holds)).count();
     let sites: Vec<&SiteName> = pending.sites.iter().filter(|s| !pending.lost_sites.contains(s)).collect();
@@ -399,7 +400,7 @@ fn with_learner(view: &View, desired: &Desired, learner: &MemberView) -> Goal {
     let stuck =
         view.learner.is_some_and(|track| track.member == learner.id && track.stalled_ms >= STUCK_LEARNER_MS);
     // Its agent is reachable and runs another incarnation in that slot: this id will never be started.
-    let orphan = learner.site().and_then(|site| view.heard(site)).is_some_and(|o| {
+    let orphan = learner.site().and_then(|site| view.reachable(site)).is_some_and(|o| {
         o.offers
             .iter()
             .any(|offer| Some(&offer.slot) == learner.slot.as_ref() && offer.peer_url == learner.peer_url)
@@ -466,7 +467,7 @@ fn roll_back(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
 }
 
 fn offer<'a>(view: &'a View, slot: &Slot) -> Option<&'a SlotOffer> {
-    view.heard(&slot.site)?.offers.iter().find(|offer| offer.slot == *slot)
+    view.reachable(&slot.site)?.offers.iter().find(|offer| offer.slot == *slot)
 }
 
 /// The voter that has to be restarted before a site gets a member. Where that would pause writes, a sponsor replaces it.
@@ -489,7 +490,7 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
     let Some(slot) = best else { return Goal::Reached };
     let Some(offer) = offer(view, slot) else {
         let not_ready = || Reason::new(Code::SlotNotReady).site(&slot.site);
-        let held_up = || view.heard(&slot.site).and_then(|o| o.held_up.clone());
+        let held_up = || view.reachable(&slot.site).and_then(|o| o.held_up.clone());
         return Goal::Wait(view.hindrance(slot).cloned().or_else(held_up).unwrap_or_else(not_ready));
     };
     if resting(slot).is_some() {

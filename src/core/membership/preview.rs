@@ -115,7 +115,7 @@ pub fn unborn(draft: Draft<'_>) -> (View, Desired) {
         life: Life::Alive,
         lag: Some(0),
         list: Some(list.digest()),
-        says_learner: Some(false),
+        reports_learner: Some(false),
         ready: true,
         downgrading: false,
         storage: None,

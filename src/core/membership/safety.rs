@@ -266,8 +266,8 @@ pub fn i8_only_the_executor(view: &View) -> Verdict {
         return Err(Code::ExecutorUnavailable.into());
     };
     let site = view.site_of(leader);
-    let heard = site.is_some_and(|site| view.heard(site).is_some());
-    let code = if heard { Code::NotExecutor } else { Code::ExecutorUnavailable };
+    let reachable = site.is_some_and(|site| view.reachable(site).is_some());
+    let code = if reachable { Code::NotExecutor } else { Code::ExecutorUnavailable };
     Err(Reason::new(code).member(leader).maybe_site(site))
 }
 
@@ -480,7 +480,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     let open = p.desired.slots.iter().filter(|slot| !taken(slot));
     let ready = |slot: &&crate::id::Slot| {
         too_far(p.view, &slot.site).is_none()
-            && p.view.heard(&slot.site).is_some_and(|o| o.offers.iter().any(|offer| offer.slot == **slot))
+            && p.view.reachable(&slot.site).is_some_and(|o| o.offers.iter().any(|offer| offer.slot == **slot))
     };
     let mut open = open.peekable();
     let Some(first) = open.peek().copied() else {
@@ -509,7 +509,7 @@ pub fn i13_freeze(p: Proposed<'_>) -> Verdict {
         return Err(Reason::new(Code::LeaderUnstable).numbers(u64::from(view.leader_changes), 1));
     }
     if let Some(site) =
-        view.sites.iter().find(|s| s.heard() && s.observation.as_ref().is_some_and(|o| o.maintenance))
+        view.sites.iter().find(|s| s.reachable() && s.observation.as_ref().is_some_and(|o| o.maintenance))
     {
         return Err(Reason::new(Code::MaintenanceRunning).site(&site.name));
     }
@@ -552,8 +552,8 @@ fn fresh_matrix(view: &View) -> Verdict {
         let complete = row.and_then(|s| s.observation.as_ref()).is_some_and(|o| {
             view.voters().all(|other| other.id == voter.id || o.link(other.id).is_some_and(|l| !l.stale))
         });
-        if age >= crate::federation::view::HEARD_MS || !complete {
-            return Err(about(Code::MatrixStale, voter).numbers(age, crate::federation::view::HEARD_MS));
+        if age >= crate::federation::view::REACHABLE_MS || !complete {
+            return Err(about(Code::MatrixStale, voter).numbers(age, crate::federation::view::REACHABLE_MS));
         }
     }
     Ok(())
@@ -579,7 +579,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
         if voter.list != Some(list.digest()) {
             return Err(about(Code::NotSettled, voter));
         }
-        if voter.says_learner == Some(true) || !is_ready(view, voter) {
+        if voter.reports_learner == Some(true) || !is_ready(view, voter) {
             return Err(about(Code::PromotionNotSettled, voter));
         }
     }

@@ -9,8 +9,8 @@ use crate::federation::change::Change::{Promote, Remove};
 use crate::federation::layout::default_zone;
 use crate::federation::member::{EtcdOptions, IncarnationState, Process};
 use crate::federation::observed::{
-    Alarm, AlarmKind, DataCheck, Heard, LeaderClaim, Link, ListedMember, LocalMember, MemberList, PeerLink,
-    Seeded, SiteObservation, SlotOffer, Status, Version,
+    AgedObservation, Alarm, AlarmKind, DataCheck, LeaderClaim, Link, ListedMember, LocalMember, MemberList,
+    PeerLink, Seeded, SiteObservation, SlotOffer, Status, Version,
 };
 use crate::federation::spec::{AdoptMode, Override};
 use crate::federation::view::{
@@ -398,7 +398,7 @@ impl Story {
             life: if self.lost.contains(&a.id) { Life::DeadDeclared } else { a.life },
             lag: a.life.alive().then_some(a.lag),
             list: a.life.alive().then_some(digest),
-            says_learner: a.life.alive().then_some(a.learner),
+            reports_learner: a.life.alive().then_some(a.learner),
             ready: a.life.alive(),
             downgrading: false,
             storage: None,
@@ -495,12 +495,13 @@ impl Story {
     }
 
     /// The raw observations that the independent check reads.
-    pub(crate) fn raw(&self) -> Vec<(SiteName, Heard)> {
-        let heard = |name: SiteName| {
-            let heard = Heard { observation: Arc::new(self.observation(&name)), age_ms: self.age(&name) };
-            (name, heard)
+    pub(crate) fn raw(&self) -> Vec<(SiteName, AgedObservation)> {
+        let reachable = |name: SiteName| {
+            let received =
+                AgedObservation { observation: Arc::new(self.observation(&name)), age_ms: self.age(&name) };
+            (name, received)
         };
-        self.sites().into_iter().map(heard).collect()
+        self.sites().into_iter().map(reachable).collect()
     }
 
     /// The verdict of the independent check on a step.

@@ -38,8 +38,11 @@ fn at_least(part: u64, percent: u8, whole: u64) -> bool {
 
 /// Whether an operator has asked for the defragmentation of a member, and it has had none since.
 pub fn requested(view: &View, m: &MemberView) -> bool {
-    let mut requests =
-        view.sites.iter().filter_map(|site| view.heard(&site.name)).flat_map(|told| &told.reclaims);
+    let mut requests = view
+        .sites
+        .iter()
+        .filter_map(|site| view.reachable(&site.name))
+        .flat_map(|observation| &observation.reclaims);
     requests.any(|request| *request == (m.id, m.space.defragmented_s()))
 }
 

@@ -180,11 +180,11 @@ fn agreed(view: &View, desired: &Desired) -> Result<(), Reason> {
 
 /// Whether the site of a voter has run the program of the spec, and that is a version to which members may change.
 fn installed(view: &View, desired: &Desired, m: &MemberView) -> Result<(), Reason> {
-    let told = m.site().and_then(|site| view.heard(site)?.installed.as_ref());
-    let Some(told) = told.filter(|told| told.version == desired.options.version) else {
+    let installed = m.site().and_then(|site| view.reachable(site)?.installed.as_ref());
+    let Some(installed) = installed.filter(|installed| installed.version == desired.options.version) else {
         return Err(about(Code::VersionUnchecked, m).place(desired.options.version.clone()));
     };
-    let found = told.found.clone().map_err(|reason| reason.member(m.id).maybe_site(m.site()))?;
+    let found = installed.found.clone().map_err(|reason| reason.member(m.id).maybe_site(m.site()))?;
     let in_use = view.voters().any(|other| other.version == Some(found));
     if found.minor == FIRST_TARGET_3_7.minor && found < FIRST_TARGET_3_7 && !in_use {
         let why = format!("{found} does not start on data that 3.5 has written; {FIRST_TARGET_3_7} does");

@@ -5,7 +5,8 @@ use crate::ballot::{self, Voter};
 use crate::federation::layout::Layout;
 use crate::federation::member::{Left, Process};
 use crate::federation::observed::{
-    Heard, LeaderClaim, ListedMember, LocalMember, MemberList, RecordSummary, Seeded, SiteObservation,
+    AgedObservation, LeaderClaim, ListedMember, LocalMember, MemberList, RecordSummary, Seeded,
+    SiteObservation,
 };
 use crate::id::{
     ClusterId, Digest, Epoch, FederationKey, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision,
@@ -90,20 +91,23 @@ impl World {
         w
     }
 
-    fn heard(&self) -> Vec<(SiteName, Heard)> {
+    fn observed(&self) -> Vec<(SiteName, AgedObservation)> {
         let one = |(record, seen): (&Record, &SiteObservation)| {
             let record = Arc::new(RecordSummary { ..record.summary() });
             let observation = Arc::new(SiteObservation { spec: Some(self.digest), record, ..seen.clone() });
             (
                 seen.site.clone(),
-                Heard { observation, age_ms: if seen.site.as_str() == self.silent { HEARD_MS } else { 0 } },
+                AgedObservation {
+                    observation,
+                    age_ms: if seen.site.as_str() == self.silent { REACHABLE_MS } else { 0 },
+                },
             )
         };
         self.records.iter().zip(&self.observations).map(one).collect()
     }
 
     fn at<T>(&self, site: usize, ask: impl FnOnce(Situation<'_>) -> T) -> T {
-        let (heard, me) = (self.heard(), SiteName::new(SITES[site]).unwrap());
+        let (observations, me) = (self.observed(), SiteName::new(SITES[site]).unwrap());
         let Self { spec, digest, layout, records, .. } = self;
         ask(Situation {
             me: &me,
@@ -111,7 +115,7 @@ impl World {
             digest: *digest,
             layout,
             record: &records[site],
-            heard: &heard,
+            observations: &observations,
             measuring: false,
         })
     }

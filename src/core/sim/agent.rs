@@ -53,7 +53,7 @@ pub struct Agent {
     pub(super) mailbox: Mailbox,
     pub(super) calling: Option<Calling>,
     /// The result that its executor is about to record.
-    pub(super) tells: Option<Arc<Resolution>>,
+    pub(super) announces: Option<Arc<Resolution>>,
     pub(super) vault: Vault,
     /// The backup that an operator waits for.
     pub(super) asked: Option<Asked>,
@@ -120,7 +120,7 @@ impl World {
             results: Vec::new(),
             mailbox: Mailbox::default(),
             calling: None,
-            tells: None,
+            announces: None,
             vault: Vault::new(site.name.clone()),
             asked: None,
             ended: false,

@@ -5,7 +5,7 @@ use super::agent::Agent;
 use super::files::{Folder, State};
 use super::world::World;
 use crate::backup::{self, FileState, Wanted, Work};
-use crate::federation::view::{HEARD_MS, View};
+use crate::federation::view::{REACHABLE_MS, View};
 use crate::id::{Revision, Uid};
 use crate::membership::hibernation;
 
@@ -82,15 +82,16 @@ impl World {
         let schedule = backup::Schedule::of(spec.backup.as_ref());
         // A missing file is noticed within two intervals, a damaged one within a day.
         let unknown = |folder: &Folder, state| {
-            let since = self.now.saturating_sub(2 * schedule.audit_ms() + HEARD_MS);
+            let since = self.now.saturating_sub(2 * schedule.audit_ms() + REACHABLE_MS);
             state == FileState::Damaged || spoiled_at(folder, state) >= Some(since)
         };
         let status = backup::status(view);
         if agent.controller.record().hibernated.is_some() {
             let sealed =
                 hibernation::sealed(&hibernation::stopped(view), agent.controller.desired()?.slots.len());
-            sealed
-                .filter(|seal| backup::restores(view, *seal) && self.truth.quorum_at + HEARD_MS < self.now)?;
+            sealed.filter(|seal| {
+                backup::restores(view, *seal) && self.truth.quorum_at + REACHABLE_MS < self.now
+            })?;
             // A site has woken, and its message is on the way.
             let asleep = self
                 .sites

@@ -49,8 +49,8 @@ impl World {
                 ask(Question::Resolve(Arc::new(Resolution { uid, epoch, seq, op, state, closed, intent })))
             }
             _ => {
-                let told = Retired { uid, epoch, generation: Generation(99), removed: vec![member] };
-                Input::Retired { site: site.clone(), told: Box::new(told) }
+                let notice = Retired { uid, epoch, generation: Generation(99), removed: vec![member] };
+                Input::Retired { site: site.clone(), notice: Box::new(notice) }
             }
         };
         self.with_agent(s, boot, |world, agent| {

@@ -140,7 +140,7 @@ fn calm(view: &View) -> Option<View> {
     for member in &mut calm.members {
         member.life = Life::Alive;
         member.list = Some(digest);
-        member.says_learner = Some(false);
+        member.reports_learner = Some(false);
         member.ready = true;
         member.version = version;
         member.lag = Some(0);
@@ -206,7 +206,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
     let mut learner = v.members.last()?.clone();
     learner.id = MemberId(learner.id.0 ^ 0xff);
     learner.learner = true;
-    learner.says_learner = Some(true);
+    learner.reports_learner = Some(true);
     let fit = |v: &mut View, learner: &crate::federation::view::MemberView| {
         v.learner = Some(crate::federation::view::LearnerTrack {
             member: learner.id,
@@ -276,7 +276,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
             let goes = v.members.iter().skip(1).find(|m| m.id != leader)?.id;
             let mut second = learner.clone();
             second.learner = false;
-            second.says_learner = Some(false);
+            second.reports_learner = Some(false);
             second.slot.clone_from(&v.members[0].slot);
             v.members.push(second);
             remove(goes)
@@ -324,7 +324,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         Rule::I17 => {
             let mut extra = learner.clone();
             extra.learner = false;
-            extra.says_learner = Some(false);
+            extra.reports_learner = Some(false);
             v.members.push(extra);
             v.sites
                 .iter_mut()

@@ -82,11 +82,12 @@ fn i7_one_seed_per_epoch(w: &World) -> Option<String> {
 }
 
 fn i11_nothing_living_is_archived(w: &World) -> Option<String> {
-    w.truth.told[11].then(|| "the directory of a listed, unharmed voter was archived".to_owned())
+    w.truth.reported[11].then(|| "the directory of a listed, unharmed voter was archived".to_owned())
 }
 
 fn i18_numbers_never_fall(w: &World) -> Option<String> {
-    w.truth.told[18].then(|| "a record was written with a lower number than the one it replaced".to_owned())
+    w.truth.reported[18]
+        .then(|| "a record was written with a lower number than the one it replaced".to_owned())
 }
 
 fn no_acknowledged_write_is_lost(w: &World) -> Option<String> {
@@ -127,7 +128,7 @@ fn i4_domain_bound(w: &World, before: &Conf, after: &Conf) -> Option<String> {
     let even = i64::from(after.voter_count().is_multiple_of(2));
     let dead = before.voters().filter(|at| !after.has(*at)).any(|at| {
         let node = &cluster.nodes[at];
-        w.truth.lost(node) || !node.running || w.attested_lost(node.id) || w.believed_lost(node.id)
+        w.truth.lost(node) || !node.running || w.attested_lost(node.id) || w.still_counted_lost(node.id)
     });
     let (was, is) = (worst(before), worst(after));
     let left = before.voter_count() > after.voter_count() && even == 0 && is > (was - 1).max(0).max(goal);

@@ -16,13 +16,13 @@ use crate::membership::quorum::quorum;
 
 impl World {
     /// The record summary that a site publishes. A lie stays the same until it ends, whatever the record contains.
-    pub(super) fn told(&self, s: usize, record: &Arc<RecordSummary>) -> Arc<RecordSummary> {
+    pub(super) fn published_summary(&self, s: usize, record: &Arc<RecordSummary>) -> Arc<RecordSummary> {
         let sent = record.intent.as_ref().is_some_and(|held| held.sent_by_me);
         match self.sites[s].lie {
             Some(lie) if !sent && !record.missing && !self.rules_alone(s) => {
-                let mut told = record.as_ref().clone();
-                told.intent = self.invented(s, record, Rng::new(lie, 8)).or(told.intent);
-                Arc::new(told)
+                let mut summary = record.as_ref().clone();
+                summary.intent = self.invented(s, record, Rng::new(lie, 8)).or(summary.intent);
+                Arc::new(summary)
             }
             _ => Arc::clone(record),
         }

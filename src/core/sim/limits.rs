@@ -60,7 +60,7 @@ impl World {
 
     /// Whether an agent has not learnt yet that the loss of a member was taken back, or has judged its running step
     /// before it learnt that.
-    pub(super) fn believed_lost(&self, id: crate::id::MemberId) -> bool {
+    pub(super) fn still_counted_lost(&self, id: crate::id::MemberId) -> bool {
         let controllers = self.sites.iter().flat_map(|site| &site.agents).map(|agent| &agent.controller);
         let mut views = controllers.flat_map(|c| c.view().into_iter().chain(c.judged_on()));
         views.any(|view| view.member(id).is_some_and(|member| member.life.dead()))

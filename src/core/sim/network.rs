@@ -152,7 +152,7 @@ impl World {
         let (_, to, boot, round) = agent.mailbox.askers.remove(at);
         let reply = match reply {
             Reply::Record(record) => {
-                Reply::Record(Box::new(RecordSummary::clone(&self.told(s, &record.into()))))
+                Reply::Record(Box::new(RecordSummary::clone(&self.published_summary(s, &record.into()))))
             }
             other => other,
         };
@@ -163,9 +163,9 @@ impl World {
     pub(super) fn gossip(&mut self, s: usize, agent: &mut Agent) {
         let Some(publication) = agent.mailbox.unsent.take() else { return };
         let Publication { mut observation, true_at, sites, partings, .. } = *publication;
-        let told = self.told(s, &observation.record);
-        if !Arc::ptr_eq(&told, &observation.record) {
-            Arc::make_mut(&mut observation).record = told;
+        let reported = self.published_summary(s, &observation.record);
+        if !Arc::ptr_eq(&reported, &observation.record) {
+            Arc::make_mut(&mut observation).record = reported;
         }
         let known = agent.mailbox.sent.as_ref().filter(|(sent, _)| Arc::ptr_eq(sent, &observation));
         self.links.observations += 1;
@@ -223,7 +223,7 @@ impl World {
             let input = match message {
                 _ if agent.paused_until > now => return,
                 Message::Gossip(..) => return,
-                Message::Retired(told) => Input::Retired { site, told },
+                Message::Retired(notice) => Input::Retired { site, notice },
                 Message::Request(boot, round, question) => {
                     let id = RequestId(world.events);
                     agent.mailbox.askers.push((id, from, boot, round));

@@ -127,7 +127,7 @@ impl World {
             }
             Note::Moment(.., Moment::Before(effect)) => match *effect {
                 Effect::Propose(intent, _) => self.truth.note_proposal(&intent),
-                Effect::Tell(resolution, _) => agent.tells = Some(resolution),
+                Effect::SendResolution(resolution, _) => agent.announces = Some(resolution),
                 Effect::Finish(Outcome::Applied(kind, _)) => self.truth.count_step(kind.name()),
                 Effect::Finish(Outcome::Moved(_)) => self.truth.count_step("MoveLeader"),
                 Effect::Finish(Outcome::Interrupted(reason)) => {
@@ -135,8 +135,8 @@ impl World {
                 }
                 _ => {}
             },
-            Note::Moment(.., Moment::TellOwn) => {
-                agent.tells.take().iter().for_each(|resolution| self.truth.note_resolution(resolution));
+            Note::Moment(.., Moment::ResolveLocal) => {
+                agent.announces.take().iter().for_each(|resolution| self.truth.note_resolution(resolution));
             }
             Note::Failed(what, _) => self.note(|| format!("failed: {what}"), Some(s)),
             Note::Warning { message, cause, .. } => self.note(|| format!("{message}: {cause}"), Some(s)),

@@ -224,7 +224,7 @@ fn i13_the_cluster_was_calm(w: &World, sent: &Sent<'_>) -> Option<String> {
     let dead = |at: At| {
         !w.truth.alive(at, w.now)
             || w.truth.lost(&sent.cluster.nodes[at])
-            || w.believed_lost(sent.cluster.nodes[at].id)
+            || w.still_counted_lost(sent.cluster.nodes[at].id)
     };
     let permitted = matches!(sent.call, Call::Remove(_)) && sent.removes_voter().is_none_or(dead);
     let alarm = sent.cluster.no_space && w.truth.alarm_since + GRACE_MS < w.now && !permitted;

@@ -49,7 +49,7 @@ pub struct Truth {
     pub(super) changed_at: u64,
     pub(super) freed: Vec<(PeerUrl, u64)>,
     pub(super) tokens: Vec<super::tokens::Usable>,
-    pub(super) told: [bool; 24],
+    pub(super) reported: [bool; 24],
 }
 
 impl Truth {
@@ -73,7 +73,7 @@ impl Truth {
             changed_at: 0,
             freed: Vec::new(),
             tokens: Vec::new(),
-            told: [false; 24],
+            reported: [false; 24],
         }
     }
 
@@ -107,7 +107,7 @@ impl Truth {
         let number = (new.epoch, new.seq());
         let fell = old.is_some_and(|old| number < (old.epoch, old.seq()));
         if fell && self.forgiven & (1 << s) == 0 {
-            self.told[18] = true;
+            self.reported[18] = true;
         }
         self.highest[s] = self.highest[s].max(number);
     }
@@ -150,7 +150,7 @@ impl Truth {
             && !node.conf().gone.contains(&node.id)
             && !node.amnesia
         {
-            self.told[11] = true;
+            self.reported[11] = true;
         }
     }
 

@@ -17,8 +17,8 @@ fn joining() -> (View, Desired) {
     for m in &mut view.members[..2] {
         m.options.as_mut().unwrap().trusts = vec![site("east"), site("west")];
     }
-    for told in &mut view.sites {
-        Arc::make_mut(told.observation.as_mut().unwrap()).sponsoring = true;
+    for reported in &mut view.sites {
+        Arc::make_mut(reported.observation.as_mut().unwrap()).sponsoring = true;
     }
     (view, story.desired())
 }

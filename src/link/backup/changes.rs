@@ -14,7 +14,7 @@ use super::full::{Identity, asked};
 use super::{Error, work};
 use crate::etcd::EtcdClient;
 use crate::etcd::database::{Moment, Pages};
-use crate::etcd::history::{Event, Heard};
+use crate::etcd::history::{Event, WatchMessage};
 
 /// More revisions or leases are read from the database itself. A watch would make etcd read all revisions at once,
 /// under a lock that blocks every write, and each lease needs a request that etcd forwards to its leader.
@@ -192,12 +192,16 @@ pub async fn since_of<W: Write + Send + 'static>(
         let mut changes = asked(client, client.whole_changes(after.saturating_add(1).cast_signed()).await)?;
         while rows.revision < now && moment.is_none() {
             let error = match changes.next().await {
-                Ok(Heard::Events { events, last }) => {
+                Ok(WatchMessage::Events { events, last }) => {
                     rows.add(&events, last).map_err(failed)?;
                     continue;
                 }
-                Ok(Heard::Compacted(at)) => return Err(gap(format!("etcd was compacted at revision {at}"))),
-                Ok(Heard::Ended(message)) => crate::etcd::Error::Unreachable { message, refused: false },
+                Ok(WatchMessage::Compacted(at)) => {
+                    return Err(gap(format!("etcd was compacted at revision {at}")));
+                }
+                Ok(WatchMessage::Ended(message)) => {
+                    crate::etcd::Error::Unreachable { message, refused: false }
+                }
                 Err(error) => error,
             };
             // The next revisions may be too large for a message: the rest is read from the database.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::etcd::EtcdClient;
 use crate::etcd::client::Status;
-use crate::etcd::history::{Changes, Heard};
+use crate::etcd::history::{Changes, WatchMessage};
 use crate::etcd::remembered::Compactions;
 use crate::store::Store;
 use quorate_snapshot::manifest::{Break, Entry, Hash, Kind};
@@ -67,10 +67,10 @@ impl<'a> Follow<'a> {
         client: &'a EtcdClient,
         store: &'a Store,
         identity: &'a Identity,
-        told: &(dyn Fn(u64, u64) + Send + Sync),
+        on_progress: &(dyn Fn(u64, u64) + Send + Sync),
     ) -> Result<(Self, Entry), Error> {
         let mut journal = Journal::read(store, &identity.federation.to_string()).await?;
-        let entry = to_store(client, store, &mut journal, identity, told).await?;
+        let entry = to_store(client, store, &mut journal, identity, on_progress).await?;
         let segment = entry.segment.as_ref().map(|s| (s.chain.clone(), s.last_rev, s.auth_rev));
         let (chain, last, auth) = segment.unwrap_or_default();
         let (cluster, leases, compactions) =
@@ -123,8 +123,8 @@ impl<'a> Follow<'a> {
         while !rows.whole
             || !over && owed.map_or_else(|| rows.length() < pace.size, |owed| rows.revision < owed)
         {
-            let heard = tokio::select! {
-                heard = changes.next() => asked(self.client, heard)?,
+            let message = tokio::select! {
+                message = changes.next() => asked(self.client, message)?,
                 () = &mut end, if !over => { over = true; continue }
                 () = &mut stop, if !over && owed.is_none() => {
                     end.set(tokio::time::sleep(CATCH_UP));
@@ -134,12 +134,12 @@ impl<'a> Follow<'a> {
                     continue
                 }
             };
-            match heard {
-                Heard::Events { events, last } => rows.add(&events, last).map_err(failed)?,
-                Heard::Compacted(at) => {
+            match message {
+                WatchMessage::Events { events, last } => rows.add(&events, last).map_err(failed)?,
+                WatchMessage::Compacted(at) => {
                     return self.broken("Compacted", &format!("compacted at {at}"), &status).await;
                 }
-                Heard::Ended(why) => {
+                WatchMessage::Ended(why) => {
                     let source = crate::etcd::Error::Unreachable { message: why, refused: false };
                     return asked(self.client, Err(source));
                 }

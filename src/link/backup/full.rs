@@ -138,10 +138,10 @@ struct Coming {
     sealed: bool,
 }
 
-/// Streams the database to `write`. `told` receives the number of bytes that have arrived and that are left.
+/// Streams the database to `write`. `on_progress` receives the number of bytes that have arrived and that are left.
 async fn receive<T: Send + 'static>(
     client: &EtcdClient,
-    told: &(dyn Fn(u64, u64) + Send + Sync),
+    on_progress: &(dyn Fn(u64, u64) + Send + Sync),
     write: impl FnOnce(Coming) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     // After the barrier the database contains every write that was acknowledged before.
@@ -155,7 +155,7 @@ async fn receive<T: Send + 'static>(
         let mut come = 0;
         while let Some((part, left)) = asked(client, database.next().await)? {
             come += part.len() as u64;
-            told(come, left);
+            on_progress(come, left);
             if sender.send(part).await.is_err() {
                 break;
             }
@@ -182,14 +182,14 @@ pub struct Saved {
 pub async fn to_file(
     client: &EtcdClient,
     path: &Path,
-    told: &(dyn Fn(u64, u64) + Send + Sync),
+    on_progress: &(dyn Fn(u64, u64) + Send + Sync),
 ) -> Result<Saved, Error> {
     let name = path.display().to_string();
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
     let (path, part) = (path.to_owned(), std::path::PathBuf::from(part));
     let half = part.clone();
-    let written = receive(client, told, move |Coming { mut parts, sealed }| {
+    let written = receive(client, on_progress, move |Coming { mut parts, sealed }| {
         let failed = |source| Error::Io { name: name.clone(), source };
         let options =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&part);
@@ -226,14 +226,14 @@ pub async fn segment<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,
     (name, out): (String, W),
-    told: &(dyn Fn(u64, u64) + Send + Sync),
+    on_progress: &(dyn Fn(u64, u64) + Send + Sync),
 ) -> Result<(Written, W), Error> {
     let status = asked(client, client.status().await)?;
     // Without a leader etcd does not list its leases; the database contains them too.
     let sidecar =
         if client.takes_it_as_it_is() { None } else { Some(Leases::default().sidecar(client).await?) };
     let (who, cluster_id) = (identity.clone(), status.header.cluster_id);
-    let written = receive(client, told, move |Coming { mut parts, sealed }| {
+    let written = receive(client, on_progress, move |Coming { mut parts, sealed }| {
         let failed = |source: quorate_snapshot::Error| Error::File { name: name.clone(), source };
         let first = parts.blocking_recv().unwrap_or_default();
         let header = who.header(Content::Full, cluster_id, Meta::page_size_of(&first));
@@ -255,12 +255,12 @@ pub async fn to_store(
     store: &Store,
     journal: &mut Journal,
     identity: &Identity,
-    told: &(dyn Fn(u64, u64) + Send + Sync),
+    on_progress: &(dyn Fn(u64, u64) + Send + Sync),
 ) -> Result<Entry, Error> {
     let status = asked(client, client.status().await)?;
     let (id, key, place) = identity.segment();
     let out = remote::Writer::new(store.upload(&place).await?);
-    let (written, out) = segment(client, identity, (place.clone(), out), told).await?;
+    let (written, out) = segment(client, identity, (place.clone(), out), on_progress).await?;
     out.into_inner().finish().await?;
     let found = found(store, place, written.size).await?;
     let hashkv = hash(client, found.revision, &status).await;

@@ -37,7 +37,7 @@ pub struct Event {
 
 /// A message of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum WatchMessage {
     /// Changes in order.
     Events {
         /// At least one.
@@ -58,16 +58,16 @@ pub struct Changes {
 
 impl Changes {
     /// Waits for the next changes. None is lost if the future is dropped.
-    pub async fn next(&mut self) -> Result<Heard, Error> {
+    pub async fn next(&mut self) -> Result<WatchMessage, Error> {
         loop {
             let Some(answer) = self.stream.message().await.map_err(|error| from_client(&error))? else {
-                return Ok(Heard::Ended("the member closed it".into()));
+                return Ok(WatchMessage::Ended("the member closed it".into()));
             };
             if answer.compact_revision() > 0 {
-                return Ok(Heard::Compacted(answer.compact_revision()));
+                return Ok(WatchMessage::Compacted(answer.compact_revision()));
             }
             if answer.canceled() {
-                return Ok(Heard::Ended(answer.cancel_reason().to_owned()));
+                return Ok(WatchMessage::Ended(answer.cancel_reason().to_owned()));
             }
             let last = !answer.0.fragment;
             let events = answer.0.events.into_iter().filter_map(|event| {
@@ -84,7 +84,7 @@ impl Changes {
             });
             let events: Vec<_> = events.collect();
             if !events.is_empty() {
-                return Ok(Heard::Events { events, last });
+                return Ok(WatchMessage::Events { events, last });
             }
         }
     }

@@ -51,7 +51,7 @@ impl EtcdClient {
         }
         let mut watch =
             self.call(client.watch(NO_KEY, Some(WatchOptions::new().with_start_revision(1)))).await?;
-        let told = async {
+        let reported = async {
             while let Some(answer) = watch.message().await.map_err(|error| from_client(&error))? {
                 if answer.compact_revision() > 0 {
                     return Ok(Some(answer.compact_revision()));
@@ -59,6 +59,6 @@ impl EtcdClient {
             }
             Ok(None)
         };
-        tokio::time::timeout(AT_ONCE, told).await.unwrap_or_else(|_| Err(Error::deadline(AT_ONCE)))
+        tokio::time::timeout(AT_ONCE, reported).await.unwrap_or_else(|_| Err(Error::deadline(AT_ONCE)))
     }
 }

@@ -155,10 +155,10 @@ impl SitePki {
         pki.ensure(&Leaf::Agent, &pki.agent_pair())?;
         // Roots that were replaced before their first use may have left outdated trust.
         let (trust, own) = (pki.trust(), pki.roots()?);
-        let believed = |known: SiteRoots| {
+        let accepted = |known: SiteRoots| {
             known.agent.contains(own.agent.trim_end()) && known.peer.contains(own.peer.trim_end())
         };
-        if !trust.read(site)?.is_some_and(believed) {
+        if !trust.read(site)?.is_some_and(accepted) {
             trust.write(site, &own)?;
         }
         Ok(pki)

@@ -238,7 +238,7 @@ mod tests {
         (0..3).for_each(|_| ring.rotation.advance());
         let late = ring.announced().unwrap();
         assert_eq!(
-            [&early, &late, &late].map(|told| trust.follow("east", told).unwrap()),
+            [&early, &late, &late].map(|announced| trust.follow("east", announced).unwrap()),
             [true, true, false]
         );
         assert!(trust.follow("east", &early).is_err());

@@ -223,28 +223,28 @@ impl TrustFolder {
     }
 
     /// Whether [`TrustFolder::follow`] would change something.
-    pub fn is_news(&self, site: &str, told: &Announced) -> Result<bool, Error> {
+    pub fn is_news(&self, site: &str, announced: &Announced) -> Result<bool, Error> {
         let last = self.announced(site)?;
-        if last.as_ref() == Some(told) {
+        if last.as_ref() == Some(announced) {
             return Ok(false);
         }
-        let SiteRoots { agent, peer, client } = &told.roots;
+        let SiteRoots { agent, peer, client } = &announced.roots;
         for text in [agent, peer].into_iter().chain(client) {
             pem::roots(&self.folder.join(site), text.as_bytes())?;
         }
-        let newer = last.is_none_or(|last| last.generation < told.generation);
-        if newer && self.read(site)?.is_some_and(|known| told.succeeds(&known)) {
+        let newer = last.is_none_or(|last| last.generation < announced.generation);
+        if newer && self.read(site)?.is_some_and(|known| announced.succeeds(&known)) {
             return Ok(true);
         }
         Err(Error::NotNewer { site: site.to_owned(), path: self.folder.join(site) })
     }
 
     /// Trusts the roots that the agent of a trusted site has announced; false if they were known.
-    pub fn follow(&self, site: &str, told: &Announced) -> Result<bool, Error> {
-        let news = self.is_news(site, told)?;
+    pub fn follow(&self, site: &str, announced: &Announced) -> Result<bool, Error> {
+        let news = self.is_news(site, announced)?;
         if news {
-            self.write(site, &told.roots)?;
-            durable::write(&self.announced_path(site), ANNOUNCED, told)?;
+            self.write(site, &announced.roots)?;
+            durable::write(&self.announced_path(site), ANNOUNCED, announced)?;
         }
         Ok(news)
     }

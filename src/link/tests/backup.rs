@@ -130,11 +130,11 @@ async fn follow(etcd: &Etcd, place: &Path) -> Vec<Entry> {
     let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
     let store = Store::open(place.to_str().unwrap()).unwrap();
     let identity = Identity::of(client.status().await.unwrap().header.cluster_id, "test".into());
-    let told = |_, _| ();
+    let reported = |_, _| ();
     let mut entries = Vec::new();
     let often = Pace { every: Duration::from_millis(400), size: 200_000, hash_each: 1 };
     while entries.len() < 20 {
-        let (mut follow, entry) = Follow::begin(&client, &store, &identity, &told).await.unwrap();
+        let (mut follow, entry) = Follow::begin(&client, &store, &identity, &reported).await.unwrap();
         entries.push(entry);
         let mut changes = follow.changes().await.unwrap();
         while entries.len() < 20 {
@@ -291,8 +291,12 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
         let _ = (put(), put());
         etcd.call("/v3/kv/compaction", r#"{"revision":"3","physical":true}"#);
         let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
-        let told = client.hash_kv(3).await.unwrap();
-        assert_eq!((told.compact_revision, told.hash_revision.max(3)), (-1, 3), "{minor}: told from memory");
+        let reported = client.hash_kv(3).await.unwrap();
+        assert_eq!(
+            (reported.compact_revision, reported.hash_revision.max(3)),
+            (-1, 3),
+            "{minor}: told from memory"
+        );
 
         let place = folder.path().join("backup");
         let store = Store::open(place.to_str().unwrap()).unwrap();

@@ -53,10 +53,10 @@ async fn the_own_file_is_the_snapshot(minor: &str) {
         }
         count
     });
-    let told = |_, _| ();
+    let reported = |_, _| ();
     for round in 0..5 {
         let file = path(&format!("{round}.db"));
-        to_file(&client.with_data(&path("data")), &file, &told).await.unwrap();
+        to_file(&client.with_data(&path("data")), &file, &reported).await.unwrap();
         let facts = inspect(File::open(&file).unwrap()).unwrap();
         assert!(facts.sealed && facts.size > KEYS as u64 * 1_000_000);
         let live = client.hash_kv(facts.revision.try_into().unwrap()).await.unwrap();
@@ -67,7 +67,7 @@ async fn the_own_file_is_the_snapshot(minor: &str) {
 
     let refused = async |name: &str| {
         let file = path("refused.db");
-        let error = to_file(&client.with_data(&path(name)), &file, &told).await.unwrap_err().to_string();
+        let error = to_file(&client.with_data(&path(name)), &file, &reported).await.unwrap_err().to_string();
         assert!(!file.exists());
         error
     };

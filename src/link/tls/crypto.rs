@@ -31,17 +31,17 @@ pub fn install() {
 pub fn client(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    speaking(VERSIONS, verifier)
+    with_versions(VERSIONS, verifier)
 }
 
 /// Starts a client configuration for an external etcd.
 pub fn foreign_client(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    speaking(FOREIGN, verifier)
+    with_versions(FOREIGN, verifier)
 }
 
-fn speaking(
+fn with_versions(
     versions: &[&'static SupportedProtocolVersion],
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {

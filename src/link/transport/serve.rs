@@ -94,7 +94,7 @@ pub async fn serve(
         limits,
         counters,
         sources: Arc::default(),
-        told: Repeats::default(),
+        logged: Repeats::default(),
         drain: drain.clone(),
     });
     loop {
@@ -106,7 +106,7 @@ pub async fn serve(
             Ok((stream, source)) => {
                 let Some(place) = Place::take(&server.sources, source.ip(), &limits) else {
                     server.counters.limited.fetch_add(1, Ordering::Relaxed);
-                    if server.told.is_new(format!("{} has too many", source.ip())) {
+                    if server.logged.is_new(format!("{} has too many", source.ip())) {
                         let (of_one, in_all) = (limits.per_source, limits.total);
                         tracing::warn!(%source, of_one, in_all, "too many connections: closed at once");
                     }
@@ -135,7 +135,7 @@ struct Server {
     limits: Limits,
     counters: Arc<Counters>,
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
-    told: Repeats,
+    logged: Repeats,
     drain: Drain,
 }
 
@@ -148,7 +148,7 @@ impl Server {
         };
         let refused = |reason: &dyn std::fmt::Display| {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
-            if self.told.is_new(format!("{} {reason}", source.ip())) {
+            if self.logged.is_new(format!("{} {reason}", source.ip())) {
                 tracing::warn!(%source, %reason, "connection refused");
             } else {
                 tracing::debug!(%source, %reason, "connection refused");

@@ -103,7 +103,7 @@ pub fn arguments(
             trusted: tls.peer_roots.clone(),
             common_name: (!options.foreign_peers).then(|| peer_common_name(&grant.uid.to_string())),
         },
-        client_tls: ClientTls { server: tls.client(), trusted: root::believed(options) },
+        client_tls: ClientTls { server: tls.client(), trusted: root::trusted_roots(options) },
         heartbeat_ms: (*heartbeat_ms).into(),
         election_ms: (*election_ms).into(),
         quota_bytes: Some(*quota_bytes),

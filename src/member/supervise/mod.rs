@@ -529,10 +529,10 @@ impl Supervisor {
         self.logs.poll();
         let lines = self.logs.of_this_process();
         self.last_words = Some(fatal::cause(&lines, status));
-        let told = lines.join("\n");
+        let reported = lines.join("\n");
         let place = self.options.volume.display().to_string();
         // On a full disk the log may not contain the cause.
-        let trouble = host::full(&self.options.volume).or_else(|| host::last_words(&told, &place));
+        let trouble = host::full(&self.options.volume).or_else(|| host::last_words(&reported, &place));
         self.hindered = trouble.map(|trouble| trouble.site(&self.options.slot.site));
         tracing::warn!(?status, last_words = self.last_words, wait_ms = wait, "etcd exited");
         self.process = Process::Exited;
@@ -711,7 +711,7 @@ impl Supervisor {
             starts: self.starts,
             options: running.map(|running| running.options.clone()),
             granted: self.granted.clone(),
-            volume: self.room.told,
+            volume: self.room.reported,
             last_words: self.last_words.clone(),
             archived: self.volume.archived().unwrap_or_default(),
             left: self.left.clone(),

@@ -10,7 +10,7 @@ pub(super) const DEFRAGMENT: &str = "bootstrap-defrag-threshold-megabytes=1";
 
 #[derive(Debug, Default)]
 pub(super) struct Room {
-    pub(super) told: Option<VolumeUse>,
+    pub(super) reported: Option<VolumeUse>,
     /// The start that is under way defragments.
     pub(super) defragments: bool,
 }
@@ -20,17 +20,19 @@ impl Room {
     pub(super) fn measure(&mut self, folder: &Path) {
         let Ok(disk) = rustix::fs::statvfs(folder) else { return };
         let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        let told = self.told.get_or_insert(VolumeUse { size, free, defragmented_s: None });
-        if told.size.abs_diff(size) > told.size / 100 || told.free.abs_diff(free) > told.free / 8 {
-            (told.size, told.free) = (size, free);
+        let reported = self.reported.get_or_insert(VolumeUse { size, free, defragmented_s: None });
+        if reported.size.abs_diff(size) > reported.size / 100
+            || reported.free.abs_diff(free) > reported.free / 8
+        {
+            (reported.size, reported.free) = (size, free);
         }
     }
 
     /// The start with a defragmentation was tried.
     pub(super) fn defragmented(&mut self) {
         self.defragments = false;
-        if let Some(told) = &mut self.told {
-            told.defragmented_s = Some(Clock::unix_seconds());
+        if let Some(reported) = &mut self.reported {
+            reported.defragmented_s = Some(Clock::unix_seconds());
         }
     }
 }

@@ -41,7 +41,7 @@ impl Hasher for Same {
 
 /// Receives each row, the last one first: the number of rows after it, the row, its key and value, and whether a later
 /// row of the same key exists. There may be several passes over all rows; only the last one has the final answer.
-pub(crate) type Told<'a> = &'a mut dyn FnMut(u64, &Row<'_>, (&[u8], &[u8]), bool);
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(u64, &Row<'_>, (&[u8], &[u8]), bool);
 
 /// The rows of a bucket, one bit for each.
 #[derive(Debug, Default)]
@@ -59,9 +59,9 @@ impl Superseded {
         db: &Db<S>,
         keys: &Bucket,
         until: u64,
-        told: Told<'_>,
+        visit: Visit<'_>,
     ) -> Result<Self, Error> {
-        Self::within(db, keys, until, ROOM, told)
+        Self::within(db, keys, until, ROOM, visit)
     }
 
     fn within<S: Source>(
@@ -69,7 +69,7 @@ impl Superseded {
         keys: &Bucket,
         until: u64,
         room: usize,
-        told: Told<'_>,
+        visit: Visit<'_>,
     ) -> Result<Self, Error> {
         let hashers = [RandomState::new(), RandomState::new()];
         let mut found = Self::default();
@@ -92,7 +92,7 @@ impl Superseded {
                         }
                     }
                 }
-                told(number, &row, (key, value), found.bit(number));
+                visit(number, &row, (key, value), found.bit(number));
                 number += 1;
                 if seen.len() >= room {
                     parts.push((part + of, of * 2));
@@ -155,15 +155,17 @@ mod tests {
         let db = Db::open(&file, file.metadata().unwrap().len()).unwrap();
         let buckets = db.buckets().unwrap();
         for room in [3, 100, ROOM] {
-            let mut told = Vec::new();
-            let mut tell = |number, row: &Row<'_>, _: (&[u8], &[u8]), newer| {
-                told.truncate(usize::try_from(number).unwrap());
-                told.push((row.revision.main, newer));
+            let mut visited = Vec::new();
+            let mut visit_row = |number, row: &Row<'_>, _: (&[u8], &[u8]), newer| {
+                visited.truncate(usize::try_from(number).unwrap());
+                visited.push((row.revision.main, newer));
             };
-            let found = Superseded::within(&db, &buckets[0], u64::MAX, room, &mut tell).unwrap();
-            told.reverse();
-            assert!(told.iter().zip(&keys).all(|(told, (at, key))| *told == (*at, newest[key] != *at)));
-            assert_eq!(told.len(), keys.len());
+            let found = Superseded::within(&db, &buckets[0], u64::MAX, room, &mut visit_row).unwrap();
+            visited.reverse();
+            assert!(
+                visited.iter().zip(&keys).all(|(visited, (at, key))| *visited == (*at, newest[key] != *at))
+            );
+            assert_eq!(visited.len(), keys.len());
             assert!(found.living);
             for (number, (revision, key)) in keys.iter().enumerate() {
                 assert_eq!(found.has(number as u64), newest[key] != *revision, "{revision} with {room}");

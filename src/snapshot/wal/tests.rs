@@ -234,10 +234,10 @@ fn what_was_written_after_the_known_commit_can_be_committed() {
     let before = read(folder.path()).unwrap().unwrap();
     assert_eq!((before.index, before.commit), (6, 3));
     for _ in 0..2 {
-        let told = commit_all(folder.path()).unwrap().unwrap();
+        let reported = commit_all(folder.path()).unwrap().unwrap();
         let after = read(folder.path()).unwrap().unwrap();
         assert_eq!((after.index, after.commit, after.term, after.torn), (6, 6, 2, false));
-        assert_eq!((after.vote, after.commit), (told.vote, told.commit));
+        assert_eq!((after.vote, after.commit), (reported.vote, reported.commit));
     }
     assert_eq!(commit_all(&folder.path().join("none")).unwrap(), None);
 }

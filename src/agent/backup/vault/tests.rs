@@ -200,8 +200,8 @@ async fn what_is_not_what_its_entry_says_leaves_nothing() {
         (changed(|segment| segment.size = 10), "longer than it says"),
     ];
     for (entry, why) in refused {
-        let said = take(&vault, &entry, &bytes).await.unwrap_err();
-        assert!(said.contains(why), "{said}");
+        let text = take(&vault, &entry, &bytes).await.unwrap_err();
+        assert!(text.contains(why), "{text}");
     }
     assert!(take(&vault, &entry, &bytes[..bytes.len() - 1]).await.is_err(), "it was cut off");
     // Another thread removes the unfinished file.
@@ -221,8 +221,8 @@ async fn no_copy_is_taken_for_which_there_is_no_room() {
     let vault = vault(&folder);
     open(&vault, UID).await;
     vault.limit(bytes.len() as u64 - 1);
-    let said = take(&vault, &entry, &bytes).await.unwrap_err();
-    assert!(said.contains("raise spec.etcd.quota") && files(&folder) == 0, "{said}");
+    let text = take(&vault, &entry, &bytes).await.unwrap_err();
+    assert!(text.contains("raise spec.etcd.quota") && files(&folder) == 0, "{text}");
     vault.limit(bytes.len() as u64 * 2);
     take(&vault, &entry, &bytes).await.unwrap();
 }

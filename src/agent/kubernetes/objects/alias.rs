@@ -17,9 +17,9 @@ const PEER: &str = "peer";
 const CLIENT: &str = "client";
 
 /// The Service of a remote member.
-pub(in super::super) fn service(owner: &Owner<'_>, told: &MemberEndpoint) -> Service {
+pub(in super::super) fn service(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Service {
     let name = &owner.federation.name;
-    let mut labels = names::slot_labels(name, &told.slot);
+    let mut labels = names::slot_labels(name, &endpoint.slot);
     labels.insert(names::KIND.to_owned(), names::ALIAS.to_owned());
     let port = |(name, port): (&str, u16)| ServicePort {
         name: Some(name.to_owned()),
@@ -36,7 +36,7 @@ pub(in super::super) fn service(owner: &Owner<'_>, told: &MemberEndpoint) -> Ser
         ..ServiceSpec::default()
     };
     Service {
-        metadata: owner.metadata(told.slot.name(name).to_string(), labels),
+        metadata: owner.metadata(endpoint.slot.name(name).to_string(), labels),
         spec: Some(spec),
         ..Service::default()
     }
@@ -56,17 +56,17 @@ enum Purpose {
 
 /// The slices of a remote member's Service: each has one port and one IP family. Each contains the sequence number, so
 /// that outdated addresses are recognized after a restart too.
-pub(in super::super) fn slices(owner: &Owner<'_>, told: &MemberEndpoint) -> Vec<EndpointSlice> {
-    [sliced(owner, told, Purpose::Peers), sliced(owner, told, Purpose::Clients)].concat()
+pub(in super::super) fn slices(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
+    [sliced(owner, endpoint, Purpose::Peers), sliced(owner, endpoint, Purpose::Clients)].concat()
 }
 
 /// The slices that make a remote member a fallback for local clients.
-pub(in super::super) fn fallback(owner: &Owner<'_>, told: &MemberEndpoint) -> Vec<EndpointSlice> {
-    sliced(owner, told, Purpose::Fallback)
+pub(in super::super) fn fallback(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
+    sliced(owner, endpoint, Purpose::Fallback)
 }
 
-fn sliced(owner: &Owner<'_>, told: &MemberEndpoint, purpose: Purpose) -> Vec<EndpointSlice> {
-    let addresses = if purpose == Purpose::Peers { &told.addresses } else { &told.clients };
+fn sliced(owner: &Owner<'_>, endpoint: &MemberEndpoint, purpose: Purpose) -> Vec<EndpointSlice> {
+    let addresses = if purpose == Purpose::Peers { &endpoint.addresses } else { &endpoint.clients };
     let mut groups: BTreeMap<(&str, u16), BTreeSet<String>> = BTreeMap::new();
     for address in addresses {
         let family = match address {
@@ -75,30 +75,30 @@ fn sliced(owner: &Owner<'_>, told: &MemberEndpoint, purpose: Purpose) -> Vec<End
         };
         groups.entry((family, address.port())).or_default().insert(address.ip().to_string());
     }
-    let slice = |((family, port), addresses)| slice(owner, told, purpose, (family, port), addresses);
+    let slice = |((family, port), addresses)| slice(owner, endpoint, purpose, (family, port), addresses);
     groups.into_iter().map(slice).collect()
 }
 
 fn slice(
     owner: &Owner<'_>,
-    told: &MemberEndpoint,
+    endpoint: &MemberEndpoint,
     purpose: Purpose,
     (family, port): (&str, u16),
     addresses: BTreeSet<String>,
 ) -> EndpointSlice {
     let name = &owner.federation.name;
-    let slot = told.slot.name(name);
+    let slot = endpoint.slot.name(name);
     let (service, kind, port_name, infix) = match purpose {
         Purpose::Peers => (slot.to_string(), names::ALIAS, PEER, ""),
         Purpose::Clients => (slot.to_string(), names::ALIAS, CLIENT, "client-"),
         Purpose::Fallback => (names::clients(name), names::FALLBACK, CLIENT, "fallback-"),
     };
-    let mut labels = names::slot_labels(name, &told.slot);
+    let mut labels = names::slot_labels(name, &endpoint.slot);
     labels.insert(names::KIND.to_owned(), kind.to_owned());
     labels.insert("kubernetes.io/service-name".to_owned(), service);
     labels.insert("endpointslice.kubernetes.io/managed-by".to_owned(), names::QUORATE.to_owned());
     let mut metadata = owner.metadata(format!("{slot}-{infix}{}-{port}", family.to_lowercase()), labels);
-    metadata.annotations = Some(BTreeMap::from([(names::SEQ.to_owned(), told.seq.to_string())]));
+    metadata.annotations = Some(BTreeMap::from([(names::SEQ.to_owned(), endpoint.seq.to_string())]));
     let endpoint = |address| Endpoint {
         addresses: vec![address],
         conditions: Some(conditions(purpose)),

@@ -169,7 +169,7 @@ fn failure(pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
     let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     let mut ended = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref());
-    let said = ended.find(|ended| ended.exit_code != 0).map(|ended| [&ended.reason, &ended.message]);
-    let all = [&status.reason, &status.message].into_iter().chain(said.into_iter().flatten());
+    let text = ended.find(|ended| ended.exit_code != 0).map(|ended| [&ended.reason, &ended.message]);
+    let all = [&status.reason, &status.message].into_iter().chain(text.into_iter().flatten());
     Some(all.flatten().map(|text| text.trim()).collect::<Vec<_>>().join(": "))
 }

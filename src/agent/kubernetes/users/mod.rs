@@ -97,7 +97,7 @@ impl Users {
             }
         }
         self.cache.lock().unserved.insert(api.namespace());
-        self.changes.tell(None);
+        self.changes.notify(None);
     }
 
     async fn watch(&self, namespace: Option<String>, api: Api<EtcdUser>) {
@@ -113,14 +113,14 @@ impl Users {
                     cache.objects.retain(|(of, _), _| namespace.as_ref().is_some_and(|listed| listed != of));
                     cache.objects.append(&mut list);
                     cache.listed.insert(namespace.as_deref());
-                    self.changes.tell(None);
+                    self.changes.notify(None);
                 }
                 watcher::Event::Apply(object) => {
-                    self.changes.tell(Some(&federation(&object)));
+                    self.changes.notify(Some(&federation(&object)));
                     insert(&mut cache.objects, object);
                 }
                 watcher::Event::Delete(object) => {
-                    self.changes.tell(Some(&federation(&object)));
+                    self.changes.notify(Some(&federation(&object)));
                     cache.objects.entry(federation(&object)).or_default().remove(&object.name_any());
                     cache.objects.retain(|_, all| !all.is_empty());
                 }

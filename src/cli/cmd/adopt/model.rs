@@ -73,7 +73,7 @@ fn view(seen: &Seen, wanted: &Manifest, site: &SiteName) -> View {
             life: Life::Alive,
             lag: Some(0),
             list: Some(list.digest()),
-            says_learner: Some(m.learner),
+            reports_learner: Some(m.learner),
             ready: true,
             downgrading: false,
             storage: None,

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{self, PlanLine};
 use quorate_core::federation::spec::{RestoreSpec, Spec, Survive};
-use quorate_core::federation::view::HEARD_MS;
+use quorate_core::federation::view::REACHABLE_MS;
 use quorate_core::id::{Digest, FederationKey, SiteName, Slot};
 use quorate_core::membership::preview::{self, Draft};
 use quorate_core::membership::step::Decision;
@@ -277,7 +277,7 @@ fn doubt(site: &SiteReport, name: &SiteName) -> Option<Reason> {
         return Some(Reason::new(Code::NoPeer).site(name));
     };
     match peer.age_ms {
-        Some(age) if age < HEARD_MS => None,
+        Some(age) if age < REACHABLE_MS => None,
         Some(age) => Some(Reason::new(Code::PeerUnreachable).site(name).numbers(age, 0)),
         None => Some(Reason::new(Code::WaitingForClusters).site(name)),
     }

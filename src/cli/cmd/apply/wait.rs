@@ -97,7 +97,7 @@ pub(super) async fn all(
                     let hint = "the agents continue without this command; `quorate plan` shows what blocks them, `quorate apply` waits again";
                     return Err(Failure::message(Exit::Timeout, message).hint(hint));
                 }
-                Progress::Underway(what) => spinner.say(&format!("{}: {what}", preview.key)),
+                Progress::Underway(what) => spinner.set_message(&format!("{}: {what}", preview.key)),
             }
             tokio::time::sleep(POLL).await;
         }

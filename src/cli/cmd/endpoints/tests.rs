@@ -32,7 +32,7 @@ fn a_shell_takes_them_as_they_are() {
     let known = known(&["https://10.0.1.1:2379", &hostile]);
     let credentials = state(folder.path(), "it's");
     let script = "eval \"$0\"; printf '%s\\n' \"$ETCDCTL_ENDPOINTS\" \"$ETCDCTL_CACERT\" \"$ETCDCTL_CERT\" \"$ETCDCTL_KEY\"";
-    let told = |credentials: Option<&Credentials>| {
+    let reported = |credentials: Option<&Credentials>| {
         let run = std::process::Command::new("sh")
             .args(["-c", script, &variables(&known, credentials)])
             .env_clear()
@@ -44,8 +44,8 @@ fn a_shell_takes_them_as_they_are() {
     let endpoints = known.endpoints.join(",");
     let made = folder.path().join("it's/operator").display().to_string();
     let files = format!("{made}/ca.crt\n{made}/tls.crt\n{made}/tls.key\n");
-    assert_eq!(told(Some(&credentials)), format!("{endpoints}\n{files}"));
-    assert_eq!(told(None), format!("{endpoints}\n\n\n\n"));
+    assert_eq!(reported(Some(&credentials)), format!("{endpoints}\n{files}"));
+    assert_eq!(reported(None), format!("{endpoints}\n\n\n\n"));
     assert!(!trap.exists());
 }
 

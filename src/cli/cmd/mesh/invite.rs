@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
-use quorate_core::federation::view::HEARD_MS;
+use quorate_core::federation::view::REACHABLE_MS;
 use quorate_core::id::SiteName;
 use quorate_link::pki::SitePki;
 use quorate_link::pki::invite::{self, Error, Invitation, LocalSite, MAX_LIFE, SiteCard, Token};
@@ -175,11 +175,13 @@ async fn is_lost(site: &SiteConfig, pki: &SitePki, lost: &SiteName) -> Result<()
     }
     let answered = async || {
         let peers = Client::new(site.socket()).site().await.map(|report| report.peers).unwrap_or_default();
-        peers.iter().any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < HEARD_MS))
+        peers
+            .iter()
+            .any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < REACHABLE_MS))
     };
     // A site that was lost a moment ago has a recent message too, but sends no further one.
     let answers = answered().await && {
-        tokio::time::sleep(Duration::from_millis(HEARD_MS)).await;
+        tokio::time::sleep(Duration::from_millis(REACHABLE_MS)).await;
         answered().await
     };
     if answers {

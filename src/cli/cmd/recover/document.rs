@@ -61,21 +61,22 @@ pub(super) fn indented(restore: &RestoreSpec) -> String {
 /// not parse to the old spec with this restore.
 pub(super) fn inserted(document: &str, restore: &RestoreSpec) -> Option<String> {
     let blanks = |line: &str| line.len() - line.trim_start().len();
-    let says = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+    let reports = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
     let all: Vec<&str> = document.split_inclusive('\n').collect();
     let spec =
         all.iter().position(|line| line.split('#').next().is_some_and(|line| line.trim_end() == "spec:"))?;
     let (head, body) = all.split_at(spec + 1);
-    let indent = body.iter().find(|line| says(line)).map(|line| blanks(line)).filter(|indent| *indent > 0)?;
+    let indent =
+        body.iter().find(|line| reports(line)).map(|line| blanks(line)).filter(|indent| *indent > 0)?;
     let line_end = if document.contains("\r\n") { "\r\n" } else { "\n" };
     let mut text = head.concat() + &lines(restore, &" ".repeat(indent)).replace('\n', line_end);
     let mut old = false;
     for line in body {
-        if says(line) && blanks(line) <= indent {
+        if reports(line) && blanks(line) <= indent {
             old = blanks(line) == indent && line.trim_start().starts_with("restore:");
         }
         // Comments between two keys belong to the second.
-        if !old || !says(line) && blanks(line) <= indent {
+        if !old || !reports(line) && blanks(line) <= indent {
             text.push_str(line);
         }
     }

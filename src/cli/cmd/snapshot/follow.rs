@@ -52,12 +52,13 @@ pub(super) async fn run(args: Args) -> Outcome {
     tokio::pin!(ended);
     loop {
         let bar = Bar::start("saving");
-        let told = |done: u64, left: u64| bar.at(done, left);
-        let (mut follow, entry) = Follow::begin(&client, &store, &identity, &told).await.map_err(failed)?;
+        let reported = |done: u64, left: u64| bar.at(done, left);
+        let (mut follow, entry) =
+            Follow::begin(&client, &store, &identity, &reported).await.map_err(failed)?;
         drop(bar);
         // The first poll installs the handler: once a file is reported, an interruption writes what is pending.
         let _ = ended.as_mut().now_or_never();
-        say(&entry);
+        print_line(&entry);
         let mut changes = follow.changes().await.map_err(failed)?;
         loop {
             let mut over = false;
@@ -68,7 +69,7 @@ pub(super) async fn run(args: Args) -> Outcome {
             };
             let came = follow.write(&mut changes, pace, stop).await;
             match came {
-                Ok(Came::Written(entry)) => entry.iter().for_each(|entry| say(entry)),
+                Ok(Came::Written(entry)) => entry.iter().for_each(|entry| print_line(entry)),
                 Ok(Came::Broken(why)) if over => {
                     eprintln!("{why}; the next run starts with a full snapshot");
                 }
@@ -103,7 +104,7 @@ fn stopped(follow: &Follow<'_>, place: &str) -> Outcome {
         .hint(format!("`quorate snapshot save {place}`, with the same flags for etcd, adds a full snapshot")))
 }
 
-fn say(entry: &Entry) {
+fn print_line(entry: &Entry) {
     if let Ok(line) = serde_json::to_string(entry) {
         print(&(line + "\n"));
     }

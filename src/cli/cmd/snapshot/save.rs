@@ -46,16 +46,17 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     let (client, alone) = full::willing(&member.connect().await?).await.map_err(failed)?;
     let bar = Bar::start("saving");
-    let told = |done: u64, left: u64| bar.at(done, left);
+    let reported = |done: u64, left: u64| bar.at(done, left);
     let (value, text) = if folder {
         let identity = identity(&client).await?;
         let store = to_write(&place, &identity).await?;
         let mut journal = Journal::read(&store, &identity.federation.to_string()).await.map_err(failed)?;
-        let entry = full::to_store(&client, &store, &mut journal, &identity, &told).await.map_err(failed)?;
+        let entry =
+            full::to_store(&client, &store, &mut journal, &identity, &reported).await.map_err(failed)?;
         let segment = entry.segment.as_ref().map(|s| (s.last_rev, s.size)).unwrap_or_default();
         (json!(entry), format!("revision {} saved in {}: {}\n", segment.0, place, bytes(segment.1)))
     } else {
-        let Saved { size, revision } = full::to_file(&client, path, &told).await.map_err(failed)?;
+        let Saved { size, revision } = full::to_file(&client, path, &reported).await.map_err(failed)?;
         let text = format!("{place}: {} up to revision {revision}, checksum correct\n", bytes(size));
         (json!({ "file": place, "size": size, "revision": revision }), text)
     };

@@ -182,15 +182,15 @@ fn lines_to_paste_are_complete() {
 
 #[test]
 fn backups_are_shown_once_there_are_some() {
-    let told = |status: &Status| {
+    let reported = |status: &Status| {
         detail(status, false).lines().find(|line| line.starts_with("  backup")).map(str::to_owned)
     };
-    assert_eq!(told(&fixture(|_| {})), None);
+    assert_eq!(reported(&fixture(|_| {})), None);
     let saved = fixture(|status| {
         status.backup.revision = Some(4_711);
         status.backup.sites = vec!["east".into(), "north".into()];
     });
-    assert_eq!(told(&saved).unwrap(), "  backup    up to revision 4711, at east, north");
+    assert_eq!(reported(&saved).unwrap(), "  backup    up to revision 4711, at east, north");
 }
 
 #[test]

@@ -175,7 +175,7 @@ fn willing<'a>(model: &'a mut View, name: &SiteName) -> Option<&'a mut SiteObser
         model.sites.len() - 1
     });
     let site = model.sites.get_mut(at)?;
-    if site.age_ms.is_some() && !site.heard() {
+    if site.age_ms.is_some() && !site.reachable() {
         return None;
     }
     site.age_ms = Some(site.age_ms.unwrap_or(0));
@@ -201,7 +201,7 @@ fn settle(model: &mut View, desired: &mut Desired) {
     model.list = Some(list);
     for member in model.members.iter_mut().filter(|m| m.life.alive()) {
         member.list = Some(digest);
-        member.says_learner = Some(member.learner);
+        member.reports_learner = Some(member.learner);
         member.ready = true;
     }
     let voters: Vec<(MemberId, bool)> = model.members.iter().map(|m| (m.id, m.learner)).collect();
@@ -257,7 +257,7 @@ fn apply(model: &mut View, desired: &mut Desired, step: &Step) {
                 life: Life::Alive,
                 lag: Some(0),
                 list: None,
-                says_learner: Some(true),
+                reports_learner: Some(true),
                 ready: true,
                 downgrading: false,
                 storage: None,

@@ -20,7 +20,7 @@ fn first(facts: &str, change: impl FnOnce(&mut View)) -> String {
     }
 }
 
-fn told<'a>(view: &'a mut View, site: &str) -> &'a mut SiteObservation {
+fn observation<'a>(view: &'a mut View, site: &str) -> &'a mut SiteObservation {
     let site = view.sites.iter_mut().find(|s| s.name.as_str() == site).unwrap();
     Arc::make_mut(site.observation.as_mut().unwrap())
 }
@@ -29,7 +29,8 @@ fn told<'a>(view: &'a mut View, site: &str) -> &'a mut SiteObservation {
 fn changed(view: &mut View, kind: IntentKind, operation: OperationKind, new: Option<u64>) {
     let operation = Operation { kind: operation, source: None, new: new.map(MemberId) };
     let me = view.me.to_string();
-    Arc::make_mut(&mut told(view, &me).record).changed = Some(Arc::new(LastChange { kind, operation }));
+    Arc::make_mut(&mut observation(view, &me).record).changed =
+        Some(Arc::new(LastChange { kind, operation }));
 }
 
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
@@ -94,25 +95,25 @@ fn a_move_that_has_begun_to_remove_ends_before_another_spec_counts() {
 #[test]
 fn a_learner_goes_when_it_stands_still_or_nobody_will_ever_start_it() {
     let learner = format!("{THREE} learner");
-    let said = |change: &dyn Fn(&mut View)| first(&learner, change);
+    let reported = |change: &dyn Fn(&mut View)| first(&learner, change);
     let (promoted, dropped) = ("Promote 3 ScaleUp/3", "Remove learner 3 DropLearner/3");
-    assert_eq!(said(&|_| {}), promoted);
-    assert_eq!(said(&|view| view.learner.as_mut().unwrap().stalled_ms = STUCK_LEARNER_MS), dropped);
+    assert_eq!(reported(&|_| {}), promoted);
+    assert_eq!(reported(&|view| view.learner.as_mut().unwrap().stalled_ms = STUCK_LEARNER_MS), dropped);
     let orphaned = |view: &mut View| {
         let (slot, peer_url) = (view.members[2].slot.clone().unwrap(), view.members[2].peer_url.clone());
-        let north = told(view, "north");
+        let north = observation(view, "north");
         north.members.clear();
         north.offers = vec![SlotOffer { slot, peer_url, incarnation: IncarnationId(5) }];
     };
-    assert_eq!(said(&orphaned), dropped);
+    assert_eq!(reported(&orphaned), dropped);
     let but = |change: fn(&mut View)| {
-        said(&|view| {
+        reported(&|view| {
             let before = view.clone();
             orphaned(view);
             change(view);
             if view.since_change_ms == 0 {
                 view.since_change_ms = before.since_change_ms;
-                told(view, "north").members.clone_from(
+                observation(view, "north").members.clone_from(
                     &before.site(&before.sites[1].name).unwrap().observation.as_ref().unwrap().members,
                 );
             }
@@ -120,9 +121,9 @@ fn a_learner_goes_when_it_stands_still_or_nobody_will_ever_start_it() {
     };
     assert_eq!(but(|view| view.since_change_ms = ORPHAN_MS), promoted, "not yet");
     assert_eq!(but(|view| view.since_change_ms = 0), promoted, "its agent knows it");
-    assert_eq!(but(|view| told(view, "north").offers[0].slot.ordinal = 1), promoted, "another slot");
+    assert_eq!(but(|view| observation(view, "north").offers[0].slot.ordinal = 1), promoted, "another slot");
     assert_eq!(
-        but(|view| told(view, "north").offers[0].peer_url = PeerUrl("".into())),
+        but(|view| observation(view, "north").offers[0].peer_url = PeerUrl("".into())),
         promoted,
         "another URL"
     );
@@ -131,11 +132,11 @@ fn a_learner_goes_when_it_stands_still_or_nobody_will_ever_start_it() {
 #[test]
 fn a_learner_that_is_too_far_makes_room_for_one_that_could_vote() {
     let far = "member 1 east leader\nmember 2 west\nmember 3 moon learner\ndistance east moon 900\ndistance east mars 900";
-    let said = |facts: &str| first(&format!("{far}\n{facts}"), |_| {});
-    assert_eq!(said("wish east west moon north\noffer north"), "Remove learner 3 DropLearner/3");
-    assert_eq!(said("wish east west moon north"), "TooFar", "north offers nothing");
-    assert_eq!(said("wish east west moon mars\noffer mars"), "TooFar", "mars is no better");
-    assert_eq!(said("wish east west moon\noffer west"), "TooFar", "west has its member");
+    let reported = |facts: &str| first(&format!("{far}\n{facts}"), |_| {});
+    assert_eq!(reported("wish east west moon north\noffer north"), "Remove learner 3 DropLearner/3");
+    assert_eq!(reported("wish east west moon north"), "TooFar", "north offers nothing");
+    assert_eq!(reported("wish east west moon mars\noffer mars"), "TooFar", "mars is no better");
+    assert_eq!(reported("wish east west moon\noffer west"), "TooFar", "west has its member");
 }
 
 #[test]
@@ -207,12 +208,12 @@ fn a_plan_goes_on_to_the_end() {
 
 #[test]
 fn the_site_of_a_missing_member_says_why_it_is_missing() {
-    let unrecorded = |view: &mut View| Arc::make_mut(&mut told(view, "north").record).missing = true;
+    let unrecorded = |view: &mut View| Arc::make_mut(&mut observation(view, "north").record).missing = true;
     assert_eq!(first(&format!("{THREE} unknown"), unrecorded), "NoRecord");
     let learner = format!("{THREE} learner unknown");
     assert_eq!(first(&learner, |_| {}), "LearnerNotAlive");
     let exits = Hindrance { slot: None, reason: Code::EtcdExits.into() };
-    assert_eq!(first(&learner, |view| told(view, "north").hindered.push(exits)), "EtcdExits");
+    assert_eq!(first(&learner, |view| observation(view, "north").hindered.push(exits)), "EtcdExits");
 }
 
 #[test]

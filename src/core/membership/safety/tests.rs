@@ -26,18 +26,19 @@ fn third(view: &mut View) -> &mut MemberView {
     view.members.iter_mut().find(|m| m.id == MemberId(3)).unwrap()
 }
 
-fn told(view: &mut View) -> &mut SiteObservation {
+fn observation(view: &mut View) -> &mut SiteObservation {
     Arc::make_mut(view.sites.iter_mut().find_map(|site| site.observation.as_mut()).unwrap())
 }
 
 #[test]
 fn a_learner_is_promoted_only_if_nothing_at_all_is_wrong_with_it() {
     assert_eq!(verdict(i9_promotable, &PROMOTE, |_, _| {}), Ok(()));
-    let said = |change: fn(&mut MemberView)| verdict(i9_promotable, &PROMOTE, |view, _| change(third(view)));
-    assert_eq!(said(|m| m.linked_ms = PROVEN_MS - 1), Err(Code::LearnerUnreachable));
-    assert_eq!(said(|m| m.certificates_good = false), Err(Code::CertificateExpiring));
-    assert_eq!(said(|m| m.version.as_mut().unwrap().minor -= 1), Err(Code::LearnerTooOld));
-    assert_eq!(said(|m| m.learner = false), Err(Code::LearnerNotAlive));
+    let judged =
+        |change: fn(&mut MemberView)| verdict(i9_promotable, &PROMOTE, |view, _| change(third(view)));
+    assert_eq!(judged(|m| m.linked_ms = PROVEN_MS - 1), Err(Code::LearnerUnreachable));
+    assert_eq!(judged(|m| m.certificates_good = false), Err(Code::CertificateExpiring));
+    assert_eq!(judged(|m| m.version.as_mut().unwrap().minor -= 1), Err(Code::LearnerTooOld));
+    assert_eq!(judged(|m| m.learner = false), Err(Code::LearnerNotAlive));
     let of_another =
         verdict(i9_promotable, &PROMOTE, |view, _| view.learner.as_mut().unwrap().member = MemberId(9));
     assert_eq!(of_another, Err(Code::LearnerLagging));
@@ -49,9 +50,9 @@ fn a_learner_is_promoted_only_if_nothing_at_all_is_wrong_with_it() {
 fn nothing_changes_while_something_else_goes_on() {
     let freeze: Rule = i13_freeze;
     assert_eq!(verdict(freeze, &PROMOTE, |_, _| {}), Ok(()));
-    let maintained = verdict(freeze, &PROMOTE, |view, _| told(view).maintenance = true);
+    let maintained = verdict(freeze, &PROMOTE, |view, _| observation(view).maintenance = true);
     assert_eq!(maintained, Err(Code::MaintenanceRunning));
-    let blind = verdict(freeze, &PROMOTE, |view, _| told(view).links.clear());
+    let blind = verdict(freeze, &PROMOTE, |view, _| observation(view).links.clear());
     assert_eq!(blind, Err(Code::MatrixStale));
     let settled: Rule = |p| i15_settled(p.view);
     assert_eq!(verdict(settled, &PROMOTE, |_, _| {}), Ok(()));
@@ -62,37 +63,37 @@ fn nothing_changes_while_something_else_goes_on() {
 #[test]
 fn a_voter_of_which_nothing_is_known_is_not_one_of_three_to_give_up() {
     let remove = StepKind::Change(Remove { member: MemberId(3), learner: false });
-    let said = |life| {
+    let verdict = |life| {
         verdict(i3_no_healthy_removal_while_degraded, &remove, |view, _| {
             (third(view).learner, third(view).life) = (false, life);
         })
     };
-    assert_eq!(said(Life::DeadAttested), Ok(()));
-    assert_eq!(said(Life::Unknown(Code::PeerUnreachable)), Err(Code::LostMemberUnconfirmed));
+    assert_eq!(verdict(Life::DeadAttested), Ok(()));
+    assert_eq!(verdict(Life::Unknown(Code::PeerUnreachable)), Err(Code::LostMemberUnconfirmed));
 }
 
 #[test]
 fn what_came_may_go_again_although_one_voter_is_left() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west";
     let remove = StepKind::Change(Remove { member: MemberId(2), learner: false });
-    let said = |operation| {
+    let verdict = |operation| {
         judged(facts, &remove, operation, i3_no_healthy_removal_while_degraded).map_err(|reason| reason.code)
     };
-    assert_eq!(said(OperationKind::DropLearner), Ok(()), "it was a learner when that was agreed on");
-    assert_eq!(said(OperationKind::ReplaceLive), Err(Code::SingleVoterNotAllowed));
+    assert_eq!(verdict(OperationKind::DropLearner), Ok(()), "it was a learner when that was agreed on");
+    assert_eq!(verdict(OperationKind::ReplaceLive), Err(Code::SingleVoterNotAllowed));
 }
 
 #[test]
 fn a_learner_with_a_wrong_url_is_added_again_and_never_updated() {
     let url = PeerUrl("https://new:2380".into());
     let update = StepKind::Change(UpdateUrl { member: MemberId(3), peer_url: url.clone() });
-    let said = |learner| {
+    let verdict = |learner| {
         verdict(i16_updates_are_for_voters, &update, |view, desired| {
             third(view).learner = learner;
             desired.url_changes = vec![(MemberId(3), url.clone(), true)];
         })
     };
-    assert_eq!([said(false), said(true)], [Ok(()), Err(Code::UpdateOfLearner)]);
+    assert_eq!([verdict(false), verdict(true)], [Ok(()), Err(Code::UpdateOfLearner)]);
 }
 
 /// The verdict of a rule on a step in a story.
@@ -110,7 +111,7 @@ fn an_exception_is_for_one_rule_and_one_operation() {
         digest: crate::id::Digest([0; 32]),
         timing: None,
     };
-    let said = |facts: &str, kind: &StepKind, operation: OperationKind| {
+    let reported = |facts: &str, kind: &StepKind, operation: OperationKind| {
         let story = Story::read(&format!(
             "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north learner\n{facts}"
         ));
@@ -120,12 +121,12 @@ fn an_exception_is_for_one_rule_and_one_operation() {
         (step.exempt(crate::reason::Rule::I13), step.exempt(crate::reason::Rule::I3), step.needs_exception())
     };
     let (calm, restless) = ("override I13 ScaleUp", "override I13 ScaleUp\nelections 2");
-    assert_eq!(said(restless, &PROMOTE, OperationKind::ScaleUp), (true, false, true));
-    assert_eq!(said(calm, &PROMOTE, OperationKind::ScaleUp), (true, false, false));
-    assert_eq!(said(restless, &PROMOTE, OperationKind::ScaleDown), (false, false, false));
-    assert_eq!(said("elections 2", &PROMOTE, OperationKind::ScaleUp), (false, false, false));
+    assert_eq!(reported(restless, &PROMOTE, OperationKind::ScaleUp), (true, false, true));
+    assert_eq!(reported(calm, &PROMOTE, OperationKind::ScaleUp), (true, false, false));
+    assert_eq!(reported(restless, &PROMOTE, OperationKind::ScaleDown), (false, false, false));
+    assert_eq!(reported("elections 2", &PROMOTE, OperationKind::ScaleUp), (false, false, false));
     assert_eq!(
-        said(restless, &ACTIVATE, OperationKind::ScaleUp),
+        reported(restless, &ACTIVATE, OperationKind::ScaleUp),
         (true, false, false),
         "no rule of these is asked"
     );
@@ -167,19 +168,19 @@ fn a_removal_may_keep_a_concentration_that_no_other_removal_would_end() {
 
 #[test]
 fn a_follower_tells_whether_it_hears_the_executor() {
-    let said = |age_ms| {
+    let verdict = |age_ms| {
         verdict(
             |p| i8_only_the_executor(p.view),
             &PROMOTE,
             |view, _| (view.own_leads, view.sites[0].age_ms) = (false, age_ms),
         )
     };
-    assert_eq!([said(Some(0)), said(None)], [Err(Code::NotExecutor), Err(Code::ExecutorUnavailable)]);
+    assert_eq!([verdict(Some(0)), verdict(None)], [Err(Code::NotExecutor), Err(Code::ExecutorUnavailable)]);
 }
 
 #[test]
 fn only_corruption_excuses_a_voter_that_is_not_ready() {
-    let said = |kind| {
+    let judged = |kind| {
         let alarms = vec![crate::federation::observed::Alarm { member: MemberId(2), kind }];
         verdict(
             |p| i15_settled(p.view),
@@ -188,7 +189,7 @@ fn only_corruption_excuses_a_voter_that_is_not_ready() {
         )
     };
     assert_eq!(
-        [said(AlarmKind::Corrupt), said(AlarmKind::NoSpace)],
+        [judged(AlarmKind::Corrupt), judged(AlarmKind::NoSpace)],
         [Ok(()), Err(Code::PromotionNotSettled)]
     );
 }
@@ -202,10 +203,13 @@ fn only_the_freed_url_has_to_rest() {
         peer_url: url.clone(),
         incarnation: crate::id::IncarnationId(1),
     });
-    let said =
+    let verdict =
         |url: &PeerUrl, age| verdict(i6_no_id_reuse, &add, |view, _| view.freed = vec![(url.clone(), age)]);
-    assert_eq!([said(&url, URL_REST_MS - 1), said(&url, URL_REST_MS)], [Err(Code::UrlTooFresh), Ok(())]);
-    assert_eq!(said(&PeerUrl("https://west:2380".into()), 0), Ok(()));
+    assert_eq!(
+        [verdict(&url, URL_REST_MS - 1), verdict(&url, URL_REST_MS)],
+        [Err(Code::UrlTooFresh), Ok(())]
+    );
+    assert_eq!(verdict(&PeerUrl("https://west:2380".into()), 0), Ok(()));
 }
 
 #[test]
@@ -228,17 +232,17 @@ fn a_learner_that_is_not_promoted_hears_why() {
 #[test]
 fn leadership_leaves_the_site_that_is_about_to_have_two_voters() {
     let promote = StepKind::Change(Promote { member: MemberId(9) });
-    let said = |voters: &str, learner: &str, operation| {
+    let verdict = |voters: &str, learner: &str, operation| {
         let facts = format!("wish a b c\nmember 1 a leader\n{voters}\nmember 9 {learner} learner");
         judged(&facts, &promote, operation, i10_leader_out_of_the_way).map_err(|reason| reason.code)
     };
     let (three, live) = ("member 2 b\nmember 3 c", OperationKind::ReplaceLive);
     let five = format!("{three}\nmember 4 d\nmember 5 e");
-    assert_eq!(said(three, "a-1", live), Err(Code::LeaderInTheWay));
-    assert_eq!(said(&five, "a-1", live), Err(Code::LeaderInTheWay));
-    assert_eq!(said(&format!("{three}\nmember 4 d"), "a-1", live), Ok(()), "the number is odd afterwards");
-    assert_eq!(said(three, "b-1", live), Ok(()));
-    assert_eq!(said(three, "a-1", OperationKind::ScaleUp), Ok(()));
+    assert_eq!(verdict(three, "a-1", live), Err(Code::LeaderInTheWay));
+    assert_eq!(verdict(&five, "a-1", live), Err(Code::LeaderInTheWay));
+    assert_eq!(verdict(&format!("{three}\nmember 4 d"), "a-1", live), Ok(()), "the number is odd afterwards");
+    assert_eq!(verdict(three, "b-1", live), Ok(()));
+    assert_eq!(verdict(three, "a-1", OperationKind::ScaleUp), Ok(()));
     let last = StepKind::Change(Remove { member: MemberId(1), learner: false });
     let alone =
         judged("wish a\nmember 1 a leader", &last, OperationKind::ScaleDown, i10_leader_out_of_the_way);
@@ -283,27 +287,27 @@ fn every_voter_was_compared_as_one() {
 fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live() {
     let url = PeerUrl("https://new:2380".into());
     let update = StepKind::Change(UpdateUrl { member: MemberId(2), peer_url: url.clone() });
-    let said = |missing: usize| {
+    let verdict = |missing: usize| {
         verdict(i16_updates_are_for_voters, &update, |view, desired| {
             third(view).learner = false;
             view.members[missing].life = Life::Unknown(Code::PeerUnreachable);
             desired.url_changes = vec![(MemberId(2), url.clone(), true)];
         })
     };
-    assert_eq!([said(1), said(2)], [Ok(()), Err(Code::UpdateWhileDegraded)]);
+    assert_eq!([verdict(1), verdict(2)], [Ok(()), Err(Code::UpdateWhileDegraded)]);
 }
 
 #[test]
 fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north different";
-    let said = |member, operation| {
+    let verdict = |member, operation| {
         let remove = StepKind::Change(Remove { member: MemberId(member), learner: false });
         judged(facts, &remove, operation, settled).map_err(|reason| reason.code)
     };
-    assert_eq!(said(3, OperationKind::RollBack), Ok(()));
-    assert_eq!(said(3, OperationKind::DropLearner), Ok(()), "it was promoted meanwhile");
-    assert_eq!(said(2, OperationKind::RollBack), Err(Code::DivergentData));
-    assert_eq!(said(3, OperationKind::ScaleDown), Err(Code::DivergentData));
+    assert_eq!(verdict(3, OperationKind::RollBack), Ok(()));
+    assert_eq!(verdict(3, OperationKind::DropLearner), Ok(()), "it was promoted meanwhile");
+    assert_eq!(verdict(2, OperationKind::RollBack), Err(Code::DivergentData));
+    assert_eq!(verdict(3, OperationKind::ScaleDown), Err(Code::DivergentData));
     let story = Story::read(facts);
     let (mut view, desired) = (story.view(), story.desired());
     view.members[2].list = None;
@@ -343,7 +347,7 @@ fn a_learner_may_be_removed_during_a_freeze() {
 
 #[test]
 fn an_external_leader_is_in_the_way_of_a_backup_only_if_a_desired_voter_can_lead() {
-    let said = |lag| {
+    let verdict = |lag| {
         verdict(
             i17_backup_first,
             &StepKind::Change(Remove { member: MemberId(1), learner: false }),
@@ -353,5 +357,5 @@ fn an_external_leader_is_in_the_way_of_a_backup_only_if_a_desired_voter_can_lead
             },
         )
     };
-    assert_eq!([0, TRANSFEREE_LAG + 1].map(said), [Err(Code::LeaderInTheWay), Err(Code::BackupTooOld)]);
+    assert_eq!([0, TRANSFEREE_LAG + 1].map(verdict), [Err(Code::LeaderInTheWay), Err(Code::BackupTooOld)]);
 }

@@ -94,9 +94,9 @@ fn a_member_rests_after_a_defragmentation() {
 #[test]
 fn nothing_is_restarted_while_a_check_fails() {
     let next = |facts: &str| case(&format!("{THREE} {facts}"), 100 * MB, 0).next();
-    let said = ["unknown", "lag=101", "corrupt", "different", "\nmember 4 south learner", "alarm"].map(next);
+    let text = ["unknown", "lag=101", "corrupt", "different", "\nmember 4 south learner", "alarm"].map(next);
     assert_eq!(
-        said,
+        text,
         ["HealthUnproven 3", "HealthUnproven 3", "AlarmActive 3", "DivergentData 3", "LearnerPresent 4", "2"]
     );
     assert_eq!(next("unknown alarm"), "HealthUnproven 3", "only a requested one goes on without a voter");
@@ -138,7 +138,7 @@ fn the_leader_hands_over_last_even_if_the_alarm_blocks_another_step() {
 
 #[test]
 fn another_quota_has_to_fit_every_volume_and_every_database() {
-    let said = |wanted, change: fn(&mut Case)| {
+    let reported = |wanted, change: fn(&mut Case)| {
         let case =
             case(THREE, 400 * MB, 400 * MB).with(change).with(|c| c.desired.options.quota_bytes = wanted);
         let restarts = disruption::due(&case.view, &case.desired.options, MemberId(2)).is_some();
@@ -146,11 +146,11 @@ fn another_quota_has_to_fit_every_volume_and_every_database() {
     };
     let (fits, small) = ((String::new(), true), |c: &mut Case| c.volume(2).size = 1_000 * MB);
     assert_eq!(
-        [said(5_000 * MB, |_| {}), said(500 * MB, |_| {}), said(600 * MB, small)],
+        [reported(5_000 * MB, |_| {}), reported(500 * MB, |_| {}), reported(600 * MB, small)],
         [(); 3].map(|()| fits.clone())
     );
-    assert_eq!(said(1_000 * MB + 1, small), ("QuotaTooLarge 3".to_owned(), false));
-    assert_eq!(said(500 * MB - 1, |_| {}), ("QuotaTooSmall 1".to_owned(), false));
+    assert_eq!(reported(1_000 * MB + 1, small), ("QuotaTooLarge 3".to_owned(), false));
+    assert_eq!(reported(500 * MB - 1, |_| {}), ("QuotaTooSmall 1".to_owned(), false));
     let outgrown = case(THREE, 999 * MB, 999 * MB).with(small);
     assert_eq!(quota(&outgrown.view, 1_000 * MB), Ok(()), "it is no change");
     assert_eq!(quota(&outgrown.view, 1_100 * MB).unwrap_err().have, 1_200 * MB);
@@ -158,11 +158,11 @@ fn another_quota_has_to_fit_every_volume_and_every_database() {
 
 #[test]
 fn the_alarm_ends_only_with_room_at_every_voter() {
-    let said = |size| {
+    let verdict = |size| {
         relieved(&case(THREE, MB, MB).with(|c| c.view.members[2].space.size = size).view)
             .map_err(|r| words(&r))
     };
-    assert_eq!([said(900 * MB - 1), said(900 * MB)], [Ok(()), Err("DatabaseFull 3".to_owned())]);
+    assert_eq!([verdict(900 * MB - 1), verdict(900 * MB)], [Ok(()), Err("DatabaseFull 3".to_owned())]);
 }
 
 #[test]

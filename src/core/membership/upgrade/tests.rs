@@ -37,8 +37,8 @@ impl Case {
     /// The sites are east, north, west.
     fn finds(&mut self, site: usize, found: Result<Version, Reason>) {
         let version = self.desired.options.version.clone();
-        let told = Arc::make_mut(self.view.sites[site].observation.as_mut().unwrap());
-        told.installed = Some(Box::new(Installed { version, found, asks: false }));
+        let observation = Arc::make_mut(self.view.sites[site].observation.as_mut().unwrap());
+        observation.installed = Some(Box::new(Installed { version, found, asks: false }));
     }
 
     fn format(&mut self, minor: u16, downgrading: bool) {
@@ -72,28 +72,31 @@ const AWAY: Life = Life::Unknown(Code::Starting);
 
 #[test]
 fn each_check_alone_holds_up_the_first_restart() {
-    let said = |change: fn(&mut Case)| case(OLD, "3.7").with(change).next();
-    assert_eq!(said(|_| {}), "Restart(2)");
-    assert_eq!(said(|c| c.desired.options.version = "3.7.9".into()), "VersionUnchecked 1");
-    assert_eq!(said(|c| c.finds(1, Err(Code::EtcdMissing.into()))), "EtcdMissing 3");
-    assert_eq!(said(|c| c.finds(2, Ok(version("3.7.3")))), "VersionUnsafe 2");
-    assert_eq!(said(|c| c.finds(2, Ok(version("3.7.4")))), "Restart(2)");
-    assert_eq!(said(|c| c.view.members[2].slot = None), "AdoptUnfinished 3");
-    assert_eq!(said(|c| c.stop(2, AWAY)), "HealthUnproven 3");
-    assert_eq!(said(|c| c.view.checks[2].equal = false), "DivergentData 3");
+    let reported = |change: fn(&mut Case)| case(OLD, "3.7").with(change).next();
+    assert_eq!(reported(|_| {}), "Restart(2)");
+    assert_eq!(reported(|c| c.desired.options.version = "3.7.9".into()), "VersionUnchecked 1");
+    assert_eq!(reported(|c| c.finds(1, Err(Code::EtcdMissing.into()))), "EtcdMissing 3");
+    assert_eq!(reported(|c| c.finds(2, Ok(version("3.7.3")))), "VersionUnsafe 2");
+    assert_eq!(reported(|c| c.finds(2, Ok(version("3.7.4")))), "Restart(2)");
+    assert_eq!(reported(|c| c.view.members[2].slot = None), "AdoptUnfinished 3");
+    assert_eq!(reported(|c| c.stop(2, AWAY)), "HealthUnproven 3");
+    assert_eq!(reported(|c| c.view.checks[2].equal = false), "DivergentData 3");
     assert_eq!(
-        said(|c| c.view.alarms.push(Alarm { member: MemberId(3), kind: AlarmKind::NoSpace })),
+        reported(|c| c.view.alarms.push(Alarm { member: MemberId(3), kind: AlarmKind::NoSpace })),
         "AlarmActive 3"
     );
-    assert_eq!(said(|c| drop(c.desired.slots.pop())), "StepsFirst 0");
-    assert_eq!(said(|c| c.desired.slots[0].ordinal = 1), "StepsFirst 0");
-    assert_eq!(said(|c| c.desired.slots.push(c.desired.slots[0].clone())), "StepsFirst 0");
-    assert_eq!(said(|c| c.desired.pending = Story::read("pending east").desired().pending), "StepsFirst 0");
-    assert_eq!(said(|c| c.format(5, false)), "StorageVersionPending 1");
-    assert_eq!(said(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
-    assert_eq!(said(|c| c.desired.update.pause = true), "UpdatePaused 2");
-    assert_eq!(said(|c| c.desired.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
-    assert_eq!(said(|c| c.desired.update.calm_ms = c.view.settle_ms), "Restart(2)");
+    assert_eq!(reported(|c| drop(c.desired.slots.pop())), "StepsFirst 0");
+    assert_eq!(reported(|c| c.desired.slots[0].ordinal = 1), "StepsFirst 0");
+    assert_eq!(reported(|c| c.desired.slots.push(c.desired.slots[0].clone())), "StepsFirst 0");
+    assert_eq!(
+        reported(|c| c.desired.pending = Story::read("pending east").desired().pending),
+        "StepsFirst 0"
+    );
+    assert_eq!(reported(|c| c.format(5, false)), "StorageVersionPending 1");
+    assert_eq!(reported(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
+    assert_eq!(reported(|c| c.desired.update.pause = true), "UpdatePaused 2");
+    assert_eq!(reported(|c| c.desired.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
+    assert_eq!(reported(|c| c.desired.update.calm_ms = c.view.settle_ms), "Restart(2)");
     let backed = |age_s| {
         let change = |c: &mut Case| {
             c.desired.max_backup_age_s = Some(900);
@@ -122,11 +125,11 @@ fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
 
 #[test]
 fn the_soak_time_follows_the_first_member_and_precedes_the_point_of_no_return() {
-    let said = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.calm_ms -= 1).next();
-    assert_eq!(said(["3.6", "3.6.17", "3.6"], "3.6.17"), "Soaking 3");
-    assert_eq!(said(["3.6", "3.6.17", "3.6.17"], "3.6.17"), "Restart(1)");
-    assert_eq!(said(["3.6", "3.7", "3.7"], "3.7"), "Soaking 1");
-    assert_eq!(said(["3.6", "3.7", "3.7"], "3.6"), "Restart(2)", "a rollback does not wait");
+    let reported = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.calm_ms -= 1).next();
+    assert_eq!(reported(["3.6", "3.6.17", "3.6"], "3.6.17"), "Soaking 3");
+    assert_eq!(reported(["3.6", "3.6.17", "3.6.17"], "3.6.17"), "Restart(1)");
+    assert_eq!(reported(["3.6", "3.7", "3.7"], "3.7"), "Soaking 1");
+    assert_eq!(reported(["3.6", "3.7", "3.7"], "3.6"), "Restart(2)", "a rollback does not wait");
     let lowered = case(["3.7", "3.6", "3.7"], "3.6").with(|c| c.format(6, true));
     assert_eq!(lowered.with(|c| c.desired.update.calm_ms -= 1).next(), "Soaking 3");
     let last = |case: Case| is_last_chance(&case.view, &case.desired);
@@ -135,12 +138,12 @@ fn the_soak_time_follows_the_first_member_and_precedes_the_point_of_no_return() 
 
 #[test]
 fn a_change_is_over_when_every_voter_is_back_with_the_new_format() {
-    let said =
+    let reported =
         |change: fn(&mut Case)| case(OLD, "3.6").with(|c| c.desired.update.begun = true).with(change).next();
-    assert_eq!(said(|_| {}), "nothing");
-    assert_eq!(said(|c| c.view.members[2].life = AWAY), "HealthUnproven 3");
-    assert_eq!(said(|c| c.format(5, false)), "StorageVersionPending 1");
-    assert_eq!(said(|c| c.format(6, true)), "StorageVersionPending 1");
+    assert_eq!(reported(|_| {}), "nothing");
+    assert_eq!(reported(|c| c.view.members[2].life = AWAY), "HealthUnproven 3");
+    assert_eq!(reported(|c| c.format(5, false)), "StorageVersionPending 1");
+    assert_eq!(reported(|c| c.format(6, true)), "StorageVersionPending 1");
     assert_eq!(case(OLD, "3.6").with(|c| c.stop(2, AWAY)).next(), "nothing");
     let away = case(OLD, "3.6").with(|c| c.view.members[2].life = AWAY);
     assert_eq!(done(&away.view, &away.desired), 2);

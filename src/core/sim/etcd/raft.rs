@@ -31,9 +31,9 @@ impl Cluster {
         // A removed member that has missed its removal is told so by the first peer that it connects to.
         for at in 0..self.nodes.len() {
             let node = &self.nodes[at];
-            let tells =
+            let reports =
                 |(other, peer): (At, &Node)| peer.conf.gone.contains(&node.id) && self.reaches(other, at);
-            if node.running && node.stops_at.is_none() && self.nodes.iter().enumerate().any(tells) {
+            if node.running && node.stops_at.is_none() && self.nodes.iter().enumerate().any(reports) {
                 self.nodes[at].stops_at = Some(self.now + REMOVED_STOPS_MS);
             }
         }
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// A follower notes since when its leader is unreachable.
     fn miss_leader(&mut self, at: At) {
-        let heard = self.nodes.get(at).and_then(|n| n.leader).is_some_and(|leader| {
+        let reachable = self.nodes.get(at).and_then(|n| n.leader).is_some_and(|leader| {
             let same_term = self.nodes.get(leader).map(|l| l.term) == self.nodes.get(at).map(|n| n.term);
             self.leads(leader) && same_term && self.reaches(leader, at)
         });
@@ -93,7 +93,7 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(at) else {
             return;
         };
-        if heard || !node.running {
+        if reachable || !node.running {
             node.silent_since = None;
         } else if now.saturating_sub(*node.silent_since.get_or_insert(now)) >= node.patience {
             node.leader = None;

@@ -96,8 +96,8 @@ fn a_hibernated_site_does_not_believe_that_it_was_removed() {
     let record = play.record("west").unwrap().clone();
     let (uid, epoch, generation) = (record.uid.unwrap(), record.epoch, crate::id::Generation(99));
     let removed = play.listed().iter().map(|m| m.id).collect();
-    let told = Box::new(crate::intent::retirement::Retired { uid, epoch, generation, removed });
-    play.tell("west", Input::Retired { site: site("east"), told });
+    let notice = Box::new(crate::intent::retirement::Retired { uid, epoch, generation, removed });
+    play.send("west", Input::Retired { site: site("east"), notice });
     play.keeps(10, |p| p.record("west") == Some(&record));
     want(&mut play, &THREE, false);
     play.settle(3, 60);

@@ -41,7 +41,7 @@ fn each_voter_is_defragmented_once_and_none_as_leader() {
 fn one_request_at_any_site_ends_the_alarm_within_a_minute() {
     for name in ["east", "north"] {
         let mut play = full(1 << 20);
-        play.tell(name, Input::Reclaim);
+        play.send(name, Input::Reclaim);
         play.until(60, |p| !p.log(Some(name), "SpaceReclaimed").is_empty());
         assert_eq!((defragmented(&play), play.0.setup.alarm), (vec![""; 3], None));
         play.keeps(120, |p| defragmented(p).len() == 3);
@@ -51,7 +51,7 @@ fn one_request_at_any_site_ends_the_alarm_within_a_minute() {
 #[test]
 fn the_alarm_stays_while_the_data_fill_the_quota() {
     let mut play = full(2 << 30);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.until(90, |p| !p.log(None, "SpaceNotReclaimed: DatabaseFull").is_empty());
     assert!(play.0.setup.alarm.is_some());
 }
@@ -61,7 +61,7 @@ fn a_request_under_nospace_goes_on_with_the_voters_that_live() {
     let mut play = full(1 << 20);
     play.end("north", Process::Exited);
     play.wait(10);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.until(180, |p| !p.log(None, "SpaceReclaimed").is_empty());
     assert_eq!((defragmented(&play).len(), play.0.setup.alarm), (2, None));
 }
@@ -72,7 +72,7 @@ fn a_request_without_the_alarm_is_refused_while_a_voter_is_down() {
     play.0.setup.alarm = None;
     play.end("north", Process::Exited);
     play.wait(20);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.until(15, |p| !p.log(None, "SpaceNotReclaimed: HealthUnproven").is_empty());
     assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);
 }
@@ -82,7 +82,7 @@ fn a_request_waits_for_a_voter_that_is_just_coming_back() {
     let mut play = full(1 << 20);
     play.end("north", Process::Exited);
     play.wait(10);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.wait(1);
     play.returns("north");
     play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());
@@ -93,7 +93,7 @@ fn a_request_waits_as_long_as_an_etcd_takes_to_start() {
     let mut play = full(1 << 20);
     play.end("north", Process::Starting);
     play.wait(10);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.keeps(90, |p| p.log(None, "SpaceNotReclaimed").is_empty());
     play.returns("north");
     play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());
@@ -104,7 +104,7 @@ fn a_request_names_the_voter_whose_etcd_never_ends_its_start() {
     let mut play = full(1 << 20);
     play.end("north", Process::Starting);
     play.wait(10);
-    play.tell("west", Input::Reclaim);
+    play.send("west", Input::Reclaim);
     play.until(16 * 60, |p| !p.log(None, "SpaceNotReclaimed").is_empty());
     assert_eq!(play.log(None, "at site north is not healthy").len(), 1, "{}", play.story());
     assert_eq!(play.log(None, "ReclaimingSpace"), [""; 0]);
@@ -162,7 +162,7 @@ fn only_stolen_roots_are_replaced_outside_a_window_and_no_voter_is_restarted_twi
 #[test]
 fn a_request_does_not_repeat_a_defragmentation_that_its_compaction_has_made_due() {
     let mut play = Play::three(&THREE);
-    play.tell("east", Input::Reclaim);
+    play.send("east", Input::Reclaim);
     play.until(10, |p| !p.log(None, "ReclaimingSpace").is_empty());
     play.0.fragment(None);
     play.until(120, |p| !p.log(None, "SpaceReclaimed").is_empty());

@@ -123,7 +123,7 @@ impl Play {
         let cr = Cr::new(serde_json::from_value(spec.clone()).unwrap(), &self.0.key).unwrap();
         for name in at {
             (self.set(name).cr, self.set(name).deleted) = (Some(Arc::clone(&cr)), false);
-            self.tell(name, Input::Tick);
+            self.send(name, Input::Tick);
         }
     }
 
@@ -141,7 +141,7 @@ impl Play {
         }
     }
 
-    fn tell(&mut self, name: &str, input: Input) {
+    fn send(&mut self, name: &str, input: Input) {
         let s = self.number(name);
         let boot = self.0.agent(s).unwrap().boot;
         self.0.with_agent(s, boot, |world, agent| world.drive(s, agent, input));
@@ -149,7 +149,7 @@ impl Play {
 
     /// The reply to a request, which has to come at once.
     fn ask(&mut self, at: &str, from: &str, question: Question) -> Reply {
-        self.tell(at, Input::Request { id: RequestId(0), site: site(from), question });
+        self.send(at, Input::Request { id: RequestId(0), site: site(from), question });
         self.set(at).agents[0].mailbox.stray.take().unwrap()
     }
 

@@ -18,7 +18,7 @@ fn listen(play: &mut Play, sites: &[&str]) {
             let (s, agent) = (play.number(name), &play.at(name).agents[0]);
             if let Some(slots) = agent.controller.listens_to() {
                 let sampled = play.0.sample(s, slots, false, agent.clock(play.0.now));
-                play.tell(name, Input::Told(Box::new(sampled)));
+                play.send(name, Input::SupervisorSample(Box::new(sampled)));
             }
         }
         assert_eq!(play.run(1_500, |p| !all_alive(p)), None);
@@ -43,9 +43,9 @@ fn idle_etcds_are_listened_to_and_not_polled() {
 fn idle_sites_never_look_silent() {
     let mut play = Play::three(&THREE);
     play.wait(30);
-    let heard =
+    let reachable =
         |p: &Play| p.snapshot("east").view.unwrap().sites.iter().all(|site| site.age_ms.unwrap() < 4_500);
-    play.keeps(300, |p| heard(p) && all_alive(p));
+    play.keeps(300, |p| reachable(p) && all_alive(p));
 }
 
 /// An observation without a spec, with the first number.
@@ -62,7 +62,7 @@ fn empty(name: &str) -> Input {
 fn strangers_are_neither_heard_nor_answered() {
     let mut play = Play::three(&FOUR);
     assert!(matches!(play.ask("east", "south", Question::Record), Reply::NotAMember));
-    play.tell("east", empty("south"));
+    play.send("east", empty("south"));
     play.wait(3);
     assert!(play.snapshot("east").view.unwrap().site(&site("south")).is_none());
     assert_eq!(play.log(Some("east"), "counts NotAMember").len(), 2);
@@ -71,22 +71,23 @@ fn strangers_are_neither_heard_nor_answered() {
 #[test]
 fn an_older_observation_that_comes_later_changes_nothing() {
     let mut play = Play::three(&THREE);
-    play.tell("east", empty("west"));
+    play.send("east", empty("west"));
     assert!(play.status("east").sites.iter().all(|site| site.spec_digest.is_some()));
 }
 
 /// The notice that west was removed from the spec, with its member.
 fn notice(play: &mut Play, from: &str) -> Input {
     let (removed, record) = (vec![play.node("west").id], play.record("west").unwrap());
-    let told = Retired { uid: record.uid.unwrap(), epoch: record.epoch, generation: Generation(99), removed };
-    Input::Retired { site: site(from), told: Box::new(told) }
+    let notice =
+        Retired { uid: record.uid.unwrap(), epoch: record.epoch, generation: Generation(99), removed };
+    Input::Retired { site: site(from), notice: Box::new(notice) }
 }
 
 #[test]
 fn a_stranger_cannot_retire_a_site() {
     let mut play = Play::three(&FOUR);
     let notice = notice(&mut play, "south");
-    play.tell("west", notice);
+    play.send("west", notice);
     play.keeps(5, |p| {
         p.record("west").is_some_and(|record| record.retired.is_none() && record.removed.is_empty())
     });
@@ -113,7 +114,7 @@ fn one_site_that_lies_ends_no_member_of_another() {
         Reply::Resolved(Ok(false))
     ));
     let notice = notice(&mut play, "north");
-    play.tell("west", notice);
+    play.send("west", notice);
 
     // North claims to be leader and the only member.
     let view = play.snapshot("north").view.unwrap();
@@ -126,7 +127,7 @@ fn one_site_that_lies_ends_no_member_of_another() {
         (vec![member], Generation(99), Some(Digest([9; 32])));
     for arrival in 1_000_000..1_000_020 {
         let observation = Arc::clone(&observation);
-        play.tell("west", Input::View { site: site("north"), observation, age_ms: 0, arrival });
+        play.send("west", Input::View { site: site("north"), observation, age_ms: 0, arrival });
         play.wait(1);
     }
     assert_eq!((play.listed().len(), play.running("west"), play.at("west").volumes[0].archived), (3, 1, 0));

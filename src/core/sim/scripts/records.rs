@@ -115,7 +115,7 @@ fn a_single_site_restores_its_record_without_anybody_to_ask() {
     play.until(5, |p| !p.log(None, "MemberVotes").is_empty());
     let before = play.record("east").cloned();
     delete_record(&mut play, "east", Ok(false));
-    play.tell("east", Input::Reconcile);
+    play.send("east", Input::Reconcile);
     assert_eq!(play.record("east").cloned(), before);
     assert!(play.volume("east").outside.is_some() && play.snapshot("east").missing.is_none());
     assert_eq!(play.log(None, "RecordRestored").len(), 1);
@@ -125,7 +125,7 @@ fn a_single_site_restores_its_record_without_anybody_to_ask() {
 fn a_record_that_another_replica_may_have_written_is_rebuilt_from_the_other_sites() {
     let mut play = Play::three(&THREE);
     delete_record(&mut play, "west", Ok(true));
-    play.tell("west", Input::Reconcile);
+    play.send("west", Input::Reconcile);
     assert_eq!(play.reason("west"), Some(Code::NoRecord));
     play.until(30, |p| p.record("west").is_some());
     assert_eq!(play.log(Some("west"), "RecordRecovered").len(), 1);
@@ -144,7 +144,7 @@ fn what_is_cleared_up_after_the_end_comes_back_only_with_its_federation() {
     play.wait(5);
     delete_record(&mut play, "west", Ok(false));
     for _ in 0..30 {
-        play.tell("west", Input::Reconcile);
+        play.send("west", Input::Reconcile);
         play.wait(1);
     }
     assert!(play.record("west").is_none() && play.volume("west").outside.is_none());

@@ -87,17 +87,17 @@ fn nothing_is_restarted_before_every_check_has_passed() {
 
 #[test]
 fn all_sites_check_a_version_that_one_is_asked_about_and_then_forget_it() {
-    let told = |p: &Play| {
+    let reported = |p: &Play| {
         let view = p.at("east").agents[0].controller.view().unwrap();
         view.sites.iter().filter(|site| site.observation.as_ref().unwrap().installed.is_some()).count()
     };
     let mut play = Play::three(&THREE);
-    play.tell("west", Input::Check("3.7./../other".into()));
-    play.keeps(10, |p| told(p) == 0);
-    play.tell("west", Input::Check("3.7".into()));
-    play.until(5, |p| told(p) == 3);
-    play.until(30, |p| told(p) == 0);
-    play.keeps(60, |p| told(p) == 0 && p.restarts().is_empty());
+    play.send("west", Input::Check("3.7./../other".into()));
+    play.keeps(10, |p| reported(p) == 0);
+    play.send("west", Input::Check("3.7".into()));
+    play.until(5, |p| reported(p) == 3);
+    play.until(30, |p| reported(p) == 0);
+    play.keeps(60, |p| reported(p) == 0 && p.restarts().is_empty());
 }
 
 #[test]

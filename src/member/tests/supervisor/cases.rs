@@ -38,7 +38,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("a_fenced_etcd_never_starts_again", || Box::pin(fenced())),
     ("the_etcd_member_api_admits_its_own_agent_only", || Box::pin(strangers())),
     ("clients_of_an_etcd_ask_for_backups_at_a_borrowed_port", || Box::pin(borrowed())),
-    ("etcd_reports_and_logs_are_told", || Box::pin(told())),
+    ("etcd_reports_and_logs_are_told", || Box::pin(reported())),
     ("etcd_starts_again_after_an_upgrade_replaced_the_program", || Box::pin(upgraded())),
     ("a_missing_etcd_is_reported_with_its_remedy", || Box::pin(no_binary())),
 ];
@@ -571,7 +571,7 @@ async fn borrowed() {
     tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap();
 }
 
-async fn told() {
+async fn reported() {
     let site = Site::new("east");
     let mut member = Member::new(&site, 0);
     member.outside(ONE, IncarnationState::Planned, Mark::default());
@@ -612,19 +612,19 @@ async fn told() {
     member.until("running", |report| report.process == Process::Running).await;
 
     // On request the stream also contains samples of etcd's status, and later only that they are unchanged.
-    let mut told = api.watch(WatchRequest { samples: true }).await.unwrap().into_inner();
+    let mut reported = api.watch(WatchRequest { samples: true }).await.unwrap().into_inner();
     let mut next = async || loop {
-        let message = tokio::time::timeout(Duration::from_secs(20), told.next()).await.unwrap();
+        let message = tokio::time::timeout(Duration::from_secs(20), reported.next()).await.unwrap();
         let report = message.unwrap().unwrap();
         if report.format == format::SAMPLE {
             return report;
         }
     };
-    let Sample { status: says, clients, leading } = serde_json::from_slice(&next().await.body).unwrap();
+    let Sample { status: sampled, clients, leading } = serde_json::from_slice(&next().await.body).unwrap();
     let status = member.etcd().await.status().await.unwrap();
-    assert_eq!((says.member.0, says.leader), (status.header.member_id, Some(says.member)));
-    assert_eq!(clients, [(says.member, member.options.client_urls[0].clone())]);
-    assert!(says.ready && says.list == leading.as_ref().map(MemberList::digest), "{says:?}");
+    assert_eq!((sampled.member.0, sampled.leader), (status.header.member_id, Some(sampled.member)));
+    assert_eq!(clients, [(sampled.member, member.options.client_urls[0].clone())]);
+    assert!(sampled.ready && sampled.list == leading.as_ref().map(MemberList::digest), "{sampled:?}");
     while !next().await.body.is_empty() {} // shortly after its start etcd still writes
 
     let status = member.etcd().await.status().await.unwrap();
