@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_api::config::SiteConfig;
-use quorate_core::controller::births::Births;
+use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
@@ -46,7 +46,7 @@ pub struct Site {
     /// The clock.
     pub clock: Clock,
     /// The etcd clusters that are bootstrapping.
-    pub births: Births,
+    pub bootstrap_limit: BootstrapLimit,
     /// Permits for idle connections to local etcds.
     pub resting: Arc<Semaphore>,
     /// Stops the loops, not the members.
@@ -92,7 +92,7 @@ impl Site {
             rotator: _,
             metrics,
             clock,
-            births,
+            bootstrap_limit,
             resting,
             drain,
         } = self;
@@ -128,7 +128,7 @@ impl Site {
         let after = config.placement_after.as_millis();
         let settings = Settings {
             placement_after_ms: u64::try_from(after).unwrap_or(u64::MAX),
-            births: births.clone(),
+            bootstrap_limit: bootstrap_limit.clone(),
             vault: Some(vault.clone()),
             ids: Box::new(uuid),
         };

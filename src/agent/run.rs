@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
-use quorate_core::controller::births::Births;
+use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::{BootId, SiteName};
 use quorate_link::clock::{self, Clock};
 use quorate_link::drain::Drain;
@@ -145,7 +145,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         rotator: Arc::clone(&rotator),
         metrics: Arc::clone(&metrics),
         clock,
-        births: Births::default(),
+        bootstrap_limit: BootstrapLimit::default(),
         resting: Arc::new(Semaphore::new(RESTING)),
         drain: drain.clone(),
     };

@@ -203,13 +203,13 @@ fn may_return(l: Local<'_>, i: &Incarnation) -> bool {
 /// longer needed: their member is still listed, and only this attestation lets it be removed.
 fn volume_gone(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> bool {
     let started = matches!(i.state, IncarnationState::Started | IncarnationState::Voter);
-    let unborn = i.seed && l.record.seeded.is_none();
+    let not_bootstrapped = i.seed && l.record.seeded.is_none();
     let bare = |r: &MemberReport| {
         r.process == Process::AwaitingGrant
             && r.incarnation.is_none()
             && matches!(r.dir, None | Some(DirFacts::Empty))
     };
-    started && ran(i, report) && !unborn && report.is_some_and(bare)
+    started && ran(i, report) && !not_bootstrapped && report.is_some_and(bare)
 }
 
 /// Proof that the incarnation was started, so that an empty directory means lost data. The flag `granted` alone is not
@@ -275,21 +275,21 @@ fn advance(
             (l.settled == Some(list.digest())).then_some(LocalAction::Mark(i.id, IncarnationState::Started))
         }
         IncarnationState::Started | IncarnationState::Voter => {
-            if let Some(seeded) = born(l, i, report) {
+            if let Some(seeded) = bootstrapped(l, i, report) {
                 return Some(LocalAction::Seeded(i.id, seeded));
             }
             let empty = report.is_some_and(|r| matches!(r.dir, None | Some(DirFacts::Empty)));
-            let unborn = i.seed && l.record.seeded.is_none();
+            let not_bootstrapped = i.seed && l.record.seeded.is_none();
             match (awaiting, empty) {
                 (false, _) => None,
                 // The supervisor has a data directory, but lost its grant or its mark.
                 (true, false) => grant(l, i, url, GrantKind::Resume).map(|g| LocalAction::Grant(Box::new(g))),
                 // The volume is lost together with the files beside the data directory (rule I5).
-                (true, true) if ran(i, report) && !unborn => {
+                (true, true) if ran(i, report) && !not_bootstrapped => {
                     Some(LocalAction::Mark(i.id, IncarnationState::Lost))
                 }
                 (true, true) => {
-                    let kind = if unborn { GrantKind::Seed } else { GrantKind::Join };
+                    let kind = if not_bootstrapped { GrantKind::Seed } else { GrantKind::Join };
                     grant(l, i, url, kind).map(|g| LocalAction::Grant(Box::new(g)))
                 }
             }
@@ -299,7 +299,7 @@ fn advance(
 }
 
 /// The seed runs and its supervisor knows its ids: the cluster is bootstrapped.
-fn born(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> Option<Seeded> {
+fn bootstrapped(l: Local<'_>, i: &Incarnation, report: Option<&MemberReport>) -> Option<Seeded> {
     let there = report.filter(|r| r.process == Process::Running)?.incarnation.as_ref()?;
     let fresh = i.seed && l.record.seeded.is_none() && there.id == i.id;
     let (cluster, member) = there.cluster.zip(there.member)?;

@@ -117,16 +117,16 @@ fn gathered(s: Situation<'_>, sites: &[SiteName], epoch: Epoch) -> Result<(), Re
 /// Two etcd clusters of one federation that both serve, because a site that was declared lost was not, or because two
 /// recoveries did not know of each other. No step is safe then, and only the operator can decide which one to keep.
 pub fn conflict(view: &View) -> Option<Reason> {
-    let born = |site: &SiteView| {
+    let bootstrapped = |site: &SiteView| {
         let record = &site.observation.as_ref()?.record;
         Some((record.uid?, record.epoch, record.seeded?.cluster))
     };
     let serves =
         |site: &SiteView| site.observation.as_ref().is_some_and(|observation| observation.leader.is_some());
     let me = view.site(&view.me)?;
-    let (uid, epoch, cluster) = born(me)?;
+    let (uid, epoch, cluster) = bootstrapped(me)?;
     let other = view.sites.iter().filter(|site| site.reachable()).find(|site| {
-        born(site).is_some_and(|theirs| match theirs {
+        bootstrapped(site).is_some_and(|theirs| match theirs {
             (other, ..) if other != uid => false,
             (_, same, other) if same == epoch => other != cluster,
             // Sites that take part in the restore fence the lower one; all sites move to the higher one.
@@ -134,7 +134,7 @@ pub fn conflict(view: &View) -> Option<Reason> {
             _ => serves(me),
         })
     })?;
-    let theirs = born(other)?.1;
+    let theirs = bootstrapped(other)?.1;
     Some(Reason::new(Code::EpochConflict).site(&other.name).numbers(theirs.0, epoch.0))
 }
 

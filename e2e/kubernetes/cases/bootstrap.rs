@@ -15,9 +15,9 @@ use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
 /// How long an etcd may take from the manifest to its last voter.
-const BORN: Duration = Duration::from_mins(3);
+const BOOTSTRAPPED: Duration = Duration::from_mins(3);
 /// How long twenty may take.
-const ALL_BORN: Duration = Duration::from_mins(10);
+const ALL_BOOTSTRAPPED: Duration = Duration::from_mins(10);
 const MANY: usize = 20;
 /// How much later than a bootstrap begins its status may appear, s.
 const STATUS_DELAY: u64 = 20;
@@ -38,7 +38,7 @@ fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let spec = json!({"members": 1, "allowSingleVoter": true, "maintenance": always});
         let single = mesh::federation("single", east, &spec);
         east[0].apply(&single.to_string()).await?;
-        mesh::until_settled(east, "single", 1, BORN).await?;
+        mesh::until_settled(east, "single", 1, BOOTSTRAPPED).await?;
         let measured = Writes::start(east, "single").await?.kept().await?;
         mesh::delete(east, "single").await?;
         Ok(measured)
@@ -63,7 +63,7 @@ async fn commands(cluster: &Cluster) -> Result<()> {
     let ask =
         async |command: &[&str]| cluster.quorate(&[command, &["--context", &cluster.name]].concat()).await;
     // It fails if it finds an error.
-    until("a doctor without errors", BORN, async || ask(&["doctor"]).await.map(Some)).await?;
+    until("a doctor without errors", BOOTSTRAPPED, async || ask(&["doctor"]).await.map(Some)).await?;
     let (status, endpoints) = (ask(&["status", MAIN]).await?, ask(&["endpoints"]).await?);
     ensure!(status.starts_with(&format!("{}/{MAIN}: QUORATE: 3 of 3", namespace())), "{status}");
     ensure!(endpoints.lines().count() == 3, "{endpoints}");
@@ -76,7 +76,7 @@ fn zones(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let north = &clusters[2..];
         let spec = json!({"clusters": [{"name": north[0].name, "zones": north[0].zones()}]});
         north[0].apply(&mesh::federation("zones", north, &spec).to_string()).await?;
-        mesh::until_settled(north, "zones", 3, BORN).await?;
+        mesh::until_settled(north, "zones", 3, BOOTSTRAPPED).await?;
         let nodes = "jsonpath={range .items[*]}{.spec.nodeName}{\"\\n\"}{end}";
         let pods = ["get", "pods", "-n", namespace(), "-l", "quorate.dev/federation=zones", "-o", nodes];
         let nodes = north[0].kubectl(&pods).await?;
@@ -103,8 +103,8 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             cluster.apply(&file).await?;
         }
         // A federation that once had all members counts as bootstrapped; and a stuck bootstrap lets another one begin.
-        let (mut most, mut born, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
-        let all_born = until("twenty federations", ALL_BORN, async || {
+        let (mut most, mut bootstrapped, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
+        let all_bootstrapped = until("twenty federations", ALL_BOOTSTRAPPED, async || {
             // Each list takes processor time from the bootstraps.
             tokio::time::sleep(Duration::from_secs(3)).await;
             let all =
@@ -117,8 +117,8 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 let (name, status) =
                     (object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), &object["status"]);
                 if status["arithmetic"]["alive"] == 3 && mesh::holds(status, "Quorate") {
-                    complete.extend(born.insert(name.clone()).then_some(name));
-                } else if !status["uid"].is_null() && !born.contains(&name) {
+                    complete.extend(bootstrapped.insert(name.clone()).then_some(name));
+                } else if !status["uid"].is_null() && !bootstrapped.contains(&name) {
                     // The status appears later than the bootstrap begins.
                     let since = begun.entry(name).or_insert_with(Clock::unix_seconds);
                     let room = births::ROOM_MS / 1_000 - STATUS_DELAY;
@@ -130,12 +130,12 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 mesh::begin_deletion(&clusters, &complete.iter().map(String::as_str).collect::<Vec<_>>())
                     .await?;
             }
-            Ok((born.len() == MANY).then_some(()))
+            Ok((bootstrapped.len() == MANY).then_some(()))
         })
         .await;
         // The status of the last bootstrap may appear later than that of the next one.
         let few = most <= births::AT_ONCE + 1;
-        all_born.with_context(|| format!("bootstrapped: {born:?}"))?;
+        all_bootstrapped.with_context(|| format!("bootstrapped: {bootstrapped:?}"))?;
         mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())

@@ -45,7 +45,7 @@ fn single(cluster: &Cluster, name: &str) -> String {
     mesh::federation(name, std::slice::from_ref(cluster), &spec).to_string()
 }
 
-async fn born(cluster: &Cluster, name: &str) -> Result<()> {
+async fn bootstrapped(cluster: &Cluster, name: &str) -> Result<()> {
     mesh::until_settled(std::slice::from_ref(cluster), name, 1, SOON).await
 }
 
@@ -81,7 +81,7 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         // Policies take effect some seconds after they are created.
         tokio::time::sleep(Duration::from_secs(5)).await;
         east.apply(&single(east, "mirrored")).await?;
-        let result = born(east, "mirrored").await;
+        let result = bootstrapped(east, "mirrored").await;
         let pod = east.get(namespace(), "pod", "mirrored-east-0-0").await?.context("no pod")?;
         let image = pod["spec"]["containers"][0]["image"].as_str().unwrap_or_default().to_owned();
         for kind in ["mutatingadmissionpolicybinding", "mutatingadmissionpolicy"] {
@@ -111,7 +111,7 @@ fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let east = &clusters[0];
         limit(east, &json!({"requests.memory": "100Gi", "requests.cpu": "100"})).await?;
         east.apply(&single(east, "limited")).await?;
-        born(east, "limited").await?;
+        bootstrapped(east, "limited").await?;
         gone(east, "limited").await?;
         Ok(Measured::default())
     }
@@ -130,7 +130,7 @@ fn refused(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         });
         reported.await?;
         east.kubectl(&["delete", "resourcequota", "small", "-n", namespace()]).await?;
-        born(east, "refused").await?;
+        bootstrapped(east, "refused").await?;
         gone(east, "refused").await?;
         Ok(Measured::default())
     }
@@ -289,7 +289,7 @@ fn own(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             mesh::federation("own", here, &spec).to_string()
         };
         north.apply(&file(&json!({}))).await?;
-        born(north, "own").await?;
+        bootstrapped(north, "own").await?;
         let slot = format!("own-{}-0", north.name);
         let pod = north.get(namespace(), "pod", &format!("{slot}-0")).await?.context("no pod")?;
         ensure!(pod["spec"]["nodeName"] == node && pod["metadata"]["labels"]["team"] == "platform", "{pod}");
@@ -362,7 +362,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         mesh::release(north, SYSTEM, "quorate", &values).await?;
         let spec = json!({"members": 1, "allowSingleVoter": true, "backup": {"store": COMPANY}});
         north.apply(&mesh::federation("company", here, &spec).to_string()).await?;
-        born(north, "company").await?;
+        bootstrapped(north, "company").await?;
         let done = Writes::start(here, "company").await?.done().await?;
         bucket.stored(COMPANY, done.revision).await?;
         let measured = done.kept().await?;

@@ -19,7 +19,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::backup::{Copies, Wanted, Work};
-use quorate_core::controller::births::Births;
+use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, Write, Written};
 pub use quorate_core::controller::{Input, Names, Question, Reply, Snapshot};
 use quorate_core::report::SaveReport;
@@ -51,7 +51,7 @@ pub struct Settings {
     /// See [`quorate_core::controller::Settings`].
     pub placement_after_ms: u64,
     /// The etcd clusters that are bootstrapping at this site.
-    pub births: Births,
+    pub bootstrap_limit: BootstrapLimit,
     /// The local backup store; none if this site keeps no backups.
     pub vault: Option<Vault>,
     /// The source of fresh ids.
@@ -104,12 +104,12 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         ports: Ports<T, R>,
         metrics: Arc<Metrics>,
     ) -> (Self, Handle) {
-        let Settings { placement_after_ms, births, vault, ids } = settings;
+        let Settings { placement_after_ms, bootstrap_limit, vault, ids } = settings;
         let (sender, inbox) = mpsc::channel(INBOX);
         let (snapshot, watch) = watch::channel(Arc::new(Snapshot::new(&names)));
         let handle = Handle::new(sender, watch, vault.clone());
         let backups = vault.as_ref().map(Vault::place);
-        let settings = quorate_core::controller::Settings { placement_after_ms, births, backups };
+        let settings = quorate_core::controller::Settings { placement_after_ms, bootstrap_limit, backups };
         let (now, loaded) = (ports.clock.now_ms(), ports.records.load().await);
         let controller = Controller::new(names.clone(), settings, ids, loaded, now);
         if let Some(why) = controller.missing() {

@@ -186,10 +186,13 @@ fn a_silent_site_is_waited_for_by_name() {
 fn the_local_site_is_judged_by_its_record_and_not_by_what_it_has_published() {
     let (mut w, east) = (three(), site("east"));
     let others = |w: &World| w.ask(&east, &w.observed()[1..], next);
-    w.put(&east, Record { effective: learn(&born(&w, 7), SEEDED).effective, ..Record::new(w.key.clone()) });
+    w.put(
+        &east,
+        Record { effective: learn(&bootstrapped(&w, 7), SEEDED).effective, ..Record::new(w.key.clone()) },
+    );
     assert!(matches!(others(&w), BallotMove::Wait(reason) if reason.code == Code::VoteRefused));
     w = three();
-    let voted = born(&w, 7);
+    let voted = bootstrapped(&w, 7);
     w.records.iter_mut().for_each(|(_, record)| *record = voted.clone());
     assert!(matches!(others(&w), BallotMove::Seed(_)));
 }
@@ -197,14 +200,14 @@ fn the_local_site_is_judged_by_its_record_and_not_by_what_it_has_published() {
 const SEEDED: Seeded = Seeded { epoch: Epoch(1), cluster: ClusterId(1), member: MemberId(2) };
 
 /// The record of a site that has voted for a first ballot.
-fn born(w: &World, uid: u128) -> Record {
+fn bootstrapped(w: &World, uid: u128) -> Record {
     w.vote(&site("west"), &w.ballot(&site("east"), Uid(uid), Epoch(1))).unwrap()
 }
 
 #[test]
 fn a_bootstrap_is_learned_only_for_the_own_uid_and_epoch() {
     let (mut w, east) = (three(), site("east"));
-    let (mine, stranger) = (born(&w, 7), learn(&born(&w, 8), SEEDED));
+    let (mine, stranger) = (bootstrapped(&w, 7), learn(&bootstrapped(&w, 8), SEEDED));
     assert_eq!(learn(&mine, Seeded { epoch: Epoch(2), ..SEEDED }), mine);
     w.put(&east, mine);
     w.put(&site("north"), stranger);
@@ -341,7 +344,7 @@ fn the_seed_site_of_a_lower_ballot_must_vote_in_every_later_one() {
 #[test]
 fn a_site_that_is_added_begins_no_ballot_even_if_it_is_the_first_by_name() {
     let mut w = three();
-    let running = Record { effective: None, ..learn(&born(&w, 7), SEEDED) };
+    let running = Record { effective: None, ..learn(&bootstrapped(&w, 7), SEEDED) };
     for name in ["north", "west"] {
         w.put(&site(name), running.clone());
     }

@@ -16,7 +16,7 @@ pub const ROOM_MS: u64 = 120_000;
 
 /// The bootstraps that this site has started.
 #[derive(Debug, Clone, Default)]
-pub struct Births(Arc<Mutex<BTreeMap<FederationKey, Progress>>>);
+pub struct BootstrapLimit(Arc<Mutex<BTreeMap<FederationKey, Progress>>>);
 
 /// How far a bootstrap has got.
 #[derive(Debug)]
@@ -27,8 +27,8 @@ struct Progress {
     at_ms: u64,
 }
 
-impl Births {
-    /// Whether the etcd of this federation may bootstrap now; once permitted, it may until [`Births::leave`].
+impl BootstrapLimit {
+    /// Whether the etcd of this federation may bootstrap now; once permitted, it may until [`BootstrapLimit::leave`].
     pub fn enter(&self, federation: &FederationKey, now_ms: u64) -> bool {
         let mut underway = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         underway.retain(|_, progress| now_ms.saturating_sub(progress.at_ms) < ROOM_MS);
@@ -69,35 +69,35 @@ mod tests {
 
     #[test]
     fn only_progress_keeps_a_place() {
-        let births = Births::default();
-        assert!((0..AT_ONCE).all(|n| births.enter(&key(n), 0)));
+        let bootstrap_limit = BootstrapLimit::default();
+        assert!((0..AT_ONCE).all(|n| bootstrap_limit.enter(&key(n), 0)));
         let all = |members, voters, now_ms| {
-            (0..AT_ONCE).for_each(|n| births.advance(&key(n), members, voters, now_ms));
+            (0..AT_ONCE).for_each(|n| bootstrap_limit.advance(&key(n), members, voters, now_ms));
         };
         all(2, 1, 1_000);
-        assert!(!births.enter(&key(9), ROOM_MS), "a learner was added");
+        assert!(!bootstrap_limit.enter(&key(9), ROOM_MS), "a learner was added");
         all(2, 2, ROOM_MS);
-        assert!(!births.enter(&key(9), ROOM_MS + 1_000), "it was promoted");
+        assert!(!bootstrap_limit.enter(&key(9), ROOM_MS + 1_000), "it was promoted");
         all(3, 2, ROOM_MS + 1_000);
         all(2, 2, ROOM_MS + 2_000);
         all(3, 2, ROOM_MS + 3_000);
-        births.advance(&key(8), 3, 2, ROOM_MS + 3_000);
-        assert!(!births.enter(&key(9), 2 * ROOM_MS));
+        bootstrap_limit.advance(&key(8), 3, 2, ROOM_MS + 3_000);
+        assert!(!bootstrap_limit.enter(&key(9), 2 * ROOM_MS));
         // The second learner came back, which is no progress; and a federation without a turn has got no place.
-        assert!((10..10 + AT_ONCE).all(|n| births.enter(&key(n), 2 * ROOM_MS + 1_000)));
+        assert!((10..10 + AT_ONCE).all(|n| bootstrap_limit.enter(&key(n), 2 * ROOM_MS + 1_000)));
     }
 
     #[test]
     fn four_at_a_time_and_none_holds_up_the_others_for_ever() {
-        let births = Births::default();
-        assert!((0..AT_ONCE).all(|n| births.enter(&key(n), 1_000)));
-        assert!(!births.enter(&key(9), 2_000));
-        assert!(births.enter(&key(0), 2_000), "it has its turn already");
-        births.leave(&key(1));
-        assert!(births.enter(&key(9), 3_000));
-        assert!(!births.enter(&key(8), 3_000));
+        let bootstrap_limit = BootstrapLimit::default();
+        assert!((0..AT_ONCE).all(|n| bootstrap_limit.enter(&key(n), 1_000)));
+        assert!(!bootstrap_limit.enter(&key(9), 2_000));
+        assert!(bootstrap_limit.enter(&key(0), 2_000), "it has its turn already");
+        bootstrap_limit.leave(&key(1));
+        assert!(bootstrap_limit.enter(&key(9), 3_000));
+        assert!(!bootstrap_limit.enter(&key(8), 3_000));
         // All but the newest have used up their time.
-        assert!(births.enter(&key(8), 1_000 + ROOM_MS));
-        assert!(births.clone().enter(&key(7), 1_000 + ROOM_MS));
+        assert!(bootstrap_limit.enter(&key(8), 1_000 + ROOM_MS));
+        assert!(bootstrap_limit.clone().enter(&key(7), 1_000 + ROOM_MS));
     }
 }

@@ -87,7 +87,7 @@ impl Controller {
             (self.missing, self.ending.unverified) = (Some(why), self.record.uid.is_none());
             self.start_over();
         } else if let Some(own) = self.own.clone() {
-            self.towards_birth(&own);
+            self.advance_bootstrap(&own);
         } else {
             (self.ballot.waits, self.ballot.may_seed) = (None, false);
         }
@@ -125,7 +125,7 @@ impl Controller {
     }
 
     /// Performs the next move of the ballot.
-    fn towards_birth(&mut self, own: &OwnSpec) {
+    fn advance_bootstrap(&mut self, own: &OwnSpec) {
         let (now, record) = (self.now, self.record.shared());
         let (me, observations) = (self.names.site.clone(), self.tracker.observations(now));
         let patient = |since| now.saturating_sub(since) < ballot::MEASURING_MS;
@@ -286,7 +286,7 @@ impl Controller {
 
     /// Whether this bootstrap may start beside those in progress.
     fn has_turn(&mut self) -> bool {
-        let turn = self.settings.births.enter(&self.names.federation, self.now);
+        let turn = self.settings.bootstrap_limit.enter(&self.names.federation, self.now);
         if !turn {
             let at_once = u64::try_from(births::AT_ONCE).unwrap_or_default();
             self.ballot.waits = Some(Reason::new(Code::BirthsUnderway).numbers(at_once, at_once));

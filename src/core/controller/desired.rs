@@ -107,7 +107,7 @@ impl Controller {
                 desired.slots = adopt::desired(desired.adopt_mode, &layout.slots, Some(&view));
             }
             let (members, voters) = (view.members.len(), view.voters().count());
-            self.settings.births.advance(&self.names.federation, members, voters, self.now);
+            self.settings.bootstrap_limit.advance(&self.names.federation, members, voters, self.now);
             self.drains.tokens.note(&view, self.now);
             self.updating.note(&view, &mut desired, self.now);
             let decision = self.explained(plan::next(&view, &desired), &view);
@@ -125,7 +125,7 @@ impl Controller {
             self.last.attention = !rests;
         }
         if !self.last.attention {
-            self.settings.births.leave(&self.names.federation);
+            self.settings.bootstrap_limit.leave(&self.names.federation);
         }
     }
 

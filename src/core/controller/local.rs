@@ -292,12 +292,12 @@ impl Controller {
 
     fn seeded(&mut self, id: IncarnationId, seeded: Seeded) {
         let Seeded { cluster, member, .. } = seeded;
-        let born = node::with(&self.record, id, |i| {
+        let bootstrapped = node::with(&self.record, id, |i| {
             i.cluster = Some(cluster);
             i.member = Some(member);
             i.granted = true;
         });
-        let next = ballot::learn(&born, seeded);
+        let next = ballot::learn(&bootstrapped, seeded);
         let text = format!("cluster {cluster} is bootstrapped in epoch {} with member {member}", next.epoch);
         self.write(Change::record(next).event("Seeded", text).after(After::Poll));
     }

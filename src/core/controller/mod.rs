@@ -55,7 +55,7 @@ use crate::federation::track::Tracker;
 use crate::federation::view::Opening;
 use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
-use births::Births;
+use births::BootstrapLimit;
 pub use command::{
     Action, Command, Comparison, Granted, Moment, Note, Parting, Publication, Sponsorship, Supervised,
     Target, Turn, Write,
@@ -154,7 +154,7 @@ pub struct Settings {
     /// must have been nearer to a majority before it leads, ms.
     pub placement_after_ms: u64,
     /// The etcd clusters that are bootstrapping at this site.
-    pub births: Births,
+    pub bootstrap_limit: BootstrapLimit,
     /// The folder of the local backups; none if this site keeps none.
     pub backups: Option<String>,
 }

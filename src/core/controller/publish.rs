@@ -162,7 +162,7 @@ impl Controller {
             // The fault of a seed that an earlier spec has started is no longer what the restore waits for.
             let outdated = self.ballot.waits.clone().filter(|reason| reason.code == Code::RestoreOutdated);
             let waits = outdated.or(own).or_else(|| self.ballot.waits.clone());
-            status::unborn(&self.names, &self.record, &self.sites(), &observations, waits.as_ref())
+            status::not_bootstrapped(&self.names, &self.record, &self.sites(), &observations, waits.as_ref())
         };
         let status = match &self.missing {
             Some(why) => status::without_record(status, &self.why_missing(), why),

@@ -52,7 +52,7 @@ fn from_record(names: &Names, record: &Record) -> Status {
 }
 
 /// A federation that is not bootstrapped yet.
-pub(super) fn unborn(
+pub(super) fn not_bootstrapped(
     names: &Names,
     record: &Record,
     expected: &[SiteName],

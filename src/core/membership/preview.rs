@@ -92,7 +92,7 @@ fn effective(view: &View) -> Option<Digest> {
 
 /// A federation that does not exist yet, as it will be when its seed has started: the planner does the rest. An
 /// external etcd takes the place of the seed; its number of members is only known at its site, so it has one here.
-pub fn unborn(draft: Draft<'_>) -> (View, Desired) {
+pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
     const SEED: MemberId = MemberId(1);
     const TERM: Term = Term(2);
     let Draft { spec, digest, layout } = draft;
@@ -346,7 +346,7 @@ mod tests {
             let spec = spec(&sites);
             let layout = spec.layout().unwrap();
             let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-            let (view, desired) = unborn(draft);
+            let (view, desired) = not_bootstrapped(draft);
             let (steps, end) = plan::plan(&view, &desired);
             assert_eq!(end, Decision::Done, "{sites:?}: {steps:?}");
             let added =
@@ -372,7 +372,7 @@ mod tests {
         let layout = spec(&["a", "b", "c"]).layout().unwrap();
         let spec = Spec { adopt: Some(adopt), ..spec(&["a", "b", "c"]) };
         let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &layout };
-        let (view, desired) = unborn(draft);
+        let (view, desired) = not_bootstrapped(draft);
         let (steps, end) = plan::plan(&view, &desired);
         assert_eq!(end, Decision::Done, "{steps:?}");
         let added =

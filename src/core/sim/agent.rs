@@ -12,7 +12,7 @@ use super::network::Mailbox;
 use super::rng::Rng;
 use super::site::Cr;
 use super::world::{Event, World};
-use crate::controller::births::Births;
+use crate::controller::births::BootstrapLimit;
 use crate::controller::{Controller, Declared, Failure, Input, Names, Settings, Turn, Write, Written};
 use crate::intent::Resolution;
 use crate::membership::step::Decision;
@@ -33,7 +33,7 @@ pub struct Agent {
     /// Its decisions.
     pub controller: Controller,
     /// The bootstraps of its site, which it would share with other federations.
-    pub births: Births,
+    pub bootstrap_limit: BootstrapLimit,
     /// The process is suspended until this time.
     pub paused_until: u64,
     /// The process ends when the current event is over.
@@ -100,9 +100,12 @@ impl World {
         let loaded = site.load();
         let names = Names { site: site.name.clone(), federation: self.key.clone() };
         let backups = self.options.backups.then(String::new);
-        let births = Births::default();
-        let settings =
-            Settings { placement_after_ms: self.setup.placement_after_ms, births: births.clone(), backups };
+        let bootstrap_limit = BootstrapLimit::default();
+        let settings = Settings {
+            placement_after_ms: self.setup.placement_after_ms,
+            bootstrap_limit: bootstrap_limit.clone(),
+            backups,
+        };
         let controller =
             Controller::new(names, settings, Box::new(move || ids.wide()), loaded, self.now + offset);
         site.agents.push(Box::new(Agent {
@@ -110,7 +113,7 @@ impl World {
             offset,
             follows: if controller.missing().is_some() { u32::MAX } else { 0 },
             controller,
-            births,
+            bootstrap_limit,
             paused_until: 0,
             dies: false,
             version: site.store.version,

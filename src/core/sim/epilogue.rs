@@ -30,7 +30,7 @@ pub(super) fn play(w: &mut World) {
     // The last events of the history may still be on their way.
     let ended = (w.now + HEALED_MS).max(super::scenario::BEGIN_MS + w.scenario_ends_ms());
     w.run_until(ended);
-    w.scenario.unborn = false;
+    w.scenario.not_bootstrapped = false;
     if w.has_stragglers() {
         return;
     }

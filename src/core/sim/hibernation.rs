@@ -12,7 +12,9 @@ use crate::membership::hibernation;
 impl World {
     /// The user wants a hibernation, or its end, and keeps that in every later spec.
     pub(super) fn want_hibernation(&mut self, wanted: bool) -> bool {
-        let Some(cr) = self.scenario.current.clone().filter(|_| !self.scenario.unborn) else { return false };
+        let Some(cr) = self.scenario.current.clone().filter(|_| !self.scenario.not_bootstrapped) else {
+            return false;
+        };
         self.setup.hibernate = Some(wanted);
         self.apply_spec(cr);
         true

@@ -35,7 +35,7 @@ pub enum Lasting {
 impl World {
     pub(super) fn strike_lasting(&mut self, fault: Lasting) -> bool {
         // The simulated operator does not repair an external etcd.
-        if self.scenario.unborn {
+        if self.scenario.not_bootstrapped {
             return false;
         }
         match fault {

@@ -45,7 +45,7 @@ pub struct Scenario {
     /// The spec that the user applies after a while.
     pub wanted: Option<Arc<Cr>>,
     /// There is no etcd at the beginning: the sites vote.
-    pub unborn: bool,
+    pub not_bootstrapped: bool,
     /// Something is lost at the beginning, so that it must be replaced.
     pub loses: bool,
     /// The voters of the external etcd that the first site declares; none = there is none.
@@ -119,7 +119,7 @@ impl Scenario {
         if rng.chance(5) {
             let external = if rng.chance(50) { 1 } else { 3 };
             return Some(Self {
-                unborn: true,
+                not_bootstrapped: true,
                 loses: false,
                 external,
                 ..Self::of("adopt", key, 3, abc, abc)?
@@ -154,7 +154,7 @@ impl Scenario {
             current: Some(Arc::clone(&first_cr)),
             first: Some(first_cr),
             wanted: changes.then_some(wanted_cr),
-            unborn: name == "birth",
+            not_bootstrapped: name == "birth",
             loses: !changes && name != "birth",
             external: 0,
             key,
@@ -201,8 +201,8 @@ impl World {
             });
         }
         world.introduce_all();
-        if !world.scenario.unborn {
-            world.born();
+        if !world.scenario.not_bootstrapped {
+            world.bootstrap();
         }
         for s in 0..world.sites.len() {
             world.start_agent(s);
@@ -231,7 +231,7 @@ impl World {
         if rng.chance(3) {
             self.setup.rtt_us = u32::try_from(rng.range(20_000, 150_000)).unwrap_or(0);
         }
-        if rng.chance(20) && !self.scenario.unborn {
+        if rng.chance(20) && !self.scenario.not_bootstrapped {
             self.set_up_late();
         }
     }
@@ -259,7 +259,7 @@ impl World {
 
     /// An etcd cluster that has run since the time began.
     fn start_cluster(&self, token: &str, members: Vec<(PeerUrl, SmolStr, usize)>) -> Cluster {
-        let mut cluster = Cluster::born(token, members, 0, Rng::new(self.seed, 6));
+        let mut cluster = Cluster::bootstrap(token, members, 0, Rng::new(self.seed, 6));
         (0..cluster.nodes.len()).for_each(|at| cluster.start(at));
         for ms in [1_000, 1_500, 2_000, 3_000, self.now] {
             cluster.advance(ms);
@@ -268,7 +268,7 @@ impl World {
     }
 
     /// Creates a running etcd cluster, with the records and volumes that its bootstrap has left.
-    fn born(&mut self) {
+    fn bootstrap(&mut self) {
         let Some(cr) = self.scenario.first.clone() else { return };
         let mut rng = Rng::new(self.seed, 5);
         let (uid, epoch) = (Uid(rng.wide()), Epoch(1));
@@ -288,7 +288,7 @@ impl World {
             timing: None,
         });
         self.clusters.push(cluster);
-        self.truth.note_birth(uid, epoch, site_of(&lives[0].0));
+        self.truth.note_bootstrap(uid, epoch, site_of(&lives[0].0));
         for s in 0..self.sites.len() {
             let mut record = Record::new(self.key.clone());
             if cr.spec.has_site(&self.names[s]) {
@@ -392,7 +392,7 @@ impl World {
     pub fn edit_again(&mut self, s: usize) -> bool {
         let declared =
             self.scenario.current.as_ref().is_some_and(|cr| cr.spec.lost_members().next().is_some());
-        if self.scenario.unborn || declared || self.sites.len() < 3 {
+        if self.scenario.not_bootstrapped || declared || self.sites.len() < 3 {
             return false;
         }
         let names = self.names.clone();

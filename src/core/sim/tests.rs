@@ -54,7 +54,7 @@ fn url(n: usize) -> PeerUrl {
 
 fn three() -> Cluster {
     let members = (0..3).map(|n| (url(n), format!("m{n}").into(), n)).collect();
-    let mut cluster = Cluster::born("test", members, 0, Rng::new(1, 1));
+    let mut cluster = Cluster::bootstrap("test", members, 0, Rng::new(1, 1));
     (0..3).for_each(|at| cluster.start(at));
     advance(&mut cluster, 8_000);
     cluster

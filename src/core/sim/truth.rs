@@ -88,7 +88,7 @@ impl Truth {
     }
 
     /// Records the seed of a world that starts with a cluster.
-    pub fn note_birth(&mut self, uid: Uid, epoch: Epoch, site: usize) {
+    pub fn note_bootstrap(&mut self, uid: Uid, epoch: Epoch, site: usize) {
         self.seeds.push((uid, epoch, site));
     }
 

@@ -94,7 +94,8 @@ impl World {
     /// The user wants another version, and keeps it in every later spec.
     pub(super) fn want_version(&mut self, version: &'static str) -> bool {
         let three = |cr: &Option<Arc<Cr>>| cr.as_ref().is_none_or(|cr| cr.layout.voters() >= 3);
-        let possible = !self.scenario.unborn && three(&self.scenario.first) && three(&self.scenario.wanted);
+        let possible =
+            !self.scenario.not_bootstrapped && three(&self.scenario.first) && three(&self.scenario.wanted);
         let current = self.scenario.current.clone().filter(|cr| possible && cr.layout.voters() >= 3);
         let Some(cr) = current else { return false };
         self.setup.version = Some(version);

@@ -48,7 +48,7 @@ impl Pair {
             .iter()
             .map(|m| (PeerUrl(m.url.as_str().into()), m.name.as_str().into(), 0))
             .collect();
-        let mut model = Cluster::born("contract", members, 0, Rng::new(seed, 2));
+        let mut model = Cluster::bootstrap("contract", members, 0, Rng::new(seed, 2));
         (0..3).for_each(|at| model.start(at));
         let numbers = vec![Some(0), Some(1), Some(2)];
         let mut pair = Self { model, real, numbers, calm: false, story: format!("seed {seed}\n") };

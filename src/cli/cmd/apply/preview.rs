@@ -77,7 +77,7 @@ impl Preview {
         let alive = report.and_then(|report| report.view.as_ref().zip(report.desired.as_ref()));
         let (view, desired) = match alive {
             Some((view, desired)) => preview::drafted(view, desired, draft),
-            None => preview::unborn(draft),
+            None => preview::not_bootstrapped(draft),
         };
         let (steps, end) = plan::plan(&view, &desired);
         let plan = [condition::plan_lines(&steps), progress::plan(&key, &view, &desired)].concat();

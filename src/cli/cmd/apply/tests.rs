@@ -5,7 +5,7 @@ use quorate_core::report::{FederationReport, PeerReport, SiteReport};
 use super::preview::Preview;
 use super::wait::{Progress, progress};
 use super::*;
-use crate::cmd::status::tests::{fixture, moving, unborn};
+use crate::cmd::status::tests::{fixture, moving, not_bootstrapped};
 
 fn yaml(spec: &str) -> String {
     format!(
@@ -85,7 +85,7 @@ fn the_wait_shows_sites_without_the_file_and_the_progress() {
     let mut moves = moving();
     moves.generation = Generation(3);
     assert!(how(&moves, digest).starts_with("3 of 3 voters alive; AddLearner"), "{}", how(&moves, digest));
-    assert!(how(&unborn(), digest).contains("WaitingForClusters"));
+    assert!(how(&not_bootstrapped(), digest).contains("WaitingForClusters"));
     assert_eq!(progress(None, digest), Progress::Underway("the agent has not read the file yet".to_owned()));
 }
 

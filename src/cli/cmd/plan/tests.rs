@@ -1,5 +1,5 @@
 use super::*;
-use crate::cmd::status::tests::{edge, fixture, moving, stopped, unborn};
+use crate::cmd::status::tests::{edge, fixture, moving, not_bootstrapped, stopped};
 
 #[test]
 fn plans_in_every_mood() {
@@ -7,7 +7,7 @@ fn plans_in_every_mood() {
     insta::assert_snapshot!("moving", text(&moving()));
     insta::assert_snapshot!("edge", text(&edge()));
     insta::assert_snapshot!("stopped", text(&stopped()));
-    insta::assert_snapshot!("unborn", text(&unborn()));
+    insta::assert_snapshot!("unborn", text(&not_bootstrapped()));
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub(in crate::cmd) fn stopped() -> Status {
 }
 
 /// Not bootstrapped yet, because west is unreachable.
-pub(in crate::cmd) fn unborn() -> Status {
+pub(in crate::cmd) fn not_bootstrapped() -> Status {
     fixture(|status| {
         status.members.clear();
         status.arithmetic = quorate_core::condition::ArithmeticStatus::default();
@@ -126,7 +126,7 @@ fn one_federation_in_every_state() {
     insta::assert_snapshot!("fine_wide", detail(&fixture(|_| {}), true));
     insta::assert_snapshot!("edge", detail(&edge(), false));
     insta::assert_snapshot!("stopped", detail(&stopped(), false));
-    insta::assert_snapshot!("unborn", detail(&unborn(), false));
+    insta::assert_snapshot!("unborn", detail(&not_bootstrapped(), false));
     insta::assert_snapshot!("moving", detail(&moving(), false));
     insta::assert_snapshot!("retired", detail(&inactive("Retired"), false));
     insta::assert_snapshot!("deleted", detail(&inactive("Deleted"), false));
@@ -156,7 +156,7 @@ fn several_federations_with_those_that_need_attention_first() {
         named("a-healthy", fixture(|_| {})),
         named("b-limit", edge()),
         named("c-down", stopped()),
-        named("d-new", unborn()),
+        named("d-new", not_bootstrapped()),
     ];
     insta::assert_snapshot!("overview", overview(&all, false));
     insta::assert_snapshot!("overview_wide", overview(&all, true));

@@ -37,9 +37,9 @@ impl Cluster {
             };
             if node.applied == 0 {
                 // The first entries of a real log name the initial members; here they are known without entries.
-                let birth = Arc::clone(&self.birth);
+                let initial = Arc::clone(&self.initial);
                 if let Some(node) = self.nodes.get_mut(at) {
-                    node.conf = birth;
+                    node.conf = initial;
                 }
             }
             if self.ends(at, number) {
@@ -207,7 +207,7 @@ impl Cluster {
         node.revision = 1;
         (node.digest, node.users) = (0, 0);
         node.publishing = 0;
-        node.conf = Arc::clone(&self.birth);
+        node.conf = Arc::clone(&self.initial);
         let log = node.log.clone();
         for number in log.into_iter().take(keep) {
             self.apply_entry(at, number);

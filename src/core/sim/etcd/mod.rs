@@ -268,8 +268,8 @@ pub struct Cluster {
     answers: Vec<Option<Answer>>,
     late: Vec<Late>,
     /// The membership before the first entry of the log.
-    birth: Arc<Conf>,
-    nobody: Arc<Conf>,
+    initial: Arc<Conf>,
+    no_members: Arc<Conf>,
     transfers: Vec<(u64, At, At, Ticket)>,
     acknowledged: Vec<u32>,
     /// The digest of the data at each revision from 1 on, as it was applied first.
@@ -291,11 +291,11 @@ fn hash(parts: &[&[u8]]) -> u64 {
 impl Cluster {
     /// A new cluster of one member.
     pub fn seed(token: &str, url: PeerUrl, name: SmolStr, site: usize, now: u64, rng: Rng) -> Self {
-        Self::born(token, vec![(url, name, site)], now, rng)
+        Self::bootstrap(token, vec![(url, name, site)], now, rng)
     }
 
     /// A new cluster of some voters. The ids depend only on URLs and token, so the same input gives the same cluster.
-    pub fn born(token: &str, members: Vec<(PeerUrl, SmolStr, usize)>, now: u64, rng: Rng) -> Self {
+    pub fn bootstrap(token: &str, members: Vec<(PeerUrl, SmolStr, usize)>, now: u64, rng: Rng) -> Self {
         let token = hash(&[token.as_bytes()]);
         let id = |url: &PeerUrl| MemberId(hash(&[url.0.as_bytes(), &token.to_be_bytes()]));
         let listed = |(at, (url, ..)): (At, &(PeerUrl, SmolStr, usize))| {
@@ -308,7 +308,7 @@ impl Cluster {
         listed.sort_by_key(|(_, member)| member.id);
         let cluster =
             listed.iter().fold(token, |all, (_, m)| hash(&[&all.to_be_bytes(), &m.id.0.to_be_bytes()]));
-        let birth = Arc::new(Conf::new(listed, BTreeSet::new()));
+        let initial = Arc::new(Conf::new(listed, BTreeSet::new()));
         let mut cluster = Self {
             id: ClusterId(cluster),
             nodes: Vec::new(),
@@ -324,8 +324,8 @@ impl Cluster {
             rng,
             answers: Vec::new(),
             late: Vec::new(),
-            birth: Arc::clone(&birth),
-            nobody: Arc::new(Conf::new(Vec::new(), BTreeSet::new())),
+            initial: Arc::clone(&initial),
+            no_members: Arc::new(Conf::new(Vec::new(), BTreeSet::new())),
             transfers: Vec::new(),
             acknowledged: Vec::new(),
             digests: vec![0],
@@ -334,7 +334,7 @@ impl Cluster {
         };
         for (url, name, site) in members {
             let member = id(&url);
-            cluster.push_node(member, name, url, site, Arc::clone(&birth));
+            cluster.push_node(member, name, url, site, Arc::clone(&initial));
         }
         cluster
     }
@@ -449,9 +449,9 @@ impl Cluster {
             (node.digest, node.users) = (0, 0);
         }
         self.rewind(at);
-        let nobody = Arc::clone(&self.nobody);
+        let no_members = Arc::clone(&self.no_members);
         if let Some(node) = self.nodes.get_mut(at) {
-            node.conf = nobody; // started again as "existing" it knows no voters
+            node.conf = no_members; // started again as "existing" it knows no voters
         }
         self.note_holders();
     }

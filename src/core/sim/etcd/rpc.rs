@@ -211,8 +211,8 @@ impl Cluster {
                 if self.nodes.len() >= 32 {
                     return Err(Refusal::Unavailable); // one bit per member; no history gets near this limit
                 }
-                let nobody = std::sync::Arc::clone(&self.nobody);
-                let new = self.push_node(id, name.clone(), url.clone(), *site, nobody);
+                let no_members = std::sync::Arc::clone(&self.no_members);
+                let new = self.push_node(id, name.clone(), url.clone(), *site, no_members);
                 self.refresh_links();
                 Ok(Some(Entry::Add { at: new, learner: *learner }))
             }

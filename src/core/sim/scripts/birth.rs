@@ -8,10 +8,13 @@ use crate::id::ClusterId;
 fn three_sites_bootstrap_once_and_grow_one_by_one() {
     let mut play = Play::of(&THREE);
     play.apply(&THREE, &over(&THREE));
-    play.until(3, |p| p.births() == 1);
+    play.until(3, |p| p.bootstrap_limit() == 1);
     let took = play.settle(3, 25);
     assert!(took > 10_000, "the rules ask for five seconds between changes: {took}");
-    assert_eq!((play.births(), play.calls()), (1, vec!["AddLearner", "Promote", "AddLearner", "Promote"]));
+    assert_eq!(
+        (play.bootstrap_limit(), play.calls()),
+        (1, vec!["AddLearner", "Promote", "AddLearner", "Promote"])
+    );
 }
 
 /// Whether the bootstrap has a place at some site, so that fewer others can start there.
@@ -19,9 +22,10 @@ fn has_a_place(play: &Play) -> bool {
     let name = |n| ObjectName::new(&format!("other-{n}")).unwrap();
     let other = |n| FederationKey { name: name(n), ..play.0.key.clone() };
     play.0.sites.iter().flat_map(|site| &site.agents).any(|agent| {
-        let entered = (0..AT_ONCE).filter(|n| agent.births.enter(&other(*n), play.0.now + agent.offset));
+        let entered =
+            (0..AT_ONCE).filter(|n| agent.bootstrap_limit.enter(&other(*n), play.0.now + agent.offset));
         let full = entered.count() < AT_ONCE;
-        (0..AT_ONCE).for_each(|n| agent.births.leave(&other(n)));
+        (0..AT_ONCE).for_each(|n| agent.bootstrap_limit.leave(&other(n)));
         full
     })
 }
@@ -47,11 +51,11 @@ fn nothing_is_bootstrapped_while_a_declared_site_is_silent() {
     let mut play = Play::of(&THREE);
     play.set("west").setup.agent_cut = true;
     play.apply(&THREE, &over(&THREE));
-    play.keeps(60, |p| p.births() == 0);
+    play.keeps(60, |p| p.bootstrap_limit() == 0);
     let reason = play.status("east").reason.unwrap();
     assert_eq!((reason.code, reason.site), (Code::WaitingForClusters, Some(site("west"))));
     play.set("west").setup.agent_cut = false;
-    play.until(70, |p| p.births() == 1);
+    play.until(70, |p| p.bootstrap_limit() == 1);
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn a_vote_that_is_not_durable_is_not_given() {
     let mut play = Play::of(&THREE);
     (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (true, true);
     play.apply(&THREE, &over(&THREE));
-    play.keeps(30, |p| p.births() == 0);
+    play.keeps(30, |p| p.bootstrap_limit() == 0);
     assert!(!play.log(Some("west"), "counts RecordNotWritten").is_empty());
     (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (false, false);
     play.settle(3, 40);
@@ -105,7 +109,7 @@ fn an_external_etcd_is_adopted_and_its_members_leave_last() {
         play.apply(&THREE, &adopting(play.0.clusters[0].id));
         play.until(120, |p| p.settled(3) && p.listed().iter().all(|m| m.name != "default"));
         let first = ["AddLearner", "Promote", "AddLearner", "Promote", "AddLearner"].as_slice();
-        assert_eq!((play.births(), play.calls()), (1, [first, last].concat()));
+        assert_eq!((play.bootstrap_limit(), play.calls()), (1, [first, last].concat()));
         assert!(play.0.sites.iter().all(|site| site.trusts_external));
         play.apply(&THREE, &over(&THREE));
         play.until(60, |p| p.0.sites.iter().all(|site| !site.trusts_external));

@@ -16,7 +16,7 @@ fn a_wiped_slot_is_replaced_also_where_the_leader_was() {
         play.settle(3, 18);
         assert_eq!(play.listed().iter().filter(|member| before.contains(member)).count(), 2, "{name}");
     }
-    assert_eq!(play.births(), 1);
+    assert_eq!(play.bootstrap_limit(), 1);
 }
 
 #[test]

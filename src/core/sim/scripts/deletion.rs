@@ -55,7 +55,7 @@ fn members_stop_only_when_it_is_deleted_at_all_sites_and_resume_when_it_is_decla
     play.apply(&THREE, &over(&THREE));
     play.settle(3, 30);
     assert_eq!((play.listed(), play.status("west").uid), before);
-    assert_eq!((play.births(), play.calls().len()), (1, 4), "no step was needed");
+    assert_eq!((play.bootstrap_limit(), play.calls().len()), (1, 4), "no step was needed");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn one_site_declares_it_again_and_starts_only_its_own_member() {
     play.until(20, deleted);
     play.apply(&["west"], &over(&THREE));
     play.wait(20);
-    assert_eq!((running(&play), play.births()), ([0, 0, 1], 1));
+    assert_eq!((running(&play), play.bootstrap_limit()), ([0, 0, 1], 1));
     assert_eq!(agreed(&play, "west").reason, "SpecDeleted");
 }
 
@@ -84,7 +84,7 @@ fn volumes_without_any_record_are_not_overwritten() {
         THREE.into_iter().all(|name| named(name) == Some((Code::VolumesWithoutRecord, Some(site(name)))))
     };
     play.until(20, refused);
-    play.keeps(120, |p| refused(p) && p.births() == 1);
+    play.keeps(120, |p| refused(p) && p.bootstrap_limit() == 1);
     let remedy = Code::VolumesWithoutRecord.remedy();
     assert!(remedy.contains("resume") && remedy.contains("restore"));
 }

@@ -45,7 +45,7 @@ fn it_is_sealed_outlives_its_agents_and_wakes_without_one_site() {
     play.until(30, |p| p.status("east").hibernated.is_none_or(|hibernated| !hibernated.sealed));
     want(&mut play, &THREE, false);
     play.settle(3, 60);
-    assert_eq!((play.listed(), play.births()), (members, 1));
+    assert_eq!((play.listed(), play.bootstrap_limit()), (members, 1));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn a_site_is_swapped_and_leaves_nothing_running() {
     let mut play = Play::three(&FOUR);
     play.apply(&FOUR, &over(&SWAPPED));
     play.until(60, |p| only(p, &SWAPPED) && retired(p, "west"));
-    assert_eq!((play.status("west").generation, play.births()), (Generation(2), 1));
+    assert_eq!((play.status("west").generation, play.bootstrap_limit()), (Generation(2), 1));
     assert_eq!(play.calls()[4..], ["AddLearner", "Promote", "Remove"]);
     // It returns with a new incarnation, despite the earlier notice of its removal.
     play.apply(&FOUR, &over(&THREE));
@@ -95,6 +95,6 @@ fn everything_moves_to_two_other_sites_and_no_second_etcd_begins() {
     });
     play.apply(&old, &over(&new));
     play.until(120, |p| p.settled(3) && old.iter().all(|name| retired(p, name)));
-    assert_eq!((play.births(), play.running("north") + play.running("south")), (1, 3));
+    assert_eq!((play.bootstrap_limit(), play.running("north") + play.running("south")), (1, 3));
     assert_eq!(play.status("north").uid, play.status("east").uid);
 }

@@ -69,7 +69,7 @@ impl Play {
             first: None,
             current: None,
             wanted: None,
-            unborn: true,
+            not_bootstrapped: true,
             loses: false,
             external,
         };
@@ -268,7 +268,7 @@ impl Play {
     }
 
     /// How many etcd clusters there have been.
-    fn births(&self) -> usize {
+    fn bootstrap_limit(&self) -> usize {
         self.0.clusters.len()
     }
 

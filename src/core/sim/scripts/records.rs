@@ -88,7 +88,7 @@ fn a_site_that_forgot_everything_does_not_begin_anew() {
         play.set("west").volumes = volumes;
         play.until(10, |p| !p.log(Some("west"), "RecordRecovered").is_empty());
         play.until(60, |p| p.settled(3) && p.running("west") == 1);
-        assert_eq!((play.births(), play.calls().contains(&"Remove")), (1, !member_lives));
+        assert_eq!((play.bootstrap_limit(), play.calls().contains(&"Remove")), (1, !member_lives));
     }
 }
 
@@ -96,7 +96,7 @@ fn a_site_that_forgot_everything_does_not_begin_anew() {
 fn an_old_copy_of_the_record_is_recognised() {
     let mut play = Play::of(&THREE);
     play.apply(&THREE, &over(&THREE));
-    play.until(3, |p| p.births() == 1);
+    play.until(3, |p| p.bootstrap_limit() == 1);
     let old = play.at("west").store.record.clone();
     play.settle(3, 25);
     let newest = play.record("west").map(Record::seq);
@@ -104,7 +104,7 @@ fn an_old_copy_of_the_record_is_recognised() {
     play.until(10, |p| !p.log(Some("west"), "RecordRecovered").is_empty());
     assert_eq!(play.record("west").map(Record::seq), newest);
     play.settle(3, 30);
-    assert_eq!(play.births(), 1);
+    assert_eq!(play.bootstrap_limit(), 1);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_record_that_another_replica_may_have_written_is_rebuilt_from_the_other_site
     play.wipe("west");
     play.wait(3);
     play.settle(3, 60);
-    assert_eq!(play.births(), 1);
+    assert_eq!(play.bootstrap_limit(), 1);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn what_is_cleared_up_after_the_end_comes_back_only_with_its_federation() {
     assert!(play.record("west").is_none() && play.volume("west").outside.is_none());
     play.apply(&THREE, &over(&THREE));
     play.settle(3, 30);
-    assert!(play.record("west").is_some() && play.births() == 1);
+    assert!(play.record("west").is_some() && play.bootstrap_limit() == 1);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     delete_record(&mut play, "west", Ok(false));
     play.apply(&THREE, &over(&THREE));
     play.until(90, |p| p.settled(3) && p.running("west") == 1);
-    assert!(play.record("west").is_some() && !named(&play) && play.births() == 1);
+    assert!(play.record("west").is_some() && !named(&play) && play.bootstrap_limit() == 1);
 }
 
 #[test]

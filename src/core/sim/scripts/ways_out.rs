@@ -14,7 +14,7 @@ impl Play {
 
     /// The spec of east is the one that works, and the one that faults change.
     fn strike(&mut self, fault: Lasting) {
-        self.0.scenario.unborn = false;
+        self.0.scenario.not_bootstrapped = false;
         (self.0.scenario.first, self.0.scenario.current) =
             (self.at("east").cr.clone(), self.at("east").cr.clone());
         assert!(self.0.apply_fault(Fault::Lasting(fault)));

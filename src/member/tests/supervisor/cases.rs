@@ -76,10 +76,13 @@ async fn seed() {
     let first = member.until_running().await;
     assert_eq!(first.starts, 2);
     let starts = member.starts();
-    let [birth, open] = starts.as_slice() else { panic!("{starts:?}") };
+    let [bootstrap, open] = starts.as_slice() else { panic!("{starts:?}") };
     let known = format!("--listen-client-urls=https://127.0.0.1:{} ", member.options.ports.client);
-    assert!(birth.contains("--initial-cluster-state=new "), "{birth}");
-    assert!(!birth.contains(&known) && birth.contains("--listen-client-urls=https://127.0.0.1:"), "{birth}");
+    assert!(bootstrap.contains("--initial-cluster-state=new "), "{bootstrap}");
+    assert!(
+        !bootstrap.contains(&known) && bootstrap.contains("--listen-client-urls=https://127.0.0.1:"),
+        "{bootstrap}"
+    );
     assert!(open.contains("--initial-cluster-state=existing ") && open.contains(&known), "{open}");
     let record = first.incarnation.clone().unwrap();
     assert_eq!((record.id, record.state, record.seed), (ONE, IncarnationState::Started, true));
