@@ -15,7 +15,7 @@ use quorate_link::tls::TlsStore;
 use tokio::sync::Semaphore;
 
 use crate::backup::Backups;
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 use crate::etcd::{Abroad, EtcdPorts, Listens};
 use crate::federation::{Federation, Handle, Names, Ports, Settings};
 use crate::metrics::Metrics;
@@ -97,7 +97,7 @@ impl Site {
             drain,
         } = self;
         let folder = store::folder(&config.state_dir, federation);
-        let vault = Vault::of(config, federation, executable.clone());
+        let local_backups = LocalBackups::of(config, federation, executable.clone());
         let foreign = foreign_peers(pki, &folder);
         let credentials = credentials(&config.state_dir, federation);
         let abroad = Abroad { peers: foreign.clone(), credentials: credentials.clone() };
@@ -129,7 +129,7 @@ impl Site {
         let settings = Settings {
             placement_after_ms: u64::try_from(after).unwrap_or(u64::MAX),
             bootstrap_limit: bootstrap_limit.clone(),
-            vault: Some(vault.clone()),
+            local_backups: Some(local_backups.clone()),
             ids: Box::new(uuid),
         };
         let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.clone());
@@ -142,7 +142,7 @@ impl Site {
             handle: handle.clone(),
             clock: *clock,
         });
-        drain.spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, vault }.run());
+        drain.spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, local_backups }.run());
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })

@@ -23,4 +23,4 @@ pub mod supervisors;
 pub use run::{Error, Options, run};
 
 pub(crate) use quorate_link::causes::chain;
-pub(crate) use run::keep;
+pub(crate) use run::run_standby;

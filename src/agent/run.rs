@@ -21,7 +21,7 @@ use quorate_link::transport::{self, Limits, dial::DialError};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
-use crate::backup::keeper::Keeper;
+use crate::backup::keeper::StandbyBackups;
 use crate::backup::{leftovers, vault};
 use crate::etcd::RESTING;
 use crate::host::{self, Host, Site};
@@ -214,15 +214,19 @@ async fn cluster(config: &Arc<SiteConfig>, executable: &Path) -> Result<Option<A
 }
 
 /// Keeps copies of backups for the active agent of this site, until `drain` is signalled. Accepts no other peer.
-pub(crate) async fn keep(config: &Arc<SiteConfig>, executable: &Path, drain: &Drain) -> Result<(), Error> {
+pub(crate) async fn run_standby(
+    config: &Arc<SiteConfig>,
+    executable: &Path,
+    drain: &Drain,
+) -> Result<(), Error> {
     let (pki, tls) = identity(config)?;
     let metrics = Metrics::shared();
     let mesh = mesh(config, &[], (&pki, &tls), Clock::start(), &metrics)?;
     let listener = listen(SocketAddr::new(config.address, config.ports.agent)).await?;
     stay_current(&pki, &tls, &metrics, drain);
     expire_backups(config, drain);
-    let keeper = Keeper::new(Arc::clone(config), executable.to_owned(), drain.clone());
-    let router = peers::router(mesh, Some(keeper), drain.clone());
+    let standby = StandbyBackups::new(Arc::clone(config), executable.to_owned(), drain.clone());
+    let router = peers::router(mesh, Some(standby), drain.clone());
     serve_mesh(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, drain);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The decisions about automatic backups (docs/design/backup.md). The agent and the simulator drive the same code.
 //!
-//! The controller assigns a [`Duty`] to the local site. [`LocalBackups`] holds what the site knows of its files, and
+//! The controller assigns a [`BackupJob`] to the local site. [`BackupState`] holds what the site knows of its files, and
 //! decides what is backed up next. [`history`] decides whether an etcd may continue a backup set (rule I19), and
 //! [`earlier`] whether an empty etcd may start beside older backups (rule I20). Holding backups gives a site no influence
 //! on membership (rule I17).
@@ -18,8 +18,8 @@ mod tests;
 
 pub use crate::federation::copies::{Copies, Earlier, Survey, Wanted, Work};
 pub use crate::federation::status::Moving;
-pub use duty::{Assignment, Duty, Leader, Role, Run, needs_keepers};
-pub use local::LocalBackups;
+pub use duty::{Assignment, BackupJob, Leader, Role, Run, needs_standbys};
+pub use local::BackupState;
 pub use saver::{Now, Outcome, Plan, Reading, Round};
 pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets};

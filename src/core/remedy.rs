@@ -163,7 +163,7 @@ impl Case<'_> {
     }
 
     /// The repairs for a member that is missing for an unknown cause, and then its loss.
-    fn bring_back(&self) -> Vec<Remedy> {
+    fn recover_member(&self) -> Vec<Remedy> {
         UNKNOWN_CAUSE.map(|fault| self.repair(fault)).into_iter().chain(self.declare_lost()).collect()
     }
 
@@ -292,8 +292,10 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::NoSlack
         | C::HealthUnproven
         | C::UpdateWhileDegraded
-        | C::QuorumAtRisk => case.bring_back(),
-        C::RemovalWhileDegraded => case.bring_back().into_iter().chain(case.overriding(Rule::I3)).collect(),
+        | C::QuorumAtRisk => case.recover_member(),
+        C::RemovalWhileDegraded => {
+            case.recover_member().into_iter().chain(case.overriding(Rule::I3)).collect()
+        }
         C::QuorumLost => case.regain_quorum().into_iter().chain([recover()]).collect(),
         C::DataLost => vec![case.repair(Fault::Member), recover()],
         C::MemberUnresponsive | C::MemberStalled | C::EtcdExits => {
@@ -308,7 +310,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
             .into_iter()
             .chain(case.declare_lost())
             .collect(),
-        C::EvenStateUnprepared if reason.member.is_some() => case.bring_back(),
+        C::EvenStateUnprepared if reason.member.is_some() => case.recover_member(),
         C::SlotNotReady
         | C::EvenStateUnprepared
         | C::DeletionWaits

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use url::Url;
 
 pub use environment::{is_meant, self_contained};
-use gently::Gently;
+use gently::PacedWriter;
 pub use survey::Survey;
 
 /// The size of the parts of a large object. Providers accept parts from 5 MiB on, and at most 10,000 of them, which is
@@ -140,7 +140,7 @@ pub struct Upload {
 
 enum Parts {
     Several(WriteMultipart),
-    File(Gently, PathBuf),
+    File(PacedWriter, PathBuf),
 }
 
 impl Store {
@@ -322,10 +322,11 @@ impl Store {
     }
 
     /// Like [`Store::upload`], but a folder is written slowly, because an etcd may use the same disk.
-    pub async fn upload_gently(&self, key: &str) -> Result<Upload, Error> {
+    pub async fn upload_paced(&self, key: &str) -> Result<Upload, Error> {
         let Some(disk) = &self.disk else { return self.upload(key).await };
         let place = disk.path_to_filesystem(&self.path(key)).map_err(self.failed("create", key))?;
-        let file = Gently::begin(place.clone()).await.map_err(on_disk).map_err(self.failed("create", key))?;
+        let file =
+            PacedWriter::begin(place.clone()).await.map_err(on_disk).map_err(self.failed("create", key))?;
         Ok(Upload { store: self.clone(), key: key.to_owned(), parts: Some(Parts::File(file, place)) })
     }
 

@@ -197,13 +197,13 @@ impl Member for Api {
 
     async fn bring(&self, call: Call<Streaming<SegmentPart>>) -> Result<Response<BringReply>, Status> {
         let volume = Volume::new(self.options.volume.clone(), self.options.outside_mark.clone());
-        let path = restore::brought(&volume, call.into_inner()).await?;
+        let path = restore::receive_backup(&volume, call.into_inner()).await?;
         Ok(Response::new(BringReply { path: path.display().to_string() }))
     }
 
     type LendStream = BoxStream<'static, Result<Question, Status>>;
 
     async fn lend(&self, call: Call<Streaming<Reply>>) -> Result<Response<Self::LendStream>, Status> {
-        lend::lend(&self.options, call.into_inner(), &self.drain).await.map(Response::new)
+        lend::serve(&self.options, call.into_inner(), &self.drain).await.map(Response::new)
     }
 }

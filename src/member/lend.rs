@@ -25,7 +25,7 @@ use tonic::{Status, Streaming};
 const QUEUE: usize = 16;
 
 /// Forwards the requests of clients to the agent, and its replies to the clients.
-struct Counter {
+struct BackupProxy {
     questions: mpsc::Sender<Result<Question, Status>>,
     open: Mutex<Open>,
 }
@@ -36,7 +36,7 @@ struct Open {
     clients: BTreeMap<u64, oneshot::Sender<Reply>>,
 }
 
-impl Counter {
+impl BackupProxy {
     fn open<T>(&self, change: impl FnOnce(&mut Open) -> T) -> T {
         change(&mut self.open.lock())
     }
@@ -54,7 +54,7 @@ impl Counter {
 }
 
 /// Opens the port that the first reply names. The port is closed when the agent ends the call.
-pub(crate) async fn lend(
+pub(crate) async fn serve(
     options: &Options,
     mut replies: Streaming<Reply>,
     drain: &Drain,
@@ -66,7 +66,7 @@ pub(crate) async fn lend(
     let listener =
         listener.map_err(|error| Status::unavailable(format!("cannot listen on {address}: {error}")))?;
     let (questions, asked) = mpsc::channel(QUEUE);
-    let counter = Arc::new(Counter { questions, open: Mutex::default() });
+    let counter = Arc::new(BackupProxy { questions, open: Mutex::default() });
     let refuse = async || (StatusCode::UNAUTHORIZED, "only /snapshot/full needs no client certificate\n");
     let anonymous = || Router::new().route("/snapshot/full", get(ask)).fallback(refuse);
     let routes = Routes {
@@ -93,7 +93,7 @@ pub(crate) async fn lend(
     Ok(ReceiverStream::new(asked).boxed())
 }
 
-async fn ask(State(counter): State<Arc<Counter>>, uri: Uri) -> Response {
+async fn ask(State(counter): State<Arc<BackupProxy>>, uri: Uri) -> Response {
     let path = uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     let Some(Reply { status, body, .. }) = counter.ask(path).await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the agent is not connected\n").into_response();

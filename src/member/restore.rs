@@ -124,21 +124,21 @@ fn starts_on(folder: &Path, version: &str) -> Result<(), Reason> {
     }
 }
 
-/// Removes the file that [`brought`] has written, once the seed is recorded: an interrupted one is restored again.
+/// Removes the file that [`received_backup`] has written, once the seed is recorded: an interrupted one is restored again.
 pub(crate) fn clear(volume: &Volume) {
-    if let Err(error) = fs::remove_file(volume.brought())
+    if let Err(error) = fs::remove_file(volume.received_backup())
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "cannot remove {}, which is no longer needed", volume.brought().display());
+        tracing::warn!(%error, "cannot remove {}, which is no longer needed", volume.received_backup().display());
     }
 }
 
 /// Receives a backup file for a restore. It replaces an earlier one once it is complete.
-pub(crate) async fn brought(
+pub(crate) async fn receive_backup(
     volume: &Volume,
     mut parts: impl Stream<Item = Result<SegmentPart, Status>> + Unpin,
 ) -> Result<PathBuf, Status> {
-    let path = volume.brought();
+    let path = volume.received_backup();
     let failed = |error: io::Error| Status::internal(format!("cannot write {}: {error}", path.display()));
     // Concurrent calls write separate files, and an incomplete file is removed automatically.
     let file = NamedTempFile::new_in(volume.root()).map_err(failed)?;

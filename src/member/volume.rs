@@ -68,7 +68,7 @@ impl Volume {
     }
 
     /// A backup file that the agent has sent for a restore. It is removed after the restore.
-    pub fn brought(&self) -> PathBuf {
+    pub fn received_backup(&self) -> PathBuf {
         self.root.join("backup.qseg")
     }
 

@@ -19,8 +19,8 @@ pub enum Keep {
     Newest(usize),
     /// The most recent set of each of the last 24 hours, 7 days and 4 weeks. Sets older than a day lose their
     /// incremental backups. The value is the current time in seconds since 1970.
-    Thinning(i64),
-    /// Like `Thinning`, but only the most recent ones that fit into this number of bytes.
+    Tiered(i64),
+    /// Like `Tiered`, but only the most recent ones that fit into this number of bytes.
     Within(i64, u64),
 }
 
@@ -58,7 +58,7 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
                 let kept = chains.len() - number <= count;
                 (kept, kept)
             }
-            Keep::Thinning(now) | Keep::Within(now, _) => {
+            Keep::Tiered(now) | Keep::Within(now, _) => {
                 let age = now - chain.created;
                 let span =
                     [(DAY, HOUR), (WEEK, DAY), (4 * WEEK, WEEK)].into_iter().find(|(end, _)| age < *end);
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(gone(&entries, Keep::Newest(1)), "f1 d1 f2 d2");
         assert_eq!(gone(&entries, Keep::Newest(3)), "f1 d1");
         assert_eq!(
-            gone(&entries, Keep::Thinning(i64::MAX)),
+            gone(&entries, Keep::Tiered(i64::MAX)),
             "f1 d1 f2 d2",
             "a clock that jumped takes no more"
         );
@@ -211,7 +211,7 @@ mod tests {
         }
         entries.push(verified("f8", true));
         // 1 is too old, 3 has a more recent one of its day, 6 one of its hour; 2 and 4 lose their incremental backups.
-        assert_eq!(gone(&entries, Keep::Thinning(now)), "f1 d1 d2 f3 d3 d4 f6 d6");
+        assert_eq!(gone(&entries, Keep::Tiered(now)), "f1 d1 d2 f3 d3 d4 f6 d6");
         // Of 2, 4, 5, 7 and 8 there are eight bytes left: the oldest go first, the most recent verified one never.
         assert_eq!(gone(&entries, Keep::Within(now, 8)), "f1 d1 d2 f3 d3 d4 f6 d6");
         assert_eq!(gone(&entries, Keep::Within(now, 5)), "f1 d1 f2 d2 f3 d3 f4 d4 f5 d5 f6 d6");
@@ -221,6 +221,6 @@ mod tests {
         {
             entry.epoch = 0;
         }
-        assert_eq!(gone(&entries, Keep::Thinning(now)), "f1 d1 d2 f3 d3 d4", "6 is the newest of its epoch");
+        assert_eq!(gone(&entries, Keep::Tiered(now)), "f1 d1 d2 f3 d3 d4", "6 is the newest of its epoch");
     }
 }

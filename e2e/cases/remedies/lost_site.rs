@@ -133,7 +133,7 @@ async fn undisturbed_until_promoted(federation: &TestFederation) -> Result<()> {
 }
 
 /// Does the rest of the page. The two old voters are restarted only once there is a third, and writes go on.
-async fn bring_back(
+async fn replace_site(
     federation: &TestFederation,
     old: &str,
     new: &str,
@@ -179,7 +179,7 @@ fn new_name(minor: Minor) -> Result<Outcome> {
             ensure!(lost.field.as_deref() == Some(LOST_MEMBERS), "{lost:?}");
             apply(&format!("east, lostMembers: [{}]", lost.value.context("no value")?))
         };
-        Box::pin(bring_back(&federation, &old, "south", rest)).await
+        Box::pin(replace_site(&federation, &old, "south", rest)).await
     })
 }
 
@@ -202,6 +202,6 @@ fn same_name(minor: Minor) -> Result<Outcome> {
                 .find(|command| command.contains("invite"));
         }
         let named = named.context("no command for machines")?;
-        Box::pin(bring_back(&federation, &old, "north", connect(&federation, "north", Some(&named)))).await
+        Box::pin(replace_site(&federation, &old, "north", connect(&federation, "north", Some(&named)))).await
     })
 }

@@ -25,7 +25,7 @@ const RESTORED: Duration = Duration::from_mins(5);
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::alone("backups::another_agent_goes_on_with_them", agent),
-    Case::alone("backups::agents_that_wait_keep_those_of_a_single_cluster", keepers),
+    Case::alone("backups::agents_that_wait_keep_those_of_a_single_cluster", standbys),
     Case::shared("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies).gate(),
     Case::shared("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor),
     Case::alone("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
@@ -125,7 +125,7 @@ fn agent(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 }
 
 /// The volume of the active agent is lost with its pod, and the next agent has the same backups.
-fn keepers(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+fn standbys(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (north, here) = (&clusters[2], &clusters[2..]);
         let spec = json!({"clusters": [{"name": north.name, "zones": north.zones()}]});

@@ -9,9 +9,9 @@ use tokio::process::Command;
 use crate::ports::{Fault, Variables};
 
 /// The command, without arguments. Its temporary files lie beside the backups, and not on etcd's disk.
-pub(super) fn snapshot(program: &Path, vault: &Path) -> Command {
+pub(super) fn snapshot(program: &Path, local_backups: &Path) -> Command {
     let mut command = Command::new(program);
-    command.arg("snapshot").env("TMPDIR", vault).stdin(Stdio::null()).kill_on_drop(true);
+    command.arg("snapshot").env("TMPDIR", local_backups).stdin(Stdio::null()).kill_on_drop(true);
     command
 }
 

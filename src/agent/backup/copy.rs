@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, future};
-use quorate_core::backup::{Assignment, Depth, Duty, File, needs_keepers};
+use quorate_core::backup::{Assignment, BackupJob, Depth, File, needs_standbys};
 use quorate_core::id::{Epoch, FileId, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
@@ -39,7 +39,7 @@ impl<'a> Attempts<'a> {
 impl<R: Runtime> Backups<R> {
     pub(super) fn succeeded(&self, attempts: &mut Attempts<'_>) {
         *attempts = Attempts::new(attempts.site, attempts.place);
-        self.vault.trouble(attempts.place, None);
+        self.local_backups.set_problem(attempts.place, None);
     }
 
     /// Reports a failure that lasts, or `at_once`, and waits for the next attempt.
@@ -48,33 +48,35 @@ impl<R: Runtime> Backups<R> {
         tracing::debug!(federation = %self.names.federation, to = place, %fault, "backup not copied yet");
         if at_once || good.elapsed() > PATIENCE {
             let trouble = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
-            self.vault.trouble(place, Some(trouble));
+            self.local_backups.set_problem(place, Some(trouble));
         }
         tokio::time::sleep(wait.pause()).await;
     }
 
     /// Keeps another site supplied with the newest backup set. Never returns.
     pub(super) async fn copy(&self, assignment: &Assignment, site: &SiteName) {
-        let (mut files, mut duty) = (self.vault.0.files.subscribe(), self.vault.0.duty.subscribe());
+        let (mut files, mut job) =
+            (self.local_backups.0.files.subscribe(), self.local_backups.0.job.subscribe());
         let (mut attempts, mut pace) = (Attempts::new(site, site.as_str()), Backoff::new(AGAIN, AGAIN_MAX));
-        let lacks = |duty: &Duty| duty.lacking.contains(site);
+        let lacks = |job: &BackupJob| job.lacking.contains(site);
         loop {
             files.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
             match Box::pin(async {
-                self.bring(assignment, &self.peers.way(site)?, &self.offered(), None).await
+                self.replicate(assignment, &self.peers.channel_to(site)?, &self.offered(), None).await
             })
             .await
             {
                 Ok(copied) => {
                     self.succeeded(&mut attempts);
-                    let (in_vain, now_ms) = (!copied && lacks(&duty.borrow()), self.vault.0.clock.now_ms());
-                    self.vault.local(|local| local.offered(site, in_vain, now_ms));
+                    let (in_vain, now_ms) =
+                        (!copied && lacks(&job.borrow()), self.local_backups.0.clock.now_ms());
+                    self.local_backups.read_state(|local| local.offered(site, in_vain, now_ms));
                     if !in_vain {
                         pace.reset();
                     }
                     // Its report of what it has just got takes a moment.
-                    let lacking = tokio::time::sleep(pace.pause()).then(|()| duty.wait_for(lacks).map(drop));
+                    let lacking = tokio::time::sleep(pace.pause()).then(|()| job.wait_for(lacks).map(drop));
                     tokio::select! {
                         _ = files.changed() => {}
                         _ = tokio::time::timeout(OFFER, lacking) => {}
@@ -86,39 +88,39 @@ impl<R: Runtime> Backups<R> {
     }
 
     /// Copies to the standby replicas of this site, where there are not enough other sites.
-    pub(super) async fn copy_here(&self, assignment: &Assignment) {
-        let mut keepers = self.peers.keepers();
-        while needs_keepers(assignment.others.len()) {
-            let here = keepers.borrow_and_update().clone();
-            let copies = here.iter().map(|(pod, way)| self.copy_to_keeper(assignment, pod, way));
+    pub(super) async fn copy_to_standbys(&self, assignment: &Assignment) {
+        let mut standbys = self.peers.standbys();
+        while needs_standbys(assignment.others.len()) {
+            let here = standbys.borrow_and_update().clone();
+            let copies = here.iter().map(|(pod, way)| self.copy_to_standby(assignment, pod, way));
             // They never return; without any there is nothing to do.
             let copies = future::join_all(copies).then(|_| future::pending());
             tokio::select! {
                 () = copies => {}
-                changed = keepers.changed() => if changed.is_err() { return },
+                changed = standbys.changed() => if changed.is_err() { return },
             }
-            self.vault.with(|local| {
-                local.keepers.clear();
+            self.local_backups.edit_state(|local| {
+                local.standbys.clear();
                 for pod in here.keys() {
-                    local.trouble(pod, None);
+                    local.set_problem(pod, None);
                 }
             });
         }
     }
 
     /// A standby replica publishes nothing. It lists its files for each offer, and counts while it accepts them.
-    async fn copy_to_keeper(&self, assignment: &Assignment, pod: &str, way: &Channel) {
+    async fn copy_to_standby(&self, assignment: &Assignment, pod: &str, way: &Channel) {
         let (mut files, mut attempts) =
-            (self.vault.0.files.subscribe(), Attempts::new(&self.names.site, pod));
+            (self.local_backups.0.files.subscribe(), Attempts::new(&self.names.site, pod));
         loop {
             files.mark_unchanged();
             let offered = self.offered();
-            let brought = Box::pin(self.bring(assignment, way, &offered, None)).await;
-            let holds = brought.is_ok() && !offered.is_empty();
-            self.vault.with(|local| {
-                if holds { local.keepers.insert(pod.to_owned()) } else { local.keepers.remove(pod) }
+            let replicated = Box::pin(self.replicate(assignment, way, &offered, None)).await;
+            let holds = replicated.is_ok() && !offered.is_empty();
+            self.local_backups.edit_state(|local| {
+                if holds { local.standbys.insert(pod.to_owned()) } else { local.standbys.remove(pod) }
             });
-            match brought {
+            match replicated {
                 Ok(_) => {
                     self.succeeded(&mut attempts);
                     let audit = Duration::from_millis(assignment.schedule().remote_audit_ms());
@@ -131,15 +133,15 @@ impl<R: Runtime> Backups<R> {
 
     /// The files that other places get.
     pub(super) fn offered(&self) -> Vec<File> {
-        self.vault.sets().map(|sets| sets.offered().to_vec()).unwrap_or_default()
+        self.local_backups.sets().map(|sets| sets.offered().to_vec()).unwrap_or_default()
     }
 
     pub(super) fn offer(&self, files: Vec<FileId>) -> Offer {
-        Offer { files, most: self.vault.most(), ..Offer::default() }
+        Offer { files, most: self.local_backups.size_limit(), ..Offer::default() }
     }
 
     /// Sends those of some files that another agent lacks. Returns whether there were any.
-    pub(super) async fn bring(
+    pub(super) async fn replicate(
         &self,
         assignment: &Assignment,
         to: &Channel,
@@ -152,10 +154,10 @@ impl<R: Runtime> Backups<R> {
         let offer = Offer { restore, ..self.offer(files.iter().map(|file| file.id).collect()) };
         let lacking = self.peers.lacks(to, sender(assignment), &offer).await?;
         let files: Vec<File> = files.iter().filter(|file| lacking.contains(&file.id)).copied().collect();
-        let repository = self.vault.repository()?;
+        let repository = self.local_backups.repository()?;
         let sent = async {
             for entry in repository.entries(&files).await? {
-                self.peers.keep(to, sender(assignment), &entry, repository.store.clone()).await?;
+                self.peers.send_file(to, sender(assignment), &entry, repository.store.clone()).await?;
             }
             Ok(!files.is_empty())
         };
@@ -168,7 +170,7 @@ impl<R: Runtime> Backups<R> {
             let bad = ["not those that its entry names", "is damaged in"]
                 .iter()
                 .any(|text| fault.to_string().contains(text));
-            drop(self.vault.look(if bad { Depth::Newest } else { Depth::Modified }).await);
+            drop(self.local_backups.scan(if bad { Depth::Newest } else { Depth::Modified }).await);
         }
         copied
     }

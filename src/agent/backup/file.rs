@@ -20,7 +20,7 @@ const HASH_EACH: usize = 10;
 
 /// Which file is to be made.
 #[derive(Clone, Copy)]
-pub(super) struct Order<'a> {
+pub(super) struct FileRequest<'a> {
     pub(super) slot: &'a Slot,
     pub(super) round: &'a Round,
     pub(super) reading: &'a Reading,
@@ -29,7 +29,7 @@ pub(super) struct Order<'a> {
 }
 
 /// A file that is not in the manifest yet.
-pub(super) struct Made {
+pub(super) struct NewFile {
     pub(super) entry: Entry,
     pub(super) arriving: Arriving,
     /// How many entries its making has added to etcd's log.
@@ -38,12 +38,12 @@ pub(super) struct Made {
 
 impl<R: Runtime> Backups<R> {
     /// Makes a full backup, or an incremental one; none if nothing has changed.
-    pub(super) async fn file(&self, order: Order<'_>) -> Result<Option<Made>, Interrupted> {
-        let Order { slot, round, reading, after } = order;
+    pub(super) async fn file(&self, order: FileRequest<'_>) -> Result<Option<NewFile>, Interrupted> {
+        let FileRequest { slot, round, reading, after } = order;
         let (leader, last) = (round.leader, after.map(|set| set.last().last));
         let mut parts = self.runtime.supervisors().segment(slot, round.epoch, last, leader.sealing).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
-        let repository = self.vault.repository()?;
+        let repository = self.local_backups.repository()?;
         let arriving = repository.arriving(FileId(host::uuid()));
         let id = arriving.id.to_string();
         let incoming = Incoming::begin(&repository.store, &repository.uid.to_string(), &id).await;
@@ -78,7 +78,7 @@ impl<R: Runtime> Backups<R> {
         let twin = round.set().map(|set| set.head.file).filter(|file| file.last == revision(found.revision));
         let later = twin.and_then(|file| i64::try_from(file.made_s).ok()).filter(|at| *at > created(&entry));
         entry.at = later.and_then(|at| Timestamp::from_second(at).ok()).map_or(entry.at, |at| at.to_string());
-        Ok(Some(Made { entry, arriving, own_entries: found.sidecar.into() }))
+        Ok(Some(NewFile { entry, arriving, own_entries: found.sidecar.into() }))
     }
 
     /// The hash of all data up to `saved`. A large etcd would have to read everything: it is asked for a hash in

@@ -23,14 +23,14 @@ const STORE_PATIENCE: Duration = Duration::from_secs(45);
 
 impl<R: Runtime> Backups<R> {
     pub(super) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
-        if self.vault.local(|local| local.gathered) >= epoch {
+        if self.local_backups.read_state(|local| local.gathered) >= epoch {
             return;
         }
         let federation = &self.names.federation;
-        if let Err(fault) = self.vault.look(Depth::All).await {
+        if let Err(fault) = self.local_backups.scan(Depth::All).await {
             tracing::warn!(%federation, %fault, "the local backups cannot be read for the restore");
         }
-        self.vault.0.read_for.fetch_max(epoch.0, Ordering::Relaxed);
+        self.local_backups.0.read_for.fetch_max(epoch.0, Ordering::Relaxed);
         let late = |_| Err(Fault::new("it does not answer"));
         let stores = tokio::time::timeout(STORE_PATIENCE, self.stores(assignment)).await.unwrap_or_else(late);
         let mut failed = stores.as_ref().err().cloned();
@@ -43,7 +43,7 @@ impl<R: Runtime> Backups<R> {
             tracing::warn!(%federation, %fault, "the restore goes on without some backups of the store");
         }
         future::join_all(assignment.others.iter().map(|site| self.pass_on(assignment, site, epoch))).await;
-        self.vault.with(|local| local.gathered = epoch);
+        self.local_backups.edit_state(|local| local.gathered = epoch);
     }
 
     /// Copies from a store what gets further than the local files. A damaged file there does not hold up the others.
@@ -51,14 +51,14 @@ impl<R: Runtime> Backups<R> {
         let (sets, uid, mut result) = (there.sets(), there.uid, Ok(()));
         // etcd has gone another way than the store. Files of both histories would restore one that never existed.
         if let Some(kept) = sets.newest().filter(|_| sets.divergence().is_some())
-            && !self.vault.sets()?.reaches(kept)
+            && !self.local_backups.sets()?.reaches(kept)
         {
-            let here = self.vault.repository()?;
+            let here = self.local_backups.repository()?;
             here.unlist(|ours| ours.forked_from(&sets)).await?;
-            self.vault.found(&here, Ok(()))?;
+            self.local_backups.found(&here, Ok(()))?;
         }
         for set in sets.newest_first().into_iter().filter(|set| set.head.epoch <= assignment.epoch) {
-            let ours = self.vault.sets()?;
+            let ours = self.local_backups.sets()?;
             if ours.reaches(set) {
                 break;
             }
@@ -66,12 +66,15 @@ impl<R: Runtime> Backups<R> {
             for entry in
                 there.entries(&set.files().iter().filter(lacking).copied().collect::<Vec<_>>()).await?
             {
-                let (here, _) = self.vault.admit((uid, assignment.epoch), &entry)?;
-                self.vault
-                    .room(entry.segment.as_ref().map_or(0, |segment| segment.size), self.vault.most())
+                let (here, _) = self.local_backups.admit((uid, assignment.epoch), &entry)?;
+                self.local_backups
+                    .room(
+                        entry.segment.as_ref().map_or(0, |segment| segment.size),
+                        self.local_backups.size_limit(),
+                    )
                     .await?;
                 result = here.take(&there.store, entry).await.and(result);
-                self.vault.found(&here, Ok(()))?;
+                self.local_backups.found(&here, Ok(()))?;
             }
         }
         result
@@ -81,8 +84,14 @@ impl<R: Runtime> Backups<R> {
         let mut good = Clock::start();
         loop {
             let passed = async {
-                let sets = self.vault.sets()?;
-                self.bring(assignment, &self.peers.way(site)?, &sets.worth_passing_on(), Some(epoch)).await
+                let sets = self.local_backups.sets()?;
+                self.replicate(
+                    assignment,
+                    &self.peers.channel_to(site)?,
+                    &sets.worth_passing_on(),
+                    Some(epoch),
+                )
+                .await
             };
             match passed.await {
                 Ok(_) => return,

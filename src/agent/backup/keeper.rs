@@ -7,44 +7,44 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
-use quorate_core::backup::{Assignment, Depth, Duty};
+use quorate_core::backup::{Assignment, BackupJob, Depth};
 use quorate_core::id::{Epoch, FederationKey, FileId, Uid};
 use quorate_link::drain::Drain;
 
 use super::leftovers;
-use super::vault::{self, Vault};
+use super::vault::{self, LocalBackups};
 use crate::peers::Offer;
 use crate::ports::Fault;
 
 /// The local backup stores of all federations with copies here. Only the active agent may call it: a standby replica
 /// has no record to judge others by.
-pub struct Keeper {
+pub struct StandbyBackups {
     config: Arc<SiteConfig>,
     program: PathBuf,
     /// Each with the signal that ends its audits.
-    vaults: Mutex<BTreeMap<FederationKey, (Vault, Drain)>>,
+    federations: Mutex<BTreeMap<FederationKey, (LocalBackups, Drain)>>,
     drain: Drain,
 }
 
-impl Keeper {
+impl StandbyBackups {
     /// Works until `drain` is signalled.
     pub fn new(config: Arc<SiteConfig>, program: PathBuf, drain: Drain) -> Self {
-        Self { config, program, vaults: Mutex::default(), drain }
+        Self { config, program, federations: Mutex::default(), drain }
     }
 
     /// The backup store of a federation, for the uid that the active agent sends for.
-    pub(crate) fn vault(&self, federation: &FederationKey, uid: Uid, epoch: Epoch) -> Vault {
+    pub(crate) fn local_backups(&self, federation: &FederationKey, uid: Uid, epoch: Epoch) -> LocalBackups {
         let new = || {
-            let (vault, drain) =
-                (Vault::of(&self.config, federation, self.program.clone()), self.drain.child());
-            let tended = vault.clone();
-            drain.spawn_until(async move { tended.tend().await });
-            (vault, drain)
+            let (local_backups, drain) =
+                (LocalBackups::of(&self.config, federation, self.program.clone()), self.drain.child());
+            let maintained = local_backups.clone();
+            drain.spawn_until(async move { maintained.maintain().await });
+            (local_backups, drain)
         };
-        let vault = self.vaults.lock().entry(federation.clone()).or_insert_with(new).0.clone();
+        let local_backups = self.federations.lock().entry(federation.clone()).or_insert_with(new).0.clone();
         let assignment = Assignment { uid: Some(uid), bound: true, epoch, ..Assignment::default() };
-        vault.assign(Duty { assignment, ..Duty::default() });
-        vault
+        local_backups.assign(BackupJob { assignment, ..BackupJob::default() });
+        local_backups
     }
 
     /// Answers an offer of the active agent with the files that are missing here now.
@@ -60,17 +60,17 @@ impl Keeper {
             return leftovers::remove(&root, federation, uid).await.map(|()| Vec::new());
         }
         if offer.deleted {
-            self.vaults.lock().remove(federation).iter().for_each(|(_, drain)| drain.start());
+            self.federations.lock().remove(federation).iter().for_each(|(_, drain)| drain.start());
             return leftovers::label_all(&vault::folder(&root, federation)).await.map(|_| Vec::new());
         }
-        let vault = self.vault(federation, uid, epoch);
-        vault.limit(offer.most);
-        vault.look(Depth::Modified).await?;
-        vault
+        let local_backups = self.local_backups(federation, uid, epoch);
+        local_backups.limit(offer.most);
+        local_backups.scan(Depth::Modified).await?;
+        local_backups
             .evictions()
             .iter()
             .for_each(|text| tracing::info!(event = crate::federation::EVICTED, "{text}"));
-        vault.lacks(&offer.files, None)
+        local_backups.lacks(&offer.files, None)
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
         east.1.trust().write("west", &west.1.roots().unwrap()).unwrap();
         west.1.trust().write("east", &east.1.roots().unwrap()).unwrap();
         let (config, drain) = (replica(&east.0, "east"), Drain::new());
-        crate::keep(&config, "/bin/false".as_ref(), &drain).await.unwrap();
+        crate::run_standby(&config, "/bin/false".as_ref(), &drain).await.unwrap();
 
         let key = FederationKey {
             namespace: ObjectName::new("etcd").unwrap(),
@@ -158,21 +158,21 @@ mod tests {
         assert!(refused.contains("CertificateUnknown"), "{refused}");
         let (active, way) = call(&east.1);
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
-        active.keep(&way, from, &entry, saved.clone()).await.unwrap();
+        active.send_file(&way, from, &entry, saved.clone()).await.unwrap();
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), []);
         // A file that is deleted there is asked for again.
         let root = vault::root(&config);
         std::fs::remove_file(vault::folder(&root, &key).join(folder(&entry.federation)).join(&segment.key))
             .unwrap();
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
-        active.keep(&way, from, &entry, saved).await.unwrap();
+        active.send_file(&way, from, &entry, saved).await.unwrap();
         active.lacks(&way, from, &Offer { deleted: true, ..Offer::default() }).await.unwrap();
         assert!(leftovers::list(&root, true, |_, _| true).await.unwrap()[0].backups.deleted_at.is_some());
         assert_eq!(drain.finish(Duration::from_secs(5)).await, 0);
 
         // It becomes the active agent.
-        let vault = Vault::of(&config, &key, "/bin/false".into());
-        open(&vault, UID).await;
-        assert_eq!(vault.held().last, Revision(5));
+        let local_backups = LocalBackups::of(&config, &key, "/bin/false".into());
+        open(&local_backups, UID).await;
+        assert_eq!(local_backups.copies().last, Revision(5));
     }
 }

@@ -37,7 +37,7 @@ use crate::federation::Names;
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Runtime, Sender};
 pub(crate) use store::open;
-use vault::Vault;
+use vault::LocalBackups;
 
 /// The parts that automatic backups need.
 pub struct Backups<R> {
@@ -50,25 +50,25 @@ pub struct Backups<R> {
     /// Receive copies.
     pub peers: FederationPeers,
     /// The local backup store, with the duty that the controller has assigned.
-    pub vault: Vault,
+    pub local_backups: LocalBackups,
 }
 
 impl<R: Runtime> Backups<R> {
     /// Runs until it is dropped with the federation's task.
     pub async fn run(self) {
         // A verification may take minutes, and does not depend on which site makes the backups.
-        future::join(self.follow_duty(), self.vault.tend()).await;
+        future::join(self.follow_job(), self.local_backups.maintain()).await;
     }
 
-    async fn follow_duty(&self) {
-        let mut duty = self.vault.0.duty.subscribe();
+    async fn follow_job(&self) {
+        let mut job = self.local_backups.0.job.subscribe();
         loop {
-            let assignment = duty.borrow_and_update().assignment.clone();
+            let assignment = job.borrow_and_update().assignment.clone();
             let work = future::join_all(self.work(&assignment)).then(|_| future::pending());
             tokio::select! {
                 biased;
                 // This does not fail: the sender lives as long as `self`.
-                _ = duty.wait_for(|duty| duty.assignment != assignment) => {}
+                _ = job.wait_for(|job| job.assignment != assignment) => {}
                 () = work => {}
             }
         }
@@ -82,13 +82,13 @@ impl<R: Runtime> Backups<R> {
         work.extend(assignment.gather.map(|epoch| self.gather(assignment, uid, epoch).boxed()));
         if matches!(assignment.role, Role::Save(_) | Role::Share) {
             work.extend(assignment.others.iter().map(|site| self.copy(assignment, site).boxed()));
-            work.push(self.copy_here(assignment).boxed());
+            work.push(self.copy_to_standbys(assignment).boxed());
         }
         match &assignment.role {
             Role::Save(slot) => {
                 work.push(self.save(slot).boxed());
                 work.extend(
-                    assignment.spec.store.iter().map(|url| self.stow(assignment, uid, slot, url).boxed()),
+                    assignment.spec.store.iter().map(|url| self.upload(assignment, uid, slot, url).boxed()),
                 );
                 work.extend(
                     assignment

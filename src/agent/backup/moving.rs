@@ -16,7 +16,7 @@ use quorate_snapshot::manifest::{Checkpoint, Kind, live, retired};
 use serde_json::json;
 
 use super::repository::{Repository, copy};
-use super::store::{Stock, open};
+use super::store::{Bucket, open};
 use super::{Backups, fault};
 use crate::ports::{Fault, Runtime};
 
@@ -44,14 +44,14 @@ impl<R: Runtime> Backups<R> {
         while !moving.done {
             let moved = Box::pin(self.moved(assignment, uid, &mut moving)).await;
             (moving.done, moving.waits_for) = (moved.is_ok(), moved.err().map(|fault| fault.to_string()));
-            self.vault.with(|local| local.moving = Some(moving.clone()));
+            self.local_backups.edit_state(|local| local.moving = Some(moving.clone()));
             tokio::time::sleep(wait.pause()).await;
         }
     }
 
     async fn moved(&self, assignment: &Assignment, uid: Uid, moving: &mut Moving) -> Result<(), Fault> {
         let federation = uid.to_string();
-        let Stock { repository, excludes, .. } = self.opened(assignment, uid, &moving.to).await?;
+        let Bucket { repository, excludes, .. } = self.opened(assignment, uid, &moving.to).await?;
         let to = repository.store.clone();
         let journal = Journal::read(&to, &federation).await.map_err(|error| fault(&error))?;
         if !excludes {
@@ -88,7 +88,7 @@ impl<R: Runtime> Backups<R> {
         // One bad file does not hold up the others.
         let mut bad = None;
         for kept in missing {
-            self.vault.with(|local| local.moving = Some(moving.clone()));
+            self.local_backups.edit_state(|local| local.moving = Some(moving.clone()));
             match copy(&from, &to, &federation, &kept.segment).await {
                 Ok(()) => moving.copied += 1,
                 Err(fault) => moving.waits_for = Some(bad.get_or_insert(fault).to_string()),

@@ -76,7 +76,7 @@ impl<R: Runtime> Backups<R> {
                 if !files.is_empty() {
                     if !proven {
                         // The ids of files are random, and known only to the federation that has made them.
-                        let local = self.vault.sets()?;
+                        let local = self.local_backups.sets()?;
                         proven = files.keys().any(|id| local.file(*id).is_some());
                     }
                     *owner = Owner::Unlabelled;

@@ -349,7 +349,7 @@ impl Repository {
     }
 
     /// Lists a file that was written and checked; only then does it count. One that replaces a bad file has its entry.
-    pub(super) async fn keep(&self, entry: Entry, mut file: Arriving) -> Result<(), Fault> {
+    pub(super) async fn commit(&self, entry: Entry, mut file: Arriving) -> Result<(), Fault> {
         let mut turn = self.manifest.lock().await;
         // After an error the entry may have been written or not.
         let mut manifest = match turn.take() {
@@ -384,7 +384,7 @@ impl Repository {
         let (segment, listed) = named.ok_or_else(|| Fault::new("the entry names no file"))?;
         let file = self.arriving(listed.file.id);
         copy(from, &self.store, &self.uid.to_string(), segment).await?;
-        self.keep(entry, file).await
+        self.commit(entry, file).await
     }
 
     /// Writes a checkpoint with the files that pass a test.

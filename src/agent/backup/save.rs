@@ -9,7 +9,7 @@ use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 
 use super::Backups;
-use super::file::{Made, Order};
+use super::file::{FileRequest, NewFile};
 use super::repository::listed;
 use crate::ports::{Fault, Interrupted, Runtime};
 
@@ -23,9 +23,9 @@ const NO_SPACE: &str = "(os error 28)";
 impl<R: Runtime> Backups<R> {
     /// Makes every backup that is due. Never returns.
     pub(super) async fn save(&self, slot: &Slot) {
-        let mut duty = self.vault.0.duty.subscribe();
+        let mut job = self.local_backups.0.job.subscribe();
         loop {
-            let wanted = duty.borrow_and_update().wanted;
+            let wanted = job.borrow_and_update().wanted;
             // Boxed: this waits most of the time, once for each federation.
             if let Some(round) = self.due()
                 && let Some((reading, work)) = Box::pin(self.planned(slot, &round)).await
@@ -33,22 +33,22 @@ impl<R: Runtime> Backups<R> {
                 let made = Box::pin(self.make(slot, &round, &reading, work)).await;
                 // The size of an incremental backup is not known beforehand.
                 if made.as_ref().is_err_and(|failure| failure.to_string().contains(NO_SPACE)) {
-                    Box::pin(self.vault.evict(1)).await;
+                    Box::pin(self.local_backups.evict(1)).await;
                 }
                 self.finish(&round, work, made);
             }
-            let _ = tokio::time::timeout(BEAT, duty.wait_for(|duty| duty.wanted != wanted)).await;
+            let _ = tokio::time::timeout(BEAT, job.wait_for(|job| job.wanted != wanted)).await;
         }
     }
 
     fn due(&self) -> Option<Box<Round>> {
-        let now = Now { ms: self.vault.0.clock.now_ms(), unix_s: Clock::unix_seconds() };
-        let duty = self.vault.0.duty.borrow().clone();
-        self.vault.local(|local| local.round(&duty, now)).map(Box::new)
+        let now = Now { ms: self.local_backups.0.clock.now_ms(), unix_s: Clock::unix_seconds() };
+        let job = self.local_backups.0.job.borrow().clone();
+        self.local_backups.read_state(|local| local.round(&job, now)).map(Box::new)
     }
 
     fn finish(&self, round: &Round, work: Option<Work>, result: Result<Outcome, Interrupted>) {
-        let (federation, now_ms) = (&self.names.federation, self.vault.0.clock.now_ms());
+        let (federation, now_ms) = (&self.names.federation, self.local_backups.0.clock.now_ms());
         let outcome = result.unwrap_or_else(|interrupted| match interrupted {
             Interrupted::Gone(why) => {
                 tracing::info!(%federation, why, "a full backup follows");
@@ -59,22 +59,22 @@ impl<R: Runtime> Backups<R> {
                 Outcome::Failed(fault.to_string())
             }
         });
-        self.vault.with(|local| local.finish(round, work, outcome, now_ms));
+        self.local_backups.edit_state(|local| local.finish(round, work, outcome, now_ms));
     }
 
     /// Reads etcd, and returns the file that the round has to make; none if the round is over.
     async fn planned(&self, slot: &Slot, round: &Round) -> Option<(Reading, Option<Work>)> {
         let planned = async {
-            let repository = self.vault.repository()?;
+            let repository = self.local_backups.repository()?;
             let compared = round.set().filter(|_| round.proves).map(|set| (&*repository, set));
             let Some(reading) = self.reading(slot, &round.leader, compared).await? else { return Ok(None) };
-            let now_ms = self.vault.0.clock.now_ms();
-            match self.vault.local(|local| local.plan(round, &reading, now_ms)) {
+            let now_ms = self.local_backups.0.clock.now_ms();
+            match self.local_backups.read_state(|local| local.plan(round, &reading, now_ms)) {
                 Plan::Save(work) => return Ok(Some((reading, work))),
                 Plan::Label(diverged) => {
                     tracing::warn!(federation = %self.names.federation, ?diverged, "etcd was compared with its backups");
                     repository.diverged(diverged).await?;
-                    self.vault.found(&repository, Ok(()))?;
+                    self.local_backups.found(&repository, Ok(()))?;
                 }
                 Plan::Wait => {}
             }
@@ -82,7 +82,7 @@ impl<R: Runtime> Backups<R> {
         };
         planned.await.unwrap_or_else(|fault| {
             // The failure of a leader is not that of a backup.
-            if self.vault.0.duty.borrow().leader.is_some_and(|leader| leader.run == round.leader.run) {
+            if self.local_backups.0.job.borrow().leader.is_some_and(|leader| leader.run == round.leader.run) {
                 self.finish(round, None, Err(fault.into()));
             }
             None
@@ -99,7 +99,7 @@ impl<R: Runtime> Backups<R> {
         match work {
             Some(Work::Full) => {
                 let made = Box::pin(self.full(slot, round, reading)).await?;
-                self.keep(slot, round, reading, made).await
+                self.commit(slot, round, reading, made).await
             }
             Some(Work::Changes) | None => self.changes(slot, round, reading, work).await,
         }
@@ -115,41 +115,41 @@ impl<R: Runtime> Backups<R> {
     ) -> Result<Outcome, Interrupted> {
         let mut made = None;
         if work.is_some() {
-            self.vault.room_for(false, 0).await?;
-            made = self.file(Order { slot, round, reading, after: round.set() }).await?;
+            self.local_backups.room_for(false, 0).await?;
+            made = self.file(FileRequest { slot, round, reading, after: round.set() }).await?;
         }
-        self.keep(slot, round, reading, made.into_iter().collect()).await
+        self.commit(slot, round, reading, made.into_iter().collect()).await
     }
 
     /// Lists the files of a round.
-    async fn keep(
+    async fn commit(
         &self,
         slot: &Slot,
         round: &Round,
         reading: &Reading,
-        made: Vec<Made>,
+        made: Vec<NewFile>,
     ) -> Result<Outcome, Interrupted> {
         // Another process on another volume may have made them. It is compared with the set first.
         let Some(applied) = self.applied(slot, &round.leader).await? else { return Ok(Outcome::Void) };
         let own_entries =
             u64::from(reading.auth.is_some()) + made.iter().map(|made| made.own_entries).sum::<u64>();
-        let (repository, mut file) = (self.vault.repository()?, None::<FileId>);
-        for Made { entry, arriving, .. } in made {
+        let (repository, mut file) = (self.local_backups.repository()?, None::<FileId>);
+        for NewFile { entry, arriving, .. } in made {
             // The store was compared meanwhile, and its files are here now. This one would continue them with other data.
             if repository.sets().diverged.is_some_and(|(epoch, _)| epoch == round.epoch) {
                 return Ok(Outcome::Void);
             }
             file = Some(arriving.id);
-            repository.keep(entry, arriving).await?;
+            repository.commit(entry, arriving).await?;
         }
-        self.vault.found(&repository, Ok(()))?;
+        self.local_backups.found(&repository, Ok(()))?;
         Ok(Outcome::Saved { file, reading: *reading, applied, own_entries })
     }
 
     /// The files of a new set. The previous one grows meanwhile: a full snapshot of gigabytes takes several intervals.
-    async fn full(&self, slot: &Slot, round: &Round, reading: &Reading) -> Result<Vec<Made>, Interrupted> {
-        self.vault.room_for(true, round.leader.db_size).await?;
-        let (order, done) = (Order { slot, round, reading, after: None }, Notify::new());
+    async fn full(&self, slot: &Slot, round: &Round, reading: &Reading) -> Result<Vec<NewFile>, Interrupted> {
+        self.local_backups.room_for(true, round.leader.db_size).await?;
+        let (order, done) = (FileRequest { slot, round, reading, after: None }, Notify::new());
         let meanwhile = async {
             while tokio::time::timeout(BEAT, done.notified()).await.is_err() {
                 if let Some(round) = self.due()
@@ -165,15 +165,15 @@ impl<R: Runtime> Backups<R> {
         // The new set replaces the previous one, so it has to reach at least as far.
         let mut new = Sets::default();
         new.add(&listed(&full.entry, FileState::Whole).ok_or_else(|| Fault::new("the entry names no file"))?);
-        let before = self.vault.sets()?.current(round.epoch).map(|set| set.last().last);
+        let before = self.local_backups.sets()?.current(round.epoch).map(|set| set.last().last);
         let Some(set) = new.newest().filter(|set| before > Some(set.last().last)) else {
             return Ok(vec![full]);
         };
-        let mut rest = self.file(Order { after: Some(set), ..order }).await;
+        let mut rest = self.file(FileRequest { after: Some(set), ..order }).await;
         // A second try is much cheaper than another full snapshot.
         if matches!(rest, Err(Interrupted::Fault(_))) {
             tokio::time::sleep(AGAIN).await;
-            rest = self.file(Order { after: Some(set), ..order }).await;
+            rest = self.file(FileRequest { after: Some(set), ..order }).await;
         }
         Ok([Some(full), rest?].into_iter().flatten().collect())
     }

@@ -26,7 +26,7 @@ use crate::host;
 use crate::ports::{Fault, Runtime, Variables};
 
 /// A store that is open.
-pub(super) struct Stock {
+pub(super) struct Bucket {
     pub(super) repository: Arc<Repository>,
     /// Its own credentials, if it has any.
     credentials: Option<Variables>,
@@ -59,7 +59,7 @@ pub(crate) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, 
 }
 
 impl<R: Runtime> Backups<R> {
-    pub(super) async fn opened(&self, assignment: &Assignment, uid: Uid, url: &str) -> Result<Stock, Fault> {
+    pub(super) async fn opened(&self, assignment: &Assignment, uid: Uid, url: &str) -> Result<Bucket, Fault> {
         let folders = self.folders(assignment, url, assignment.spec.credentials.as_deref()).await?;
         folders.permit(url)?;
         let credentials = folders.credentials.clone();
@@ -83,19 +83,19 @@ impl<R: Runtime> Backups<R> {
             );
         }
         let repository = Repository::new(store, uid, self.names.site.clone());
-        Ok(Stock { repository, credentials, excludes, supplied: Notify::new(), damaged: Notify::new() })
+        Ok(Bucket { repository, credentials, excludes, supplied: Notify::new(), damaged: Notify::new() })
     }
 
     /// Keeps a store supplied with the newest backup set, and audits it. Never returns.
-    pub(super) async fn stow(&self, assignment: &Assignment, uid: Uid, slot: &Slot, url: &str) {
+    pub(super) async fn upload(&self, assignment: &Assignment, uid: Uid, slot: &Slot, url: &str) {
         let attempts = Attempts::new(&self.names.site, url);
         let mut writer = Writer { attempts, compared: None, read_s: Clock::unix_seconds(), damaged: false };
         loop {
             let stowed = Box::pin(async {
-                let stock = self.opened(assignment, uid, url).await?;
+                let bucket = self.opened(assignment, uid, url).await?;
                 future::try_join(
-                    self.keep_supplied(assignment, slot, &stock, &mut writer),
-                    self.keep_thin(&stock),
+                    self.upload_loop(assignment, slot, &bucket, &mut writer),
+                    self.prune_loop(&bucket),
                 )
                 .await
             });
@@ -104,14 +104,14 @@ impl<R: Runtime> Backups<R> {
         }
     }
 
-    async fn keep_supplied(
+    async fn upload_loop(
         &self,
         assignment: &Assignment,
         slot: &Slot,
-        stock: &Stock,
+        bucket: &Bucket,
         writer: &mut Writer<'_>,
     ) -> Result<Infallible, Fault> {
-        let (there, mut files) = (&stock.repository, self.vault.0.files.subscribe());
+        let (there, mut files) = (&bucket.repository, self.local_backups.0.files.subscribe());
         let (every, mut listed) =
             (Duration::from_millis(assignment.schedule().remote_audit_ms()), None::<Clock>);
         loop {
@@ -126,13 +126,13 @@ impl<R: Runtime> Backups<R> {
                 writer.damaged |= there.sets().newest().is_some_and(|set| !set.is_whole());
             }
             if Box::pin(self.may_continue(assignment, slot, there, writer)).await? {
-                Box::pin(self.supply(stock)).await?;
+                Box::pin(self.upload_missing(bucket)).await?;
                 writer.damaged = false;
                 self.succeeded(&mut writer.attempts);
             }
             tokio::select! {
                 _ = files.changed() => {}
-                () = stock.damaged.notified() => {}
+                () = bucket.damaged.notified() => {}
                 () = tokio::time::sleep(every.saturating_sub(listed.map_or(every, |at| at.elapsed()))) => {}
             }
         }
@@ -147,7 +147,7 @@ impl<R: Runtime> Backups<R> {
         writer: &mut Writer<'_>,
     ) -> Result<bool, Fault> {
         let (ours, theirs, key) =
-            (self.vault.sets()?, there.sets(), format!("{} compared", there.store.url()));
+            (self.local_backups.sets()?, there.sets(), format!("{} compared", there.store.url()));
         let Some(own) = ours.current(assignment.epoch).filter(|_| ours.divergence().is_none()) else {
             return Ok(false);
         };
@@ -156,10 +156,10 @@ impl<R: Runtime> Backups<R> {
             if theirs.divergence().is_some() {
                 there.diverged(None).await?;
             }
-            self.vault.trouble(&key, None);
+            self.local_backups.set_problem(&key, None);
             return Ok(true);
         };
-        let (last, leader) = (*set.last(), self.vault.0.duty.borrow().leader);
+        let (last, leader) = (*set.last(), self.local_backups.0.job.borrow().leader);
         let mut diverged = theirs.divergence();
         if let Some(leader) = leader.filter(|_| writer.compared.is_none_or(|(id, _)| id != last.id)) {
             let verdict = history::judge(set, &self.evidence(slot, &leader, Some((there, set))).await?);
@@ -173,14 +173,14 @@ impl<R: Runtime> Backups<R> {
             }
             // The local backups must not overtake those of the store: a restore takes what gets further.
             if let Some(at) = diverged.filter(|_| !ours.reaches(set)) {
-                let here = self.vault.repository()?;
+                let here = self.local_backups.repository()?;
                 here.diverged(Some((assignment.epoch, at))).await?;
-                self.vault.found(&here, Ok(()))?;
+                self.local_backups.found(&here, Ok(()))?;
                 Box::pin(self.fetch(assignment, there)).await?;
             }
             writer.compared = Some((last.id, verdict == Verdict::Holds));
         }
-        self.vault.trouble(
+        self.local_backups.set_problem(
             &key,
             diverged.map(|at| {
                 history::diverged(&self.names.site, &format!("the backups in {}", there.store.url()), at)
@@ -189,14 +189,14 @@ impl<R: Runtime> Backups<R> {
         // A restore applies all later changes to the newest full snapshot, whichever set they belong to.
         let safe = writer.compared == Some((last.id, true)) || own.head.file.last >= last.last;
         if diverged.is_none() && !safe && writer.compared.is_some() {
-            self.vault.local(|local| local.close(own.head.set));
+            self.local_backups.read_state(|local| local.close(own.head.set));
         }
         Ok(diverged.is_none() && safe)
     }
 
     /// Copies what the store lacks.
-    async fn supply(&self, stock: &Stock) -> Result<(), Fault> {
-        let (here, there, offered) = (self.vault.repository()?, &stock.repository, self.offered());
+    async fn upload_missing(&self, bucket: &Bucket) -> Result<(), Fault> {
+        let (here, there, offered) = (self.local_backups.repository()?, &bucket.repository, self.offered());
         let lacking = there.sets().lacks(&offered.iter().map(|file| file.id).collect::<Vec<_>>());
         let files: Vec<File> = offered.iter().filter(|file| lacking.contains(&file.id)).copied().collect();
         if !offered.is_empty() {
@@ -211,35 +211,36 @@ impl<R: Runtime> Backups<R> {
             Ok(())
         };
         self.suspecting(copied.await).await?;
-        stock.supplied.notify_one();
+        bucket.supplied.notify_one();
         Ok(())
     }
 
     /// Verifies each new set of the store, and deletes what `quorate snapshot prune` does. That downloads the whole set;
     /// new files do not wait for it.
-    async fn keep_thin(&self, stock: &Stock) -> Result<Infallible, Fault> {
-        let (there, mut wait) = (&stock.repository, Backoff::new(tend::AGAIN, tend::AGAIN_MAX));
+    async fn prune_loop(&self, bucket: &Bucket) -> Result<Infallible, Fault> {
+        let (there, mut wait) = (&bucket.repository, Backoff::new(tend::AGAIN, tend::AGAIN_MAX));
         let (url, key) = (there.store.url(), format!("{} verified", there.store.url()));
-        let unverified = || there.sets().unverified().filter(|_| stock.excludes);
+        let unverified = || there.sets().unverified().filter(|_| bucket.excludes);
         loop {
-            stock.supplied.notified().await;
+            bucket.supplied.notified().await;
             while let Some(set) = unverified() {
-                let thinned =
-                    Box::pin(self.vault.thin(url, there.uid, &[], stock.credentials.as_ref())).await;
-                Box::pin(there.audit(if thinned.is_ok() { Depth::Modified } else { Depth::Newest })).await?;
-                stock.damaged.notify_one();
+                let pruned =
+                    Box::pin(self.local_backups.prune(url, there.uid, &[], bucket.credentials.as_ref()))
+                        .await;
+                Box::pin(there.audit(if pruned.is_ok() { Depth::Modified } else { Depth::Newest })).await?;
+                bucket.damaged.notify_one();
                 if unverified() != Some(set) {
                     continue;
                 }
-                if let Err(fault) = thinned {
+                if let Err(fault) = pruned {
                     let trouble = Reason::new(Code::BackupUnverified).site(&self.names.site);
-                    self.vault.trouble(&key, Some(trouble.place(format!("{url}: {fault}"))));
+                    self.local_backups.set_problem(&key, Some(trouble.place(format!("{url}: {fault}"))));
                 }
                 tokio::time::sleep(wait.pause()).await;
             }
             wait.reset();
-            self.vault.trouble(&key, None);
-            if stock.excludes {
+            self.local_backups.set_problem(&key, None);
+            if bucket.excludes {
                 Box::pin(there.unlist(Sets::obsolete)).await?;
             }
         }

@@ -43,7 +43,7 @@ impl<R: Runtime> Backups<R> {
     }
 
     async fn here(&self) -> Result<Vec<Earlier>, Fault> {
-        let (store, mut found) = (vault::store(&self.vault.0.folder)?, Vec::new());
+        let (store, mut found) = (vault::store(&self.local_backups.0.folder)?, Vec::new());
         for uid in leftovers::uids(&store).await? {
             found.extend(earlier(&store, uid).await?);
         }
@@ -78,7 +78,8 @@ impl<R: Runtime> Backups<R> {
                 let complete = here.is_ok() && unreadable.as_ref().is_none_or(given_up);
                 let unreadable =
                     here.as_ref().err().or(unreadable.as_ref()).map(|fault| fault.to_string().into());
-                self.vault.with(|local| local.survey = Some(Survey { spec, found, unreadable, complete }));
+                self.local_backups
+                    .edit_state(|local| local.survey = Some(Survey { spec, found, unreadable, complete }));
             };
             let silent = async {
                 for pause in [SLOW, patience.saturating_sub(begun.elapsed() + SLOW)] {
@@ -112,7 +113,7 @@ impl<R: Runtime> Backups<R> {
     /// Labels all backups of the name as those of a deleted federation.
     pub(super) async fn label_deleted(&self, assignment: &Assignment) {
         let federation = &self.names.federation;
-        let labelled = leftovers::label_all(&self.vault.0.folder).await;
+        let labelled = leftovers::label_all(&self.local_backups.0.folder).await;
         let here = labelled.inspect_err(
             |fault| tracing::warn!(%federation, %fault, "the backups are not labelled as deleted"),
         );
@@ -133,19 +134,19 @@ impl<R: Runtime> Backups<R> {
             }
             Ok::<(), Fault>(())
         };
-        let (keepers, offer) =
-            (self.peers.keepers().borrow().clone(), Offer { deleted: true, ..self.offer(Vec::new()) });
-        let keepers = future::join_all(
-            keepers.values().map(|way| self.peers.lacks(way, super::sender(assignment), &offer)),
+        let (standbys, offer) =
+            (self.peers.standbys().borrow().clone(), Offer { deleted: true, ..self.offer(Vec::new()) });
+        let standbys = future::join_all(
+            standbys.values().map(|way| self.peers.lacks(way, super::sender(assignment), &offer)),
         );
         let late = |_| Err(Fault::new("it does not answer"));
-        if let Err(fault) = tokio::time::timeout(LABEL, future::join(stores, keepers))
+        if let Err(fault) = tokio::time::timeout(LABEL, future::join(stores, standbys))
             .await
             .map_or_else(late, |(stores, _)| stores)
         {
             tracing::warn!(%federation, %fault, "the backups in the store are not labelled as deleted");
         }
-        self.vault.local(|local| local.labelled = true);
-        self.vault.announce();
+        self.local_backups.read_state(|local| local.labelled = true);
+        self.local_backups.announce();
     }
 }

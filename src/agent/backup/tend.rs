@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future;
-use quorate_core::backup::{Assignment, Depth, Duty, Role, Schedule, Sets};
+use quorate_core::backup::{Assignment, BackupJob, Depth, Role, Schedule, Sets};
 use quorate_core::id::{FileId, Uid};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::child;
 use super::listing::Label;
-use super::vault::Vault;
+use super::vault::LocalBackups;
 use crate::ports::{Fault, Variables};
 
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
@@ -24,37 +24,37 @@ pub(super) const AGAIN_MAX: Duration = Duration::from_mins(10);
 const UNREADABLE: Duration = Duration::from_secs(5);
 
 /// The uid whose files are looked after, and whether the site is bound to it.
-fn tended(assignment: &Assignment) -> Option<(Uid, bool)> {
+fn maintained(assignment: &Assignment) -> Option<(Uid, bool)> {
     assignment.uid.filter(|_| assignment.role != Role::Deleted).map(|uid| (uid, assignment.bound))
 }
 
-impl Vault {
+impl LocalBackups {
     /// Never returns.
-    pub(super) async fn tend(&self) {
-        let mut duty = self.0.duty.subscribe();
+    pub(super) async fn maintain(&self) {
+        let mut job = self.0.job.subscribe();
         loop {
-            let now = tended(&duty.borrow_and_update().assignment);
+            let now = maintained(&job.borrow_and_update().assignment);
             let work = async {
                 let Some((uid, bound)) = now else { return future::pending().await };
                 // Before the site is bound, the backups may be all that is left: nothing of them is deleted.
-                let verify = future::OptionFuture::from(bound.then(|| self.keep_verifying(uid)));
-                future::join3(self.keep_listing(bound), self.keep_reading(uid), verify).await;
+                let verify = future::OptionFuture::from(bound.then(|| self.verify_loop(uid)));
+                future::join3(self.list_loop(bound), self.read_loop(uid), verify).await;
             };
             tokio::select! {
                 biased;
                 // This does not fail: the sender lives as long as `self`.
-                _ = duty.wait_for(|duty| tended(&duty.assignment) != now) => {}
+                _ = job.wait_for(|job| maintained(&job.assignment) != now) => {}
                 () = work => {}
             }
         }
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_millis(self.0.duty.borrow().assignment.schedule().audit_ms())
+        Duration::from_millis(self.0.job.borrow().assignment.schedule().audit_ms())
     }
 
     /// Notices missing files.
-    async fn keep_listing(&self, bound: bool) {
+    async fn list_loop(&self, bound: bool) {
         let (failing, mut swept, mut asked) = (Failing::default(), !bound, true);
         loop {
             // Boxed, like all work here: this waits most of the time, once for each federation.
@@ -63,7 +63,7 @@ impl Vault {
                 self.announce();
             }
             if let Some(fault) = listed.as_ref().err().filter(|fault| failing.is_new(&fault.to_string())) {
-                tracing::warn!(place = self.place(), %fault, "the backups cannot be audited");
+                tracing::warn!(place = self.path(), %fault, "the backups cannot be audited");
             }
             let pause = if listed.is_ok() { self.interval() } else { UNREADABLE };
             asked = tokio::time::timeout(pause, self.0.list_now.notified()).await.is_ok();
@@ -73,7 +73,7 @@ impl Vault {
     async fn list(&self, bound: bool, swept: &mut bool) -> Result<(), Fault> {
         let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
         let listed = repository.list(false).await;
-        self.local(|local| local.listed(begun_ms));
+        self.read_state(|local| local.listed(begun_ms));
         self.found(&repository, listed)?;
         if bound {
             repository.unlabel(|label| matches!(label, Label::Deleted(..))).await?;
@@ -85,34 +85,34 @@ impl Vault {
     }
 
     /// Notices damaged files: the newest set is read after the start and after each request, and all files twice a day.
-    async fn keep_reading(&self, uid: Uid) {
-        let (mut duty, mut files) = (self.0.duty.subscribe(), self.0.files.subscribe());
+    async fn read_loop(&self, uid: Uid) {
+        let (mut job, mut files) = (self.0.job.subscribe(), self.0.files.subscribe());
         let mut read_all_s = Clock::unix_seconds();
         loop {
-            let (request, now_s) = (duty.borrow_and_update().wanted.request, Clock::unix_seconds());
+            let (request, now_s) = (job.borrow_and_update().wanted.request, Clock::unix_seconds());
             files.mark_unchanged();
-            let depth = if !self.local(|local| local.has_audited(request)) {
+            let depth = if !self.read_state(|local| local.has_audited(request)) {
                 Depth::Newest
             } else if Schedule::read_all_due(uid, read_all_s, now_s) {
                 Depth::All
             } else {
                 Depth::Unread
             };
-            let another = |duty: &Duty| duty.wanted.request > request;
+            let another = |job: &BackupJob| job.wanted.request > request;
             if depth > Depth::Unread || self.sets().is_ok_and(|sets| !sets.to_read(depth).is_empty()) {
                 let read = tokio::select! {
-                    read = Box::pin(self.look(depth)) => read,
-                    _ = duty.wait_for(another), if depth != Depth::Newest => continue,
+                    read = Box::pin(self.scan(depth)) => read,
+                    _ = job.wait_for(another), if depth != Depth::Newest => continue,
                 };
                 if read.is_err() {
                     tokio::time::sleep(UNREADABLE).await;
                     continue;
                 }
             }
-            self.with(|local| local.audited(request));
+            self.edit_state(|local| local.audited(request));
             read_all_s = if depth == Depth::All { now_s } else { read_all_s.min(now_s) };
             tokio::select! {
-                _ = duty.wait_for(another) => {}
+                _ = job.wait_for(another) => {}
                 _ = files.changed() => {}
                 () = tokio::time::sleep(self.interval()) => {}
             }
@@ -120,9 +120,9 @@ impl Vault {
     }
 
     /// Verifies each new full snapshot, and then deletes expired files.
-    async fn keep_verifying(&self, uid: Uid) {
+    async fn verify_loop(&self, uid: Uid) {
         let (mut files, mut wait) = (self.0.files.subscribe(), Backoff::new(AGAIN, AGAIN_MAX));
-        let unverified = || self.local(|local| local.unverified());
+        let unverified = || self.read_state(|local| local.unverified());
         loop {
             files.mark_unchanged();
             let Some(set) = unverified() else {
@@ -140,15 +140,15 @@ impl Vault {
 
     async fn verify(&self, uid: Uid, set: FileId) {
         // Half of the room is for the next backup set, as long as that is not verified.
-        let most = (self.most() / 2) >> 20;
-        let verified = self.thin(&self.place(), uid, &["--max-size", &most.to_string()], None).await;
+        let most = (self.size_limit() / 2) >> 20;
+        let verified = self.prune(&self.path(), uid, &["--max-size", &most.to_string()], None).await;
         // A bad file is found and replaced; that is no failure of the whole set.
-        let looked = self.look(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
+        let looked = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
         match verified {
             Ok(()) if looked.is_ok() => drop(self.tidy().await),
-            Err(fault) if self.local(|local| local.unverified()) == Some(set) => {
+            Err(fault) if self.read_state(|local| local.unverified()) == Some(set) => {
                 tracing::warn!(%fault, "backups not verified; nothing was deleted");
-                self.with(|local| local.reject(set, fault.to_string()));
+                self.edit_state(|local| local.reject(set, fault.to_string()));
             }
             _ => {}
         }
@@ -163,7 +163,7 @@ impl Vault {
     }
 
     /// Verifies the newest backup of a uid at a place in a subprocess, and deletes expired ones if it is good.
-    pub(super) async fn thin(
+    pub(super) async fn prune(
         &self,
         place: &str,
         uid: Uid,

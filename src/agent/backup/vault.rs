@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::{Stream, StreamExt as _, pin_mut};
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
-use quorate_core::backup::{Copies, Depth, Duty, LocalBackups, Sets, Wanted};
+use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, Wanted};
 use quorate_core::id::{Epoch, FederationKey, FileId, Revision, SiteName, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::backup::incoming::{Incoming, key};
@@ -32,7 +32,7 @@ pub(super) const STILL_READING: &str = "the files here are not read for this res
 
 /// See the module; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Vault(pub(super) Arc<Inner>);
+pub struct LocalBackups(pub(super) Arc<Inner>);
 
 #[derive(Debug)]
 pub(super) struct Inner {
@@ -43,8 +43,8 @@ pub(super) struct Inner {
     pub(super) clock: Clock,
     /// The size limit, in bytes.
     most: AtomicU64,
-    pub(super) duty: watch::Sender<Duty>,
-    local: Mutex<LocalBackups>,
+    pub(super) job: watch::Sender<BackupJob>,
+    local: Mutex<BackupState>,
     repository: Mutex<Option<Arc<Repository>>>,
     held: watch::Sender<Copies>,
     /// Changes with the sets.
@@ -76,7 +76,7 @@ fn unread() -> Fault {
     Fault::new("the backups here are not read yet")
 }
 
-impl Vault {
+impl LocalBackups {
     /// The backup store of a federation in the state folder of an agent.
     pub fn of(config: &SiteConfig, federation: &FederationKey, program: PathBuf) -> Self {
         Self::new(config.site.clone(), folder(&root(config), federation), program)
@@ -84,14 +84,14 @@ impl Vault {
 
     /// The backup store of a site in a folder that may not exist yet.
     pub fn new(site: SiteName, folder: PathBuf, program: PathBuf) -> Self {
-        let local = LocalBackups::new(site.clone());
+        let local = BackupState::new(site.clone());
         Self(Arc::new(Inner {
             site,
             folder,
             program,
             clock: Clock::start(),
             most: AtomicU64::new(u64::MAX),
-            duty: watch::Sender::default(),
+            job: watch::Sender::default(),
             held: watch::Sender::new(local.copies()),
             local: Mutex::new(local),
             repository: Mutex::default(),
@@ -103,22 +103,22 @@ impl Vault {
     }
 
     /// The path for the supervisors of this host.
-    pub fn place(&self) -> String {
+    pub fn path(&self) -> String {
         self.0.folder.display().to_string()
     }
 
     /// What the site publishes.
-    pub fn held(&self) -> Copies {
+    pub fn copies(&self) -> Copies {
         self.0.held.borrow().clone()
     }
 
     /// A receiver for changes of that, and of the other facts.
-    pub fn news(&self) -> watch::Receiver<Copies> {
+    pub fn subscribe(&self) -> watch::Receiver<Copies> {
         self.0.held.subscribe()
     }
 
     /// Changes what the site knows, and publishes the result.
-    pub(super) fn with<T>(&self, change: impl FnOnce(&mut LocalBackups) -> T) -> T {
+    pub(super) fn edit_state<T>(&self, change: impl FnOnce(&mut BackupState) -> T) -> T {
         let mut local = self.0.local.lock();
         let result = change(&mut local);
         let next = local.copies();
@@ -127,8 +127,8 @@ impl Vault {
     }
 
     /// The same for what does not change the published summary.
-    pub(super) fn local<T>(&self, look: impl FnOnce(&mut LocalBackups) -> T) -> T {
-        look(&mut self.0.local.lock())
+    pub(super) fn read_state<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
+        read(&mut self.0.local.lock())
     }
 
     /// Has the task of the federation read the facts again.
@@ -137,26 +137,26 @@ impl Vault {
     }
 
     /// Replaces the duty.
-    pub fn assign(&self, duty: Duty) {
-        if self.0.duty.borrow().assignment != duty.assignment {
-            let (uid, survey) = (duty.assignment.uid, duty.assignment.survey);
+    pub fn assign(&self, job: BackupJob) {
+        if self.0.job.borrow().assignment != job.assignment {
+            let (uid, survey) = (job.assignment.uid, job.assignment.survey);
             self.0.repository.lock().take_if(|repository| Some(repository.uid) != uid);
-            self.with(|local| {
+            self.edit_state(|local| {
                 local.assign(uid);
                 local.survey.take_if(|found| Some(found.spec) != survey);
             });
         }
-        self.0.duty.send_replace(duty);
+        self.0.job.send_replace(job);
     }
 
     /// Requests a backup now.
     pub fn want(&self, more: Wanted) {
-        self.with(|local| local.want(more));
+        self.edit_state(|local| local.want(more));
     }
 
-    /// See [`LocalBackups::refresh`].
+    /// See [`BackupState::refresh`].
     pub fn refresh(&self, revision: Revision) {
-        self.with(|local| local.refresh(revision));
+        self.edit_state(|local| local.refresh(revision));
     }
 
     /// Has the files listed now.
@@ -168,7 +168,7 @@ impl Vault {
     /// and whether they are labelled as those of a deleted federation.
     pub fn facts(&self) -> (Option<u64>, Option<u64>, bool) {
         let now_ms = self.0.clock.now_ms();
-        self.local(|local| (local.age_s(now_ms), local.listed_ago_ms(now_ms), local.labelled))
+        self.read_state(|local| (local.age_s(now_ms), local.listed_ago_ms(now_ms), local.labelled))
     }
 
     /// The messages about backups of deleted federations that were removed to make room, since the last call.
@@ -177,7 +177,7 @@ impl Vault {
     }
 
     /// The size limit in bytes.
-    pub fn most(&self) -> u64 {
+    pub fn size_limit(&self) -> u64 {
         self.0.most.load(Ordering::Relaxed)
     }
 
@@ -187,15 +187,17 @@ impl Vault {
     }
 
     /// Sets what blocks the copy to a site, a pod or a store, or that nothing does any more.
-    pub(super) fn trouble(&self, place: &str, trouble: Option<Reason>) {
-        if let (true, Some(trouble)) = (self.with(|local| local.trouble(place, trouble.clone())), trouble) {
+    pub(super) fn set_problem(&self, place: &str, trouble: Option<Reason>) {
+        if let (true, Some(trouble)) =
+            (self.edit_state(|local| local.set_problem(place, trouble.clone())), trouble)
+        {
             tracing::warn!(remedy = trouble.code.remedy(), "{trouble}");
         }
     }
 
     /// The backups of the assigned uid.
     pub(super) fn repository(&self) -> Result<Arc<Repository>, Fault> {
-        let uid = self.local(|local| local.uid()).ok_or_else(unread)?;
+        let uid = self.read_state(|local| local.uid()).ok_or_else(unread)?;
         let mut known = self.0.repository.lock();
         if let Some(known) = known.as_ref().filter(|known| known.uid == uid) {
             return Ok(Arc::clone(known));
@@ -205,12 +207,12 @@ impl Vault {
 
     /// The sets, once they are read.
     pub(super) fn sets(&self) -> Result<Arc<Sets>, Fault> {
-        self.local(|local| local.sets().cloned()).ok_or_else(unread)
+        self.read_state(|local| local.sets().cloned()).ok_or_else(unread)
     }
 
     /// Publishes what a repository has found, or why it cannot be read.
     pub(super) fn found(&self, repository: &Repository, result: Result<(), Fault>) -> Result<(), Fault> {
-        let changed = self.with(|local| {
+        let changed = self.edit_state(|local| {
             // Under the lock, so that an older state never replaces a newer one.
             let sets = result.as_ref().map(|()| repository.sets()).map_err(ToString::to_string);
             let same = local.sets().zip(sets.as_ref().ok()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
@@ -224,10 +226,10 @@ impl Vault {
     }
 
     /// Lists the files, reads those of a depth, and publishes the result.
-    pub(super) async fn look(&self, depth: Depth) -> Result<(), Fault> {
+    pub(super) async fn scan(&self, depth: Depth) -> Result<(), Fault> {
         let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
         let listed = repository.list(depth >= Depth::Newest).await;
-        self.local(|local| local.listed(begun_ms));
+        self.read_state(|local| local.listed(begun_ms));
         self.found(&repository, listed)?;
         let read = repository.read(depth).await;
         self.found(&repository, read)
@@ -255,13 +257,13 @@ impl Vault {
             return Ok(segment.sha256.clone());
         }
         let continues =
-            sets.current(Epoch(entry.epoch)).is_some() && self.0.duty.borrow().assignment.gather.is_none();
+            sets.current(Epoch(entry.epoch)).is_some() && self.0.job.borrow().assignment.gather.is_none();
         if continues && sets.divergence().is_some() {
             return Err(Fault::new(
                 "etcd does not hold the state of the backups here, so they are not continued",
             ));
         }
-        self.room(segment.size, self.most()).await?;
+        self.room(segment.size, self.size_limit()).await?;
         let file = repository.arriving(id);
         let incoming = Incoming::begin(&repository.store, &entry.federation, &id.to_string()).await;
         let mut incoming = incoming.map_err(|error| fault(&error))?;
@@ -282,7 +284,7 @@ impl Vault {
         if found.header.federation != uid.0.to_be_bytes() {
             return Err(other());
         }
-        repository.keep(entry, file).await?;
+        repository.commit(entry, file).await?;
         self.found(&repository, Ok(())).map(|()| sha256)
     }
 
@@ -314,7 +316,7 @@ impl Vault {
 
     /// Takes the files that cannot be used out of the manifest, because a restore is about to read it.
     pub async fn before_restore(&self) -> Result<(), Fault> {
-        self.look(Depth::Modified).await?;
+        self.scan(Depth::Modified).await?;
         let repository = self.repository()?;
         repository.unlist(Sets::unusable).await?;
         self.found(&repository, Ok(()))
@@ -324,13 +326,13 @@ impl Vault {
     pub(super) async fn room_for(&self, full: bool, database: u64) -> Result<(), Fault> {
         let before = self.sets()?.newest().map(|set| set.head.file.size);
         // The rest is for what is written meanwhile, which other sites have to accept too.
-        self.room(if full { before.unwrap_or(database) } else { 0 }, self.most() / 20 * 19).await
+        self.room(if full { before.unwrap_or(database) } else { 0 }, self.size_limit() / 20 * 19).await
     }
 
     /// Checks that so many more bytes fit (docs/design/backup.md): a backup must never fill a disk that others need.
     pub(super) async fn room(&self, bytes: u64, usable: u64) -> Result<(), Fault> {
         let (needed, most, place) =
-            (self.sets()?.size().saturating_add(bytes), self.most(), self.0.folder.display());
+            (self.sets()?.size().saturating_add(bytes), self.size_limit(), self.0.folder.display());
         if needed > usable {
             let text = format!(
                 "{place} is limited to {most} bytes, and {needed} are needed; raise spec.etcd.quotaBytes"
@@ -353,7 +355,7 @@ impl Vault {
     /// Frees so many bytes by removing backups of deleted federations; false if those are too few.
     pub(super) async fn evict(&self, bytes: u64) -> bool {
         let Some(root) = self.0.folder.parent() else { return false };
-        let (removed, enough) = leftovers::evict(root, bytes, self.local(|local| local.uid())).await;
+        let (removed, enough) = leftovers::evict(root, bytes, self.read_state(|local| local.uid())).await;
         if !removed.is_empty() {
             self.0.evictions.lock().extend(removed);
             self.announce();

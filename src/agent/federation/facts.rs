@@ -9,12 +9,12 @@ use quorate_core::id::{PeerUrl, Slot, Uid};
 use quorate_link::clock::Clock;
 
 use super::{Federation, Ports};
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 use crate::ports::{Records, Runtime};
 
 pub(super) struct Adapters<'a, T, R> {
     pub(super) ports: &'a Ports<T, R>,
-    pub(super) vault: Option<&'a Vault>,
+    pub(super) local_backups: Option<&'a LocalBackups>,
 }
 
 impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
@@ -23,7 +23,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
     }
 
     fn backups(&self) -> Option<Copies> {
-        self.vault.map(Vault::held)
+        self.local_backups.map(LocalBackups::copies)
     }
 
     fn opening(&self, windows: &[WindowSpec], uid: Uid, until_s: u64) -> Option<Opening> {
@@ -43,7 +43,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
         let mut addresses = Vec::with_capacity(needs.len());
         addresses.extend(needs.iter().filter_map(address));
         let (backup_age_s, backups_listed_ms, backups_labelled) =
-            self.vault.map(Vault::facts).unwrap_or_default();
+            self.local_backups.map(LocalBackups::facts).unwrap_or_default();
         Facts {
             unix_s: Clock::unix_seconds(),
             reports: runtime.supervisors().reports(),

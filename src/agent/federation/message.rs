@@ -8,7 +8,7 @@ use quorate_core::id::SiteName;
 use quorate_core::report::SaveReport;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 
 /// A message to the task. Small: each of a thousand inboxes has room for some dozens.
 #[derive(Debug)]
@@ -33,21 +33,21 @@ pub(super) enum Message {
 pub struct Handle {
     inbox: mpsc::Sender<Message>,
     snapshot: watch::Receiver<Arc<Snapshot>>,
-    vault: Option<Vault>,
+    local_backups: Option<LocalBackups>,
 }
 
 impl Handle {
     pub(super) fn new(
         inbox: mpsc::Sender<Message>,
         snapshot: watch::Receiver<Arc<Snapshot>>,
-        vault: Option<Vault>,
+        local_backups: Option<LocalBackups>,
     ) -> Self {
-        Self { inbox, snapshot, vault }
+        Self { inbox, snapshot, local_backups }
     }
 
     /// The local backup store; none if this site keeps no backups.
-    pub const fn vault(&self) -> Option<&Vault> {
-        self.vault.as_ref()
+    pub const fn local_backups(&self) -> Option<&LocalBackups> {
+        self.local_backups.as_ref()
     }
 
     /// Sends news, and waits for room; false if the task has ended.

@@ -27,7 +27,7 @@ use quorate_link::clock::Clock;
 use quorate_link::drain::Drain;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 use crate::etcd::EtcdPorts;
 use crate::metrics::Metrics;
 use crate::peers::FederationPeers;
@@ -53,7 +53,7 @@ pub struct Settings {
     /// The etcd clusters that are bootstrapping at this site.
     pub bootstrap_limit: BootstrapLimit,
     /// The local backup store; none if this site keeps no backups.
-    pub vault: Option<Vault>,
+    pub local_backups: Option<LocalBackups>,
     /// The source of fresh ids.
     pub ids: Ids,
 }
@@ -81,7 +81,7 @@ pub struct Federation<T, R> {
     controller: Controller,
     names: Names,
     ports: Arc<Ports<T, R>>,
-    vault: Option<Vault>,
+    local_backups: Option<LocalBackups>,
     notes: notes::Notes,
     inbox: mpsc::Receiver<Message>,
     snapshot: watch::Sender<Arc<Snapshot>>,
@@ -104,11 +104,11 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         ports: Ports<T, R>,
         metrics: Arc<Metrics>,
     ) -> (Self, Handle) {
-        let Settings { placement_after_ms, bootstrap_limit, vault, ids } = settings;
+        let Settings { placement_after_ms, bootstrap_limit, local_backups, ids } = settings;
         let (sender, inbox) = mpsc::channel(INBOX);
         let (snapshot, watch) = watch::channel(Arc::new(Snapshot::new(&names)));
-        let handle = Handle::new(sender, watch, vault.clone());
-        let backups = vault.as_ref().map(Vault::place);
+        let handle = Handle::new(sender, watch, local_backups.clone());
+        let backups = local_backups.as_ref().map(LocalBackups::path);
         let settings = quorate_core::controller::Settings { placement_after_ms, bootstrap_limit, backups };
         let (now, loaded) = (ports.clock.now_ms(), ports.records.load().await);
         let controller = Controller::new(names.clone(), settings, ids, loaded, now);
@@ -123,7 +123,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             names,
             seen: ports.runtime.supervisors().version(),
             ports: Arc::new(ports),
-            vault,
+            local_backups,
             inbox,
             snapshot,
             work: FuturesUnordered::new(),
@@ -137,11 +137,12 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     /// Runs until `drain` is signalled, or the controller ends the task. Members keep running.
     pub async fn run(mut self: Box<Self>, drain: Drain) {
         let runtime = Arc::clone(&self.ports.runtime);
-        let mut backups = self.vault.as_ref().map(Vault::news);
+        let mut backups = self.local_backups.as_ref().map(LocalBackups::subscribe);
         loop {
             let began = self.ports.clock.now_ms();
-            while let Some(Turn { write, then }) =
-                self.controller.turn(&Adapters { ports: &self.ports, vault: self.vault.as_ref() })
+            while let Some(Turn { write, then }) = self
+                .controller
+                .turn(&Adapters { ports: &self.ports, local_backups: self.local_backups.as_ref() })
             {
                 if let Some(write) = write {
                     // Boxed: there may be a thousand of these tasks, and most of the time they wait.
@@ -188,7 +189,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     }
 
     fn backups_changed(&mut self) -> Input {
-        for text in self.vault.iter().flat_map(Vault::evictions) {
+        for text in self.local_backups.iter().flat_map(LocalBackups::evictions) {
             self.notes.take(&self.names, Note::Event(EVICTED, text));
         }
         Input::Backups
@@ -234,14 +235,14 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     /// Requests a backup of everything that etcd holds at this moment, even if the caller no longer waits for it.
     fn save(&self, how: Work, answer: oneshot::Sender<SaveReport>) {
         // A caller whose sender is dropped learns that this site keeps no backups.
-        let Some(vault) = self.vault.clone() else { return };
+        let Some(local_backups) = self.local_backups.clone() else { return };
         let (slots, newest) = (self.controller.own_slots(), self.controller.newest_revision());
         let (etcd, wanted) = (Arc::clone(&self.ports.etcd), self.controller.request_backup(newest, how));
         // The controller may not have seen the previous request yet.
-        let request = wanted.request.max(vault.held().wanted.request.saturating_add(1));
+        let request = wanted.request.max(local_backups.copies().wanted.request.saturating_add(1));
         self.work.push(Box::pin(async move {
             let revision = reads::revision(&etcd, &slots).await.unwrap_or_default().max(newest);
-            vault.want(Wanted { request, ..Wanted::until(wanted.epoch, revision, how) });
+            local_backups.want(Wanted { request, ..Wanted::until(wanted.epoch, revision, how) });
             let _ = answer.send(SaveReport { revision, request });
             None
         }));

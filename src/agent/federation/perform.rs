@@ -12,7 +12,7 @@ use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Records, Runtime};
 use crate::process::{ProcessAdoption, Wanted};
@@ -88,10 +88,10 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 Input::SteppedAside(io.etcd.call(&slot, &Call::MoveLeader(to), ms).await)
             }),
             Command::Member(action) => {
-                let vault = self.vault.clone();
+                let local_backups = self.local_backups.clone();
                 self.spawn(|io| async move {
                     let late = |_| Err(Fault::new(format!("no answer within {ACTION:?}")));
-                    let acted = tokio::time::timeout(ACTION, act(&*io.runtime, vault, action)).await;
+                    let acted = tokio::time::timeout(ACTION, act(&*io.runtime, local_backups, action)).await;
                     Input::Acted(acted.unwrap_or_else(late).map_err(Into::into))
                 });
             }
@@ -151,10 +151,10 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 }
             }
             Command::Publish(publication) => self.ports.peers.publish(*publication),
-            Command::Back(revision) => self.vault.iter().for_each(|vault| vault.refresh(revision)),
-            Command::Want(wanted) => self.vault.iter().for_each(|vault| vault.want(wanted)),
-            Command::Backups(duty) => self.vault.iter().for_each(|vault| vault.assign(*duty.clone())),
-            Command::AuditBackups => self.vault.iter().for_each(Vault::audit),
+            Command::RequestBackup(revision) => self.local_backups.iter().for_each(|local_backups| local_backups.refresh(revision)),
+            Command::Want(wanted) => self.local_backups.iter().for_each(|local_backups| local_backups.want(wanted)),
+            Command::Backups(job) => self.local_backups.iter().for_each(|local_backups| local_backups.assign(*job.clone())),
+            Command::AuditBackups => self.local_backups.iter().for_each(LocalBackups::audit),
             Command::End => self.ended = true,
             Command::Show => {
                 let snapshot = self.controller.snapshot(self.notes.events.clone(), &self.ports.etcd.endpoints());
@@ -168,8 +168,8 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 }
                 self.ports.runtime.reach(self.controller.other_members());
                 self.ports.runtime.supervisors().listen(!self.controller.busy());
-                if let Some((vault, bytes)) = self.vault.as_ref().zip(self.controller.backup_room()) {
-                    vault.limit(bytes);
+                if let Some((local_backups, bytes)) = self.local_backups.as_ref().zip(self.controller.backup_room()) {
+                    local_backups.limit(bytes);
                 }
             }
             Command::Note(note) => self.notes.take(&self.names, note),
@@ -183,15 +183,19 @@ async fn inspect(runtime: &impl Runtime, version: &str) -> Result<Version, Reaso
     runtime.supervisors().preflight(found).await.map(|()| found)
 }
 
-async fn act(runtime: &impl Runtime, vault: Option<Vault>, action: Action) -> Result<(), Fault> {
+async fn act(
+    runtime: &impl Runtime,
+    local_backups: Option<LocalBackups>,
+    action: Action,
+) -> Result<(), Fault> {
     match action {
         Action::Place(slots) => runtime.place(&slots).await,
         Action::Follow(slot, listed) => runtime.follow(&slot, &listed).await,
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => {
-            if let (Some(vault), Some(Origin::Backup(_))) = (vault, &grant.restore) {
-                Box::pin(vault.before_restore()).await?;
+            if let (Some(local_backups), Some(Origin::Backup(_))) = (local_backups, &grant.restore) {
+                Box::pin(local_backups.before_restore()).await?;
             }
             runtime.grant(&grant).await
         }

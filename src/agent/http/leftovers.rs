@@ -67,8 +67,8 @@ pub(super) async fn delete(State(registry): State<Arc<Registry>>, Path(uid): Pat
 /// The standby replicas come first: their copies are not listed once those of the active agent are gone.
 async fn remove(registry: &Registry, Leftover { federation, backups }: &Leftover) -> Result<(), Fault> {
     let peers = FederationPeers::new(Arc::clone(registry.mesh()), federation.clone());
-    let (keepers, offer) = (peers.keepers().borrow().clone(), Offer { remove: true, ..Offer::default() });
-    for (pod, way) in keepers.iter() {
+    let (standbys, offer) = (peers.standbys().borrow().clone(), Offer { remove: true, ..Offer::default() });
+    for (pod, way) in standbys.iter() {
         let removed = peers.lacks(way, Sender { uid: Some(backups.uid), epoch: backups.epoch }, &offer).await;
         removed.map_err(|fault| {
             Fault::new(format!("the standby replica {pod} still has its copies: {fault}"))

@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_secs(10);
 const ROOTS: Duration = Duration::from_secs(30);
 
 /// Keeps copies until `drain` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
-pub(super) async fn keep(
+pub(super) async fn run(
     client: &Client,
     section: &Kubernetes,
     config: &Arc<SiteConfig>,
@@ -33,8 +33,8 @@ pub(super) async fn keep(
     drain: &Drain,
 ) {
     let begin = async || {
-        site::bring(client, section, config).await?;
-        crate::keep(config, executable, drain).await.map_err(|error| Fault::from_error(&error))
+        site::load(client, section, config).await?;
+        crate::run_standby(config, executable, drain).await.map_err(|error| Fault::from_error(&error))
     };
     let failing = Failing::default();
     while let Err(fault) = begin().await {
@@ -45,7 +45,7 @@ pub(super) async fn keep(
     }
     loop {
         tokio::time::sleep(ROOTS).await;
-        if let Err(fault) = site::bring_own(client, section, config).await {
+        if let Err(fault) = site::load_roots(client, section, config).await {
             tracing::debug!(%fault, "cannot check whether the roots of this site were rotated");
         }
     }
@@ -62,8 +62,9 @@ pub(super) async fn follow(client: Client, section: Kubernetes, site: Site) {
                 let (set, here) = (section.service.as_str(), site.config.address);
                 let found: BTreeMap<_, _> = list.iter().filter_map(|pod| other(pod, set, here)).collect();
                 if found != known {
-                    site.mesh
-                        .set_keepers(Arc::new(found.iter().filter_map(|found| way(&site, found)).collect()));
+                    site.mesh.set_standbys(Arc::new(
+                        found.iter().filter_map(|found| channel_to(&site, found)).collect(),
+                    ));
                     known = found;
                 }
             }
@@ -83,7 +84,7 @@ fn other(pod: &Pod, set: &str, here: IpAddr) -> Option<(String, IpAddr)> {
 }
 
 /// Each replica listens on the same port, and has a certificate of the same site.
-fn way(site: &Site, (pod, address): (&String, &IpAddr)) -> Option<(String, Channel)> {
+fn channel_to(site: &Site, (pod, address): (&String, &IpAddr)) -> Option<(String, Channel)> {
     let address = SocketAddr::new(*address, site.config.ports.agent).to_string();
     let identity = Identity::agent(site.config.site.to_string());
     let channel = dial::connect(&address, &site.tls, identity);

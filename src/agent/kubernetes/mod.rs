@@ -106,10 +106,10 @@ impl Active {
         waiting.spawn(crate::http::serve(listener, router, waiting.clone()));
         tokio::select! {
             () = holding.acquire() => {}
-            () = keepers::keep(&client, section, config, executable, &waiting) => {}
+            () = keepers::run(&client, section, config, executable, &waiting) => {}
         }
         waiting.finish(PATIENCE).await;
-        site::bring(&client, section, config).await?;
+        site::load(&client, section, config).await?;
         let (sight, healing, ledger) =
             (reach::Sight::new(), healing::Healing::new(), ledger::Ledger::default());
         let cluster = cluster::Cluster::new(client.clone(), healing.clone());

@@ -40,8 +40,8 @@ fn client_roots_name(section: &Kubernetes) -> String {
 
 /// Loads the persistent data of this site into the state folder: its own roots, and those that it trusts. Without the
 /// latter no other agent would be reachable for the first seconds.
-pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteConfig) -> Result<(), Fault> {
-    bring_own(client, section, config).await?;
+pub(super) async fn load(client: &Client, section: &Kubernetes, config: &SiteConfig) -> Result<(), Fault> {
+    load_roots(client, section, config).await?;
     let pki = SitePki::open(&config.state_dir, config.site.as_str(), &config.trust_domain);
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), section.namespace.as_str());
     // Problems are reported by `trust`, which repeats this.
@@ -53,7 +53,7 @@ pub(super) async fn bring(client: &Client, section: &Kubernetes, config: &SiteCo
 
 /// Loads the roots of the site into the state folder. They are created at the first start, by the replica that writes
 /// the Secret first.
-pub(super) async fn bring_own(
+pub(super) async fn load_roots(
     client: &Client,
     section: &Kubernetes,
     config: &SiteConfig,

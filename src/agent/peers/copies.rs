@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tonic::Streaming;
 
-use super::{FederationPeers, Keepers, Rpc};
+use super::{FederationPeers, Rpc, Standbys};
 use crate::ports::{Fault, Sender};
 
 /// Bytes per message.
@@ -44,14 +44,14 @@ pub struct Offer {
 
 impl FederationPeers {
     /// The connection to the agent of another site.
-    pub fn way(&self, site: &SiteName) -> Result<Channel, Fault> {
+    pub fn channel_to(&self, site: &SiteName) -> Result<Channel, Fault> {
         let channel = self.mesh.channel(site);
         channel.ok_or_else(|| Fault::new(format!("{site} is not a configured peer")))
     }
 
     /// The standby replicas of this site, by pod name.
-    pub fn keepers(&self) -> watch::Receiver<Keepers> {
-        self.mesh.keepers.subscribe()
+    pub fn standbys(&self) -> watch::Receiver<Standbys> {
+        self.mesh.standbys.subscribe()
     }
 
     /// Which of these files the other agent does not have.
@@ -61,7 +61,13 @@ impl FederationPeers {
     }
 
     /// Sends the file of an entry from a store; complete when the other side returns its SHA-256.
-    pub async fn keep(&self, to: &Channel, from: Sender, entry: &Entry, store: Store) -> Result<(), Fault> {
+    pub async fn send_file(
+        &self,
+        to: &Channel,
+        from: Sender,
+        entry: &Entry,
+        store: Store,
+    ) -> Result<(), Fault> {
         let segment = entry.segment.clone().ok_or_else(|| Fault::new("the entry names no file"))?;
         let body = document::encode(entry).map_err(|error| Fault::from_error(&error))?;
         let envelope = Some(self.mesh.envelope(Some(&self.key), from));

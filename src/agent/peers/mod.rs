@@ -102,7 +102,7 @@ pub struct Mesh {
     /// The distance to the agents of the peers, measured by the pings on outgoing streams.
     distances: Mutex<BTreeMap<SiteName, Window>>,
     /// The standby replicas of this site.
-    keepers: watch::Sender<Keepers>,
+    standbys: watch::Sender<Standbys>,
     pki: SitePki,
     /// The names of the roots in its trust folder, as last read.
     roots: Mutex<Arc<Roots>>,
@@ -119,7 +119,7 @@ pub struct Mesh {
 }
 
 /// The standby replicas of the local site, which keep copies of backups, by pod name.
-pub type Keepers = Arc<BTreeMap<String, Channel>>;
+pub type Standbys = Arc<BTreeMap<String, Channel>>;
 
 /// The local observation of one federation, ready to be sent.
 struct PublishedView {
@@ -163,7 +163,7 @@ impl Mesh {
             seq: AtomicU64::new(1),
             clock,
             links,
-            keepers: watch::Sender::default(),
+            standbys: watch::Sender::default(),
             roots: Mutex::new(Arc::new(pki.trust().digests())),
             pki,
             issuers: Mutex::default(),
@@ -216,8 +216,8 @@ impl Mesh {
     }
 
     /// Sets the standby replicas of this site.
-    pub fn set_keepers(&self, keepers: Keepers) {
-        self.keepers.send_replace(keepers);
+    pub fn set_standbys(&self, standbys: Standbys) {
+        self.standbys.send_replace(standbys);
     }
 
     /// Registers the task of a federation: it receives the stored views, and all messages from now on.

@@ -11,13 +11,13 @@ macro_rules! questions {
     ($($question:ident $(($body:ident))?: $rpc:ident, $asked:ident => $reply:ident, $answered:ident;)*) => {
         impl FederationPeers {
             pub(super) async fn send(&self, site: &SiteName, from: Sender, question: &Question) -> Result<Reply, String> {
-                let to = (&self.way(site).map_err(|fault| fault.to_string())?, from);
+                let to = (&self.channel_to(site).map_err(|fault| fault.to_string())?, from);
                 match question {
                     $(Question::$question $(($body))? => {
                         let asked = (format::$asked, &($($body)?));
                         self.call(to, Rpc::$rpc, asked, format::$answered).await.map(Reply::$reply)
                     })*
-                    Question::Vault => Err("only the local agent is asked for its backup store".to_owned()),
+                    Question::LocalBackups => Err("only the local agent is asked for its backup store".to_owned()),
                 }
             }
         }
@@ -35,7 +35,7 @@ macro_rules! questions {
         pub(super) fn write(reply: &Reply) -> Option<(&'static str, Result<Vec<u8>, DocumentError>)> {
             match reply {
                 $(Reply::$reply(body) => Some((format::$answered, document::encode(body))),)*
-                Reply::NotAMember | Reply::Vault(_) => None,
+                Reply::NotAMember | Reply::LocalBackups(_) => None,
             }
         }
     };

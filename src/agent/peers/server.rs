@@ -22,8 +22,8 @@ use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
 use super::{Mesh, Offer, RECEIVED_MAX, ReceivedView, Rpc, copies, parting, questions};
-use crate::backup::keeper::Keeper;
-use crate::backup::vault::Vault;
+use crate::backup::keeper::StandbyBackups;
+use crate::backup::vault::LocalBackups;
 use crate::federation::{Handle, Input, Question, Reply};
 use crate::ports::Sender;
 
@@ -34,12 +34,12 @@ struct Service {
     mesh: Arc<Mesh>,
     drain: Drain,
     /// Set while this agent is a standby replica.
-    keeper: Option<Keeper>,
+    standby: Option<StandbyBackups>,
 }
 
 /// The service, ready for the transport.
-pub fn router(mesh: Arc<Mesh>, keeper: Option<Keeper>, drain: Drain) -> Router {
-    let service = PeerServer::new(Service { mesh, drain, keeper }).max_decoding_message_size(LIMIT);
+pub fn router(mesh: Arc<Mesh>, standby: Option<StandbyBackups>, drain: Drain) -> Router {
+    let service = PeerServer::new(Service { mesh, drain, standby }).max_decoding_message_size(LIMIT);
     tonic::service::Routes::new(service).prepare().into_axum_router()
 }
 
@@ -113,21 +113,25 @@ impl Service {
     }
 
     /// The local backup store for copies of a federation, with the uid and epoch that it accepts.
-    async fn vault(
+    async fn local_backups(
         &self,
         site: &SiteName,
         key: &FederationKey,
         from: Sender,
-    ) -> Result<(Vault, Uid, Epoch), Status> {
-        if let (Some(keeper), Some(uid)) = (&self.keeper, from.uid) {
-            return Ok((keeper.vault(key, uid, from.epoch), uid, from.epoch));
+    ) -> Result<(LocalBackups, Uid, Epoch), Status> {
+        if let (Some(standby), Some(uid)) = (&self.standby, from.uid) {
+            return Ok((standby.local_backups(key, uid, from.epoch), uid, from.epoch));
         }
-        let reply = self.answer(site, key, Question::Vault).await?;
-        match (self.mesh.handle(key).as_ref().and_then(Handle::vault), reply) {
-            (Some(_), Reply::Vault(Some((uid, _)))) if from.uid.is_some_and(|theirs| theirs != uid) => {
+        let reply = self.answer(site, key, Question::LocalBackups).await?;
+        match (self.mesh.handle(key).as_ref().and_then(Handle::local_backups), reply) {
+            (Some(_), Reply::LocalBackups(Some((uid, _))))
+                if from.uid.is_some_and(|theirs| theirs != uid) =>
+            {
                 Err(Status::failed_precondition("this site keeps the backups of another etcd of this name"))
             }
-            (Some(vault), Reply::Vault(Some((uid, epoch)))) => Ok((vault.clone(), uid, epoch)),
+            (Some(local_backups), Reply::LocalBackups(Some((uid, epoch)))) => {
+                Ok((local_backups.clone(), uid, epoch))
+            }
             _ => Err(Status::unimplemented("this site keeps no backups")),
         }
     }
@@ -233,9 +237,9 @@ impl Peer for Service {
     async fn copies(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
         let read = |given: &str, body: &[u8]| document::decode::<Offer>(format::COPIES, given, body);
         let (site, key, from, offer) = self.read(request, read)?;
-        let lacking = match (&self.keeper, from.uid) {
-            (Some(keeper), Some(uid)) => keeper.offered(&key, uid, from.epoch, &offer).await,
-            _ => self.vault(&site, &key, from).await?.0.lacks(&offer.files, offer.restore),
+        let lacking = match (&self.standby, from.uid) {
+            (Some(standby), Some(uid)) => standby.offered(&key, uid, from.epoch, &offer).await,
+            _ => self.local_backups(&site, &key, from).await?.0.lacks(&offer.files, offer.restore),
         };
         let lacking = lacking.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
         self.document(&key, format::COPIES, document::encode(&lacking))
@@ -246,8 +250,8 @@ impl Peer for Service {
         let entry = parts.message().await?.and_then(|part| part.entry).unwrap_or_default();
         let read = |given: &str, body: &[u8]| document::decode(format::COPY, given, body);
         let (site, key, from, entry) = self.read(Request::from_parts(metadata, extensions, entry), read)?;
-        let (vault, uid, epoch) = self.vault(&site, &key, from).await?;
-        let taken = vault.take((uid, epoch), entry, copies::parts(parts)).await;
+        let (local_backups, uid, epoch) = self.local_backups(&site, &key, from).await?;
+        let taken = local_backups.take((uid, epoch), entry, copies::parts(parts)).await;
         let sha256 = taken.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
         self.document(&key, format::COPY, document::encode(&sha256))
     }

@@ -362,7 +362,7 @@ impl Supervisors {
     }
 
     /// Sends a backup file to the supervisor of a slot; returns its path there.
-    pub async fn bring(&self, slot: &Slot, file: tokio::fs::File) -> Result<String, Fault> {
+    pub async fn send_backup(&self, slot: &Slot, file: tokio::fs::File) -> Result<String, Fault> {
         let parts = stream::unfold(file, async |mut file| {
             let mut data = Vec::new();
             // A read error truncates the file, and a truncated backup file is never restored.
@@ -375,7 +375,7 @@ impl Supervisors {
 
     /// Uses a port of a slot's supervisor to answer requests of etcd's clients: `answer` gets path and query, and
     /// returns an HTTP status and JSON. Ends when the supervisor is no longer reachable.
-    pub async fn borrow<A: Future<Output = (u16, Vec<u8>)>>(
+    pub async fn serve_backup_requests<A: Future<Output = (u16, Vec<u8>)>>(
         &self,
         slot: &Slot,
         port: u16,

@@ -110,10 +110,10 @@ const fn there(copies: &Copies) -> bool {
 
 fn value((federation, held): &Held) -> Value {
     let site = |(site, copies, silent_s): &Report| {
-        let Copies { epoch, chain, full, last, at_s, keepers, .. } = copies;
+        let Copies { epoch, chain, full, last, at_s, standbys, .. } = copies;
         json!({
             "site": site, "epoch": epoch, "snapshot": chain, "from": full, "revision": last, "savedAt": at_s,
-            "volumes": u32::from(there(copies)) + u32::from(*keepers),
+            "volumes": u32::from(there(copies)) + u32::from(*standbys),
             "trouble": copies.problem().map(|problem| problem.to_string()),
             "reachable": silent_s.is_none(), "reportAgeSeconds": silent_s,
         })
@@ -140,7 +140,7 @@ fn text((federation, held): &Held) -> String {
             cell(time(copies.at_s)),
             cell(copies.full.to_string()),
             cell(copies.epoch.to_string()),
-            cell((1 + u32::from(copies.keepers)).to_string()),
+            cell((1 + u32::from(copies.standbys)).to_string()),
         ]
     };
     let headings = ["SITE", "REVISION", "SAVED", "FULL SNAPSHOT AT", "EPOCH", "VOLUMES"];

@@ -8,7 +8,7 @@ use crate::id::{Digest, Epoch, Index, MemberId, Revision, SiteName, Slot, Term, 
 pub(super) const SITES: usize = 3;
 
 /// Whether the standby replicas of the local site keep copies too: only where two other sites cannot.
-pub const fn needs_keepers(other_sites: usize) -> bool {
+pub const fn needs_standbys(other_sites: usize) -> bool {
     other_sites + 1 < SITES
 }
 
@@ -84,7 +84,7 @@ pub struct Leader {
 
 /// An assignment with the current state of the federation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Duty {
+pub struct BackupJob {
     /// The work.
     pub assignment: Assignment,
     /// The member that is backed up; none while it does not answer as leader.

@@ -10,7 +10,7 @@ use crate::reason::{Code, Reason};
 
 /// The local backups of one uid. Nothing in it outlives a change of the uid (rule I19).
 #[derive(Debug, Clone)]
-pub struct LocalBackups {
+pub struct BackupState {
     site: SiteName,
     pub(super) uid: Option<Uid>,
     /// None until they are read, and while they cannot be.
@@ -28,7 +28,7 @@ pub struct LocalBackups {
     /// What blocks the copies, by the site, pod or URL that it affects.
     troubles: BTreeMap<String, Reason>,
     /// The pods of the standby replicas that hold the newest set too.
-    pub keepers: BTreeSet<String>,
+    pub standbys: BTreeSet<String>,
     /// The copy from a previous store.
     pub moving: Option<Moving>,
     /// The last restore for which all copies were put together.
@@ -39,7 +39,7 @@ pub struct LocalBackups {
     pub labelled: bool,
 }
 
-impl LocalBackups {
+impl BackupState {
     /// Those of a site, before it knows a uid.
     pub fn new(site: SiteName) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl LocalBackups {
             listed_ms: None,
             audited: 0,
             troubles: BTreeMap::new(),
-            keepers: BTreeSet::new(),
+            standbys: BTreeSet::new(),
             moving: None,
             gathered: Epoch(0),
             survey: None,
@@ -74,7 +74,7 @@ impl LocalBackups {
         }
         (self.saver, self.moving, self.labelled) = (Saver::default(), None, false);
         self.troubles.clear();
-        self.keepers.clear();
+        self.standbys.clear();
     }
 
     /// The sets, once they are read.
@@ -133,9 +133,11 @@ impl LocalBackups {
     }
 
     /// Sets what blocks the copy to a place, or that nothing does. Returns whether that is news.
-    pub fn trouble(&mut self, place: &str, trouble: Option<Reason>) -> bool {
-        match trouble {
-            Some(trouble) => self.troubles.insert(place.to_owned(), trouble.clone()) != Some(trouble),
+    pub fn set_problem(&mut self, place: &str, set_problem: Option<Reason>) -> bool {
+        match set_problem {
+            Some(set_problem) => {
+                self.troubles.insert(place.to_owned(), set_problem.clone()) != Some(set_problem)
+            }
             None => self.troubles.remove(place).is_some(),
         }
     }
@@ -156,7 +158,7 @@ impl LocalBackups {
     /// The most serious problem.
     fn problem(&self, rejected: Option<&String>) -> Option<Reason> {
         let about = |code, text: &String| Reason::new(code).site(&self.site).place(text);
-        let forked = self.troubles.values().find(|trouble| trouble.code == Code::BackupDiverged);
+        let forked = self.troubles.values().find(|set_problem| set_problem.code == Code::BackupDiverged);
         let damage = || self.sets.as_ref()?.newest()?.damage();
         (self.divergence().map(|at| history::diverged(&self.site, "the backups", at)))
             .or_else(|| forked.cloned())
@@ -180,7 +182,7 @@ impl LocalBackups {
         let rejected = self.rejected.as_ref().filter(failed).map(|(_, why)| why);
         let copies = Copies {
             uid: self.uid,
-            keepers: self.keepers.len().try_into().unwrap_or(u8::MAX),
+            standbys: self.standbys.len().try_into().unwrap_or(u8::MAX),
             wanted: self.wanted,
             moving: self.moving.clone().map(Box::new),
             partial: newest.is_some_and(|set| !set.is_whole()),

@@ -1,8 +1,8 @@
 //! What is backed up next, at the site of the leader. A round has three steps, with the driver's work between them:
 //!
-//! 1. [`LocalBackups::round`] finds that etcd has to be read.
-//! 2. [`LocalBackups::plan`] decides from that [`Reading`] which file is needed.
-//! 3. [`LocalBackups::finish`] takes the [`Outcome`].
+//! 1. [`BackupState::round`] finds that etcd has to be read.
+//! 2. [`BackupState::plan`] decides from that [`Reading`] which file is needed.
+//! 3. [`BackupState::finish`] takes the [`Outcome`].
 //!
 //! Further rounds may run while a full snapshot is made, which can take several intervals: they extend the previous set.
 
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::history::{self, Evidence, Verdict};
-use super::{Auth, Duty, Leader, LocalBackups, Set, Sets, Work};
+use super::{Auth, BackupJob, BackupState, Leader, Set, Sets, Work};
 use crate::federation::view::REACHABLE_MS;
 use crate::id::{Epoch, FileId, Index, Revision, SiteName};
 
@@ -68,7 +68,7 @@ pub struct Reading {
 /// What a round has to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
-    /// Make this file; with none the set has everything. Then call [`LocalBackups::finish`].
+    /// Make this file; with none the set has everything. Then call [`BackupState::finish`].
     Save(Option<Work>),
     /// Store the new value of [`Sets::diverged`]. The round is over.
     Label(Option<(Epoch, Revision)>),
@@ -174,11 +174,11 @@ impl Saver {
     }
 }
 
-impl LocalBackups {
+impl BackupState {
     /// The round that is due now, if any. Call it about once a second.
-    pub fn round(&mut self, duty: &Duty, now: Now) -> Option<Round> {
-        let (saver, epoch) = (&mut self.saver, duty.assignment.epoch);
-        let Some(leader) = duty.leader else {
+    pub fn round(&mut self, job: &BackupJob, now: Now) -> Option<Round> {
+        let (saver, epoch) = (&mut self.saver, job.assignment.epoch);
+        let Some(leader) = job.leader else {
             // A new pod may have the same process id, on another volume.
             (saver.proven, saver.saved) = (None, None);
             return None;
@@ -188,20 +188,20 @@ impl LocalBackups {
             saver.complete[1] = saver.complete[0];
         }
         // The operator may have repaired the cause of a failure.
-        if std::mem::replace(&mut saver.requested, duty.wanted.request) < duty.wanted.request {
+        if std::mem::replace(&mut saver.requested, job.wanted.request) < job.wanted.request {
             (saver.full.pause.until_ms, saver.changes.pause.until_ms) = (0, 0);
         }
-        let (set, schedule) = (sets.current(epoch), duty.assignment.schedule());
+        let (set, schedule) = (sets.current(epoch), job.assignment.schedule());
         let proves = set.is_some_and(|set| saver.proven != Some((leader.run, set.last().id)));
-        let requested = !saver.serves(duty.wanted.request);
+        let requested = !saver.serves(job.wanted.request);
         let continued = set.filter(|set| {
-            set.is_whole() && saver.closed != Some(set.head.set) && duty.elsewhere <= set.last().last
+            set.is_whole() && saver.closed != Some(set.head.set) && job.elsewhere <= set.last().last
         });
-        let wanted = set.and_then(|set| duty.wanted.left(epoch, set.head.file.last, set.last().last));
+        let wanted = set.and_then(|set| job.wanted.left(epoch, set.head.file.last, set.last().last));
         let full = continued.is_none_or(|set| {
             wanted == Some(Work::Full)
                 || schedule.full_due(uid, set.head.file.made_s, now.unix_s)
-                || (duty.rejected && now.ms >= saver.rejected_until_ms)
+                || (job.rejected && now.ms >= saver.rejected_until_ms)
         });
         let full = full && saver.may_replace(requested || wanted.is_some(), now.ms);
         let due = match continued {
@@ -227,9 +227,9 @@ impl LocalBackups {
             sets: Arc::clone(sets),
             epoch,
             full,
-            rejected: duty.rejected,
-            request: duty.wanted.request,
-            elsewhere: duty.elsewhere,
+            rejected: job.rejected,
+            request: job.wanted.request,
+            elsewhere: job.elsewhere,
             begun_ms: now.ms,
         })
     }

@@ -183,7 +183,7 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
     {
         return Err(Reason::new(Code::BackupTooOld).numbers(age, 2 * every));
     }
-    let names = holders.iter().map(|(site, copies)| match 1 + u32::from(copies.keepers) {
+    let names = holders.iter().map(|(site, copies)| match 1 + u32::from(copies.standbys) {
         1 if view.sites.len() == 1 => format!("{site} alone, on one volume"),
         1 => site.to_string(),
         volumes => format!("{site} on {volumes} volumes"),

@@ -60,9 +60,9 @@ fn the_files_of_another_history_are_those_that_the_store_lacks() {
 
 /// The site that makes the backups, with its clock and the state of its etcd.
 struct Site {
-    local: LocalBackups,
+    local: BackupState,
     sets: Sets,
-    duty: Duty,
+    job: BackupJob,
     now: Now,
     auth: Auth,
     last_changes: Option<bool>,
@@ -70,17 +70,17 @@ struct Site {
 
 impl Site {
     fn with(sets: Sets, revision: i64) -> Self {
-        let mut local = LocalBackups::new(SiteName::new("east").unwrap());
+        let mut local = BackupState::new(SiteName::new("east").unwrap());
         local.assign(Some(Uid(0)));
         let run = Run { member: MemberId(1), term: Term(2), starts: 1, pid: None };
         let leader =
             Leader { run, revision: Revision(revision), applied: Index(20), db_size: 1, sealing: false };
         let assignment = Assignment { uid: Some(Uid(0)), epoch: Epoch(1), ..Assignment::default() };
-        let duty = Duty { assignment, leader: Some(leader), ..Duty::default() };
+        let job = BackupJob { assignment, leader: Some(leader), ..BackupJob::default() };
         Self {
             local,
             sets,
-            duty,
+            job,
             now: Now { ms: 1, unix_s: DAY },
             auth: Auth::default(),
             last_changes: Some(true),
@@ -88,7 +88,7 @@ impl Site {
     }
 
     fn write(&mut self, keys: i64) {
-        let leader = self.duty.leader.as_mut().unwrap();
+        let leader = self.job.leader.as_mut().unwrap();
         (leader.revision.0, leader.applied.0) = (leader.revision.0 + keys, leader.applied.0 + 1);
     }
 
@@ -96,7 +96,7 @@ impl Site {
     fn after(&mut self, seconds: u64) -> Option<Plan> {
         self.now = Now { ms: self.now.ms + seconds * 1_000, unix_s: self.now.unix_s + seconds };
         self.local.load(Uid(0), Ok(Arc::new(self.sets.clone())));
-        let round = self.local.round(&self.duty, self.now)?;
+        let round = self.local.round(&self.job, self.now)?;
         let Leader { revision, applied, .. } = round.leader;
         let evidence = Evidence { cluster: CLUSTER, revision, hash: None, last_changes: self.last_changes };
         let reading = Reading { applied, auth: Some(self.auth), evidence };
@@ -144,9 +144,9 @@ fn a_new_federation_is_saved_at_once_and_its_changes_soon() {
     assert_eq!([site.after(15), site.after(45)], [None, CHANGES]);
     assert_eq!(site.after(3_600), None, "nothing is asked of an etcd that rests");
     site.write(1);
-    site.duty.wanted = Wanted::until(Epoch(1), Revision(4), Work::Changes);
+    site.job.wanted = Wanted::until(Epoch(1), Revision(4), Work::Changes);
     assert_eq!(site.after(1), CHANGES);
-    site.duty.wanted = Wanted::until(Epoch(1), Revision(4), Work::Full);
+    site.job.wanted = Wanted::until(Epoch(1), Revision(4), Work::Full);
     assert_eq!([site.after(1), site.after(1)], [FULL, None]);
 }
 
@@ -183,7 +183,7 @@ fn changed_users_need_a_full_snapshot_although_the_revision_stays() {
     site.auth.enabled = true;
     assert_eq!([site.after(1), site.after(60), site.after(60)], [None, FULL, None]);
     // A request does not wait for the interval, nor for the next poll of etcd.
-    (site.auth.revision, site.duty.wanted.request) = (5, 1);
+    (site.auth.revision, site.job.wanted.request) = (5, 1);
     assert_eq!(site.after(1), FULL);
     assert_eq!(site.local.copies().covers, Some((1, Revision(9))));
 }
@@ -201,7 +201,7 @@ fn a_set_is_continued_only_by_an_etcd_that_holds_its_last_state() {
     let mut site = Site { last_changes: Some(false), ..Site::with(three_files(), 8) };
     site.after(0);
     site.write(30);
-    site.duty.wanted.request = 1;
+    site.job.wanted.request = 1;
     assert_eq!([site.after(60), site.after(DAY)], [Some(Plan::Wait), None]);
     assert_eq!((site.problem(), site.local.unverified()), (Some(Code::BackupDiverged), None));
 }

@@ -119,7 +119,9 @@ impl Controller {
             Question::NameTaken => Reply::NameTaken(self.record.uid.is_some() || self.missing.is_some()),
             Question::Spec(digest) => Reply::Spec(self.spec_of(digest)),
             Question::Drain(request) => Reply::Drain(self.token_for(&site, request)),
-            Question::Vault => Reply::Vault(self.backups_of().filter(|_| self.settings.backups.is_some())),
+            Question::LocalBackups => {
+                Reply::LocalBackups(self.backups_of().filter(|_| self.settings.backups.is_some()))
+            }
         };
         self.commands.push(Command::Reply(id, reply));
     }

@@ -1,7 +1,7 @@
 //! Assigns the local backups their duty, and lets steps wait for a look at the files.
 
 use super::{Command, Controller};
-use crate::backup::{self, Assignment, Copies, Duty, Earlier, Leader, Role, Run, Wanted, Work};
+use crate::backup::{self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Wanted, Work};
 use crate::federation::change::Change::Remove;
 use crate::federation::member::{Incarnation, IncarnationState, Mark};
 use crate::federation::spec::{RestoreMode, RestoreSpec};
@@ -20,7 +20,7 @@ const LISTED_MS: u64 = 5_000;
 /// What was assigned last.
 #[derive(Debug, Default)]
 pub(super) struct Assigned {
-    duty: Option<Duty>,
+    job: Option<BackupJob>,
     /// The local member that was leader last, and the local clock then.
     led: Option<(Slot, u64)>,
 }
@@ -47,8 +47,11 @@ impl Controller {
         }
         let view = self.last.view.clone();
         let assignment = self.assignment(view.as_deref());
-        let mut duty =
-            Duty { leader: self.backed_up(&assignment.role, view.as_deref()), assignment, ..Duty::default() };
+        let mut job = BackupJob {
+            leader: self.backed_up(&assignment.role, view.as_deref()),
+            assignment,
+            ..BackupJob::default()
+        };
         if let Some((view, own)) = view.as_deref().zip(self.facts.backups.as_ref()) {
             let others = || backup::reachable(view).filter(|(site, _)| **site != view.me);
             // An older agent may report the backups of an earlier etcd of this name.
@@ -57,17 +60,17 @@ impl Controller {
                 let differs = copies.partial || copies.chain != own.chain || copies.last < own.last;
                 copies.uid.is_some() && own.chain.is_some() && differs
             };
-            duty.wanted = backup::wanted(view);
-            duty.elsewhere =
+            job.wanted = backup::wanted(view);
+            job.elsewhere =
                 others().map(|(_, copies)| copies).filter(ours).map(|c| c.last).max().unwrap_or_default();
-            duty.rejected =
+            job.rejected =
                 backup::reachable(view).any(|(_, copies)| copies.rejected && copies.chain == own.chain);
-            duty.lacking =
+            job.lacking =
                 others().filter(|(_, copies)| lacks(copies)).map(|(site, _)| site.clone()).collect();
         }
-        if self.backups.duty.as_ref() != Some(&duty) {
-            self.backups.duty = Some(duty.clone());
-            self.commands.push(Command::Backups(Box::new(duty)));
+        if self.backups.job.as_ref() != Some(&job) {
+            self.backups.job = Some(job.clone());
+            self.commands.push(Command::Backups(Box::new(job)));
         }
     }
 

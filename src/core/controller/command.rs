@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use super::{Failure, Question, Reply, RequestId, RoundId, Sender};
 use crate::adopt::CertificateRequest;
-use crate::backup::{Duty, Wanted};
+use crate::backup::{BackupJob, Wanted};
 use crate::comparison::Way;
 use crate::executor::{Call, Effect};
 use crate::federation::member::{Grant, Mark, OutsideMark};
@@ -124,11 +124,11 @@ pub enum Command {
     /// Publishes the local observation.
     Publish(Box<Publication>),
     /// Requests a backup up to a revision, because a removal waits for it (rule I17).
-    Back(Revision),
+    RequestBackup(Revision),
     /// Requests a backup from whichever site makes them.
     Want(Wanted),
     /// Replaces the duty of the local backups.
-    Backups(Box<Duty>),
+    Backups(Box<BackupJob>),
     /// Lists the local backup files now.
     AuditBackups,
     /// Ends the task. If the federation is still declared, the driver starts another one, which reads the record again.

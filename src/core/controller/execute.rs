@@ -265,7 +265,7 @@ impl Controller {
                     self.note(Note::Refusal(reason.code.name()));
                 }
                 if decision.step().is_some_and(|step| step.kind == StepKind::Snapshot) {
-                    self.commands.push(Command::Back(self.newest_revision()));
+                    self.commands.push(Command::RequestBackup(self.newest_revision()));
                 }
                 self.last.decision = decision;
             }

@@ -34,7 +34,7 @@ pub enum Question {
     /// A certificate of the external CA.
     Certify(Box<CertificateRequest>),
     /// Whether copies of backups are accepted.
-    Vault,
+    LocalBackups,
 }
 
 /// The answer to a [`Question`].
@@ -61,7 +61,7 @@ pub enum Reply {
     /// The certificate chain; none = not yet.
     Certified(Result<Option<String>, Reason>),
     /// The federation, and the highest epoch that is accepted; none if this site keeps no backups.
-    Vault(Option<(Uid, Epoch)>),
+    LocalBackups(Option<(Uid, Epoch)>),
 }
 
 /// Identifies the federation for which an agent sends.

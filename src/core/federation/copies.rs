@@ -34,8 +34,8 @@ pub struct Copies {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verified: bool,
     /// The number of other volumes of this site that hold the same.
-    #[serde(default, skip_serializing_if = "is_none")]
-    pub keepers: u8,
+    #[serde(rename = "keepers", default, skip_serializing_if = "is_none")]
+    pub standbys: u8,
     /// The backup that is requested at this site now.
     #[serde(default)]
     pub wanted: Wanted,
@@ -180,8 +180,8 @@ impl Wanted {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for it")]
-const fn is_none(keepers: &u8) -> bool {
-    *keepers == 0
+const fn is_none(standbys: &u8) -> bool {
+    *standbys == 0
 }
 
 /// The kind of backup that is due.

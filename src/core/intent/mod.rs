@@ -148,7 +148,7 @@ pub struct LastChange {
 
 impl LastChange {
     /// Whether it added or promoted this member.
-    pub fn brought(&self, listed: &ListedMember) -> bool {
+    pub fn added_or_promoted(&self, listed: &ListedMember) -> bool {
         match &self.kind {
             IntentKind::Change(AddLearner { peer_url, .. }) => *peer_url == listed.peer_url,
             IntentKind::Change(Promote { member }) => *member == listed.id,

@@ -63,7 +63,7 @@ fn a_member_comes_with_its_addition_and_its_promotion() {
         let operation = Operation { kind: OperationKind::ScaleUp, source: None, new: None };
         let listed =
             ListedMember { id: MemberId(id), name: "".into(), peer_url: PeerUrl(url.into()), learner: false };
-        LastChange { kind, operation }.brought(&listed)
+        LastChange { kind, operation }.added_or_promoted(&listed)
     };
     let add = || {
         IntentKind::Change(AddLearner {

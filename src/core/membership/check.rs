@@ -193,7 +193,7 @@ impl Facts<'_> {
     fn removal(&self, target: &ListedMember, overridden: bool) -> Result<(), Violation> {
         let rest: Vec<&ListedMember> = self.claim.list.voters().filter(|m| m.id != target.id).collect();
         // The voter that was added last may be removed again: one voter was enough before.
-        let newest = self.own.record.changed.as_ref().is_some_and(|last| last.brought(target));
+        let newest = self.own.record.changed.as_ref().is_some_and(|last| last.added_or_promoted(target));
         let permitted = self.dead(target) || newest || self.desired.slots.len() < 2;
         if rest.is_empty() || (rest.len() == 1 && !permitted) {
             return Err(Violation::TooFew);

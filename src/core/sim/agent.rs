@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::backups::Vault;
+use super::backups::LocalBackups;
 use super::call::Calling;
 use super::claims::Asked;
 use super::faults::{Io, When};
@@ -54,7 +54,7 @@ pub struct Agent {
     pub(super) calling: Option<Calling>,
     /// The result that its executor is about to record.
     pub(super) announces: Option<Arc<Resolution>>,
-    pub(super) vault: Vault,
+    pub(super) local_backups: LocalBackups,
     /// The backup that an operator waits for.
     pub(super) asked: Option<Asked>,
     /// Its task has ended, and the next one starts at once.
@@ -124,7 +124,7 @@ impl World {
             mailbox: Mailbox::default(),
             calling: None,
             announces: None,
-            vault: Vault::new(site.name.clone()),
+            local_backups: LocalBackups::new(site.name.clone()),
             asked: None,
             ended: false,
             noted: None,
@@ -144,7 +144,7 @@ impl World {
         if self.options.backups {
             self.advance_etcd();
             let now = agent.clock(self.now);
-            self.back_up(s, &mut agent.vault, now);
+            self.back_up(s, &mut agent.local_backups, now);
         }
         self.drive(s, agent, Input::Tick);
         if !agent.dies {
@@ -171,9 +171,13 @@ impl World {
             self.notice_news(s, agent);
             let now = agent.clock(self.now);
             agent.results.drain(..).for_each(|input| agent.controller.take(now, input));
-            let Some(Turn { write, then }) =
-                agent.controller.turn(&Host::new(self, s, (agent.follows, agent.version), &agent.vault, now))
-            else {
+            let Some(Turn { write, then }) = agent.controller.turn(&Host::new(
+                self,
+                s,
+                (agent.follows, agent.version),
+                &agent.local_backups,
+                now,
+            )) else {
                 self.gossip(s, agent);
                 let pause = agent.controller.pause_ms(now).max(1);
                 let slow = pause.max(TICK_MS) + self.sites[s].rng.below(200);

@@ -1,4 +1,4 @@
-//! The backup work of an agent: [`LocalBackups`] of the product decides, and the files are those of [`super::files`].
+//! The backup work of an agent: [`BackupState`] of the product decides, and the files are those of [`super::files`].
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::files::{Folder, State, Stored};
 use super::world::World;
 use crate::backup::history::Evidence;
 use crate::backup::{
-    Auth, Copies, Depth, Duty, File, FileState, Listed, LocalBackups, Now, Outcome, Plan, Reading, Role,
+    Auth, BackupJob, BackupState, Copies, Depth, File, FileState, Listed, Now, Outcome, Plan, Reading, Role,
     Round, Sets, Survey, Work,
 };
 use crate::federation::member::Mark;
@@ -15,29 +15,29 @@ use crate::id::{FileId, Index, Revision, SiteName, Term, Uid};
 
 /// What an agent knows of its backups.
 #[derive(Debug)]
-pub(super) struct Vault {
-    pub(super) local: LocalBackups,
+pub(super) struct LocalBackups {
+    pub(super) local: BackupState,
     /// What it has published last.
     pub(super) copies: Copies,
-    duty: Duty,
+    job: BackupJob,
     /// The version of the folder that it has read.
     version: Option<u64>,
     /// When the next listing is due.
     pub(super) audit_at: u64,
 }
 
-impl Vault {
+impl LocalBackups {
     pub(super) fn new(site: SiteName) -> Self {
-        let local = LocalBackups::new(site);
-        Self { copies: local.copies(), local, duty: Duty::default(), version: None, audit_at: 0 }
+        let local = BackupState::new(site);
+        Self { copies: local.copies(), local, job: BackupJob::default(), version: None, audit_at: 0 }
     }
 
-    pub(super) fn assign(&mut self, duty: Duty) {
-        if duty.assignment != self.duty.assignment {
-            self.local.assign(duty.assignment.uid);
+    pub(super) fn assign(&mut self, job: BackupJob) {
+        if job.assignment != self.job.assignment {
+            self.local.assign(job.assignment.uid);
             (self.local.survey, self.version) = (None, None);
         }
-        self.duty = duty;
+        self.job = job;
     }
 
     fn sets(&self) -> Sets {
@@ -61,7 +61,7 @@ impl Vault {
         }
         self.local.load(uid, Ok(Arc::new(sets)));
         self.local.listed(now_ms);
-        self.audit_at = now_ms + self.duty.assignment.schedule().audit_ms();
+        self.audit_at = now_ms + self.job.assignment.schedule().audit_ms();
     }
 }
 
@@ -76,57 +76,60 @@ fn prune(folder: &mut Folder, sets: &Sets) {
 
 impl World {
     /// One turn of all backup work of an agent.
-    pub(super) fn back_up(&mut self, s: usize, vault: &mut Vault, now_ms: u64) {
-        self.label(s, vault);
-        if let Some(spec) = vault.duty.assignment.survey {
+    pub(super) fn back_up(&mut self, s: usize, local_backups: &mut LocalBackups, now_ms: u64) {
+        self.label(s, local_backups);
+        if let Some(spec) = local_backups.job.assignment.survey {
             let own =
                 self.sites[s].backups.iter().filter_map(|(uid, folder)| folder.earlier(*uid, "the folder"));
-            let bucket = self.bucket.iter().filter(|_| vault.duty.assignment.spec.store.is_some());
+            let bucket = self.bucket.iter().filter(|_| local_backups.job.assignment.spec.store.is_some());
             let found =
                 own.chain(bucket.filter_map(|(uid, folder)| folder.earlier(*uid, "the bucket"))).collect();
-            vault.local.survey = Some(Survey { spec, found, unreadable: None, complete: true });
+            local_backups.local.survey = Some(Survey { spec, found, unreadable: None, complete: true });
         }
-        if let Some(uid) = vault.local.uid().filter(|_| vault.duty.assignment.role != Role::Deleted) {
-            let request = vault.duty.wanted.request;
-            let depth = if vault.local.has_audited(request) { Depth::Modified } else { Depth::Newest };
-            vault.audit(uid, self.sites[s].backups.entry(uid).or_default(), depth, now_ms);
-            vault.local.audited(request);
-            self.save(s, uid, vault, now_ms);
-            self.verify(s, uid, vault, now_ms);
-            if matches!(vault.duty.assignment.role, Role::Save(_) | Role::Share) {
-                self.supply(s, uid, vault, now_ms);
+        if let Some(uid) =
+            local_backups.local.uid().filter(|_| local_backups.job.assignment.role != Role::Deleted)
+        {
+            let request = local_backups.job.wanted.request;
+            let depth =
+                if local_backups.local.has_audited(request) { Depth::Modified } else { Depth::Newest };
+            local_backups.audit(uid, self.sites[s].backups.entry(uid).or_default(), depth, now_ms);
+            local_backups.local.audited(request);
+            self.save(s, uid, local_backups, now_ms);
+            self.verify(s, uid, local_backups, now_ms);
+            if matches!(local_backups.job.assignment.role, Role::Save(_) | Role::Share) {
+                self.supply(s, uid, local_backups, now_ms);
             }
         } else {
-            vault.local.listed(now_ms);
+            local_backups.local.listed(now_ms);
         }
-        vault.copies = vault.local.copies();
+        local_backups.copies = local_backups.local.copies();
     }
 
     /// Labels the backups of a deleted federation, and takes the label from those of one that runs.
-    fn label(&mut self, s: usize, vault: &mut Vault) {
-        let assignment = &vault.duty.assignment;
+    fn label(&mut self, s: usize, local_backups: &mut LocalBackups) {
+        let assignment = &local_backups.job.assignment;
         let deleted = assignment.role == Role::Deleted;
         let bucket = self.bucket.iter_mut().filter(|_| assignment.spec.store.is_some());
         for (uid, folder) in self.sites[s].backups.iter_mut().chain(bucket) {
-            if deleted && !vault.local.labelled {
+            if deleted && !local_backups.local.labelled {
                 folder.deleted = folder.earlier(*uid, "").map(|earlier| earlier.reach());
             } else if !deleted && assignment.bound && assignment.uid == Some(*uid) {
                 folder.deleted = None;
             }
         }
-        vault.local.labelled = deleted;
+        local_backups.local.labelled = deleted;
     }
 
-    fn verify(&mut self, s: usize, uid: Uid, vault: &mut Vault, now_ms: u64) {
-        let Some(set) = vault.local.unverified() else { return };
+    fn verify(&mut self, s: usize, uid: Uid, local_backups: &mut LocalBackups, now_ms: u64) {
+        let Some(set) = local_backups.local.unverified() else { return };
         let folder = self.sites[s].backups.entry(uid).or_default();
-        vault.audit(uid, folder, Depth::Newest, now_ms);
-        if vault.local.unverified() == Some(set) {
+        local_backups.audit(uid, folder, Depth::Newest, now_ms);
+        if local_backups.local.unverified() == Some(set) {
             folder.verified.insert(set);
             folder.version += 1;
-            vault.audit(uid, folder, Depth::Modified, now_ms);
-            prune(folder, &vault.sets());
-            vault.audit(uid, folder, Depth::Modified, now_ms);
+            local_backups.audit(uid, folder, Depth::Modified, now_ms);
+            prune(folder, &local_backups.sets());
+            local_backups.audit(uid, folder, Depth::Modified, now_ms);
         }
     }
 
@@ -158,10 +161,12 @@ impl World {
         })
     }
 
-    fn save(&mut self, s: usize, uid: Uid, vault: &mut Vault, now_ms: u64) {
+    fn save(&mut self, s: usize, uid: Uid, local_backups: &mut LocalBackups, now_ms: u64) {
         let unix_s = u64::try_from(self.wall(s) / 1_000).unwrap_or_default();
-        let Some(round) = vault.local.round(&vault.duty, Now { ms: now_ms, unix_s }) else { return };
-        let Role::Save(slot) = &vault.duty.assignment.role else { return };
+        let Some(round) = local_backups.local.round(&local_backups.job, Now { ms: now_ms, unix_s }) else {
+            return;
+        };
+        let Role::Save(slot) = &local_backups.job.assignment.role else { return };
         let member = self
             .running(s, slot)
             .filter(|(c, at)| self.clusters[*c].nodes[*at].id == round.leader.run.member);
@@ -169,16 +174,16 @@ impl World {
         let Some((member, reading)) =
             read.and_then(|(member, folder)| Some((member, self.reading(&round, folder, member)?)))
         else {
-            return vault.local.finish(
+            return local_backups.local.finish(
                 &round,
                 None,
                 Outcome::Failed("etcd does not answer".to_owned()),
                 now_ms,
             );
         };
-        let plan = vault.local.plan(&round, &reading, now_ms);
+        let plan = local_backups.local.plan(&round, &reading, now_ms);
         let file = match plan {
-            Plan::Save(Some(work)) => self.file(s, vault, &round, (member, reading), work),
+            Plan::Save(Some(work)) => self.file(s, local_backups, &round, (member, reading), work),
             Plan::Save(None) | Plan::Label(_) | Plan::Wait => None,
         };
         let folder = self.sites[s].backups.entry(uid).or_default();
@@ -188,10 +193,10 @@ impl World {
         if let Some(stored) = file {
             folder.put(stored);
         }
-        vault.audit(uid, folder, Depth::Modified, now_ms);
+        local_backups.audit(uid, folder, Depth::Modified, now_ms);
         if let Plan::Save(work) = plan {
             let (file, applied) = (file.map(|stored| stored.listed.file.id), reading.applied);
-            vault.local.finish(
+            local_backups.local.finish(
                 &round,
                 work,
                 Outcome::Saved { file, reading, applied, own_entries: 0 },
@@ -203,7 +208,7 @@ impl World {
     fn file(
         &mut self,
         s: usize,
-        vault: &Vault,
+        local_backups: &LocalBackups,
         round: &Round,
         read: ((usize, At), Reading),
         work: Work,
@@ -228,7 +233,7 @@ impl World {
                 state: FileState::Unread,
             },
             set: before.map_or(id, |(set, _)| set),
-            epoch: vault.duty.assignment.epoch,
+            epoch: local_backups.job.assignment.epoch,
             cluster: Some(evidence.cluster),
             auth: Auth { enabled: true, revision: to.users },
             hash: None,
@@ -240,29 +245,29 @@ impl World {
     }
 
     /// Copies what other sites and the bucket lack. A receiver checks each file.
-    fn supply(&mut self, s: usize, uid: Uid, vault: &mut Vault, now_ms: u64) {
-        let Some(sets) = vault.local.sets().cloned() else { return };
+    fn supply(&mut self, s: usize, uid: Uid, local_backups: &mut LocalBackups, now_ms: u64) {
+        let Some(sets) = local_backups.local.sets().cloned() else { return };
         let Some(set) = sets.newest() else { return };
         let offered: Vec<FileId> = sets.offered().iter().map(|file| file.id).collect();
         let mut copies = Vec::new();
-        for to in vault.duty.assignment.others.iter().filter_map(|site| self.site(site)) {
+        for to in local_backups.job.assignment.others.iter().filter_map(|site| self.site(site)) {
             let reached =
                 self.links.both(s, to) && !self.sites[s].setup.agent_cut && !self.sites[to].setup.agent_cut;
             let theirs = self.agent(to).filter(|agent| reached && agent.paused_until <= self.now);
-            let theirs = theirs.map(|agent| &agent.vault).filter(|theirs| {
-                let Duty { assignment, .. } = &theirs.duty;
+            let theirs = theirs.map(|agent| &agent.local_backups).filter(|theirs| {
+                let BackupJob { assignment, .. } = &theirs.job;
                 assignment.uid == Some(uid)
                     && assignment.epoch >= set.head.epoch
                     && assignment.role != Role::Deleted
             });
             let lacking = theirs.and_then(|theirs| theirs.local.sets()).map(|sets| sets.lacks(&offered));
             if let Some(lacking) = lacking.as_ref().filter(|_| !offered.is_empty()) {
-                let in_vain = lacking.is_empty() && vault.duty.lacking.contains(&self.names[to]);
-                vault.local.offered(&self.names[to], in_vain, now_ms);
+                let in_vain = lacking.is_empty() && local_backups.job.lacking.contains(&self.names[to]);
+                local_backups.local.offered(&self.names[to], in_vain, now_ms);
             }
             copies.extend(lacking.into_iter().flatten().map(|id| (Some(to), id)));
         }
-        if vault.duty.assignment.spec.store.is_some() {
+        if local_backups.job.assignment.spec.store.is_some() {
             let lacks = |id: &&FileId| self.bucket.get(&uid).is_none_or(|folder| folder.get(**id).is_none());
             copies.extend(
                 offered
@@ -278,7 +283,7 @@ impl World {
         for (to, id) in copies {
             let own = self.sites[s].backups.entry(uid).or_default();
             let Some(stored) = own.get(id).copied().filter(|stored| stored.state == FileState::Whole) else {
-                return vault.audit(uid, own, Depth::Newest, now_ms);
+                return local_backups.audit(uid, own, Depth::Newest, now_ms);
             };
             to.map_or(&mut self.bucket, |to| &mut self.sites[to].backups).entry(uid).or_default().put(stored);
         }

@@ -33,7 +33,7 @@ impl World {
         let agent = self.sites[s].agents.first_mut().filter(|agent| agent.controller.view().is_some());
         let Some((agent, state)) = agent.zip(state).filter(|_| self.options.backups) else { return false };
         let wanted = agent.controller.request_backup(agent.controller.newest_revision(), Work::Changes);
-        agent.vault.local.want(wanted);
+        agent.local_backups.local.want(wanted);
         agent.asked = Some(Asked { wanted, state, at });
         true
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::agent::Agent;
-use super::backups::Vault;
+use super::backups::LocalBackups;
 use super::faults::{Io, When};
 use super::scenario::url;
 use super::site::Volume;
@@ -26,7 +26,7 @@ pub(super) struct Host<'a> {
     s: usize,
     follows: u32,
     version: u64,
-    vault: &'a Vault,
+    local_backups: &'a LocalBackups,
     now: u64,
 }
 
@@ -36,10 +36,10 @@ impl<'a> Host<'a> {
         world: &'a World,
         s: usize,
         (follows, version): (u32, u64),
-        vault: &'a Vault,
+        local_backups: &'a LocalBackups,
         now: u64,
     ) -> Self {
-        Self { world, s, follows, version, vault, now }
+        Self { world, s, follows, version, local_backups, now }
     }
 }
 
@@ -49,7 +49,7 @@ impl Env for Host<'_> {
     }
 
     fn backups(&self) -> Option<Copies> {
-        self.world.options.backups.then(|| self.vault.copies.clone())
+        self.world.options.backups.then(|| self.local_backups.copies.clone())
     }
 
     /// In the model `start` is a number: the second at which the window opens, once.
@@ -107,9 +107,9 @@ impl Env for Host<'_> {
                 })
                 .collect(),
             backups: self.backups(),
-            backup_age_s: self.vault.local.age_s(self.now),
-            backups_listed_ms: self.vault.local.listed_ago_ms(self.now),
-            backups_labelled: self.vault.local.labelled,
+            backup_age_s: self.local_backups.local.age_s(self.now),
+            backups_listed_ms: self.local_backups.local.listed_ago_ms(self.now),
+            backups_labelled: self.local_backups.local.labelled,
             record_changed: site.setup.record_gone.is_some() || site.store.version != self.version,
             ..Facts::default()
         }

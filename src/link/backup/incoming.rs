@@ -20,7 +20,7 @@ impl Incoming {
     /// Starts the backup file with this id.
     pub async fn begin(store: &Store, federation: &str, id: &str) -> Result<Self, Error> {
         let place = format!("{}/{}", folder(federation), key(id));
-        let upload = store.upload_gently(&place).await?;
+        let upload = store.upload_paced(&place).await?;
         Ok(Self { store: store.clone(), place, upload, hash: Context::new(&SHA256), size: 0 })
     }
 

@@ -14,7 +14,7 @@ const AT_ONCE: usize = 4 << 20;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// See the module. The file gets its name when it is finished; dropped before, it is deleted.
-pub(super) struct Gently {
+pub(super) struct PacedWriter {
     staged: Staged,
     buffer: Vec<u8>,
 }
@@ -38,7 +38,7 @@ fn staged(place: &Path) -> PathBuf {
     name.into()
 }
 
-impl Gently {
+impl PacedWriter {
     pub(super) async fn begin(place: PathBuf) -> io::Result<Self> {
         let made = blocking(move || {
             place.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -99,12 +99,12 @@ mod tests {
         let store = Store::open(folder.path().to_str().unwrap()).unwrap();
         let keys =
             async || store.list("").await.unwrap().into_iter().map(|o| (o.key, o.size)).collect::<Vec<_>>();
-        let mut upload = store.upload_gently("below/whole").await.unwrap();
+        let mut upload = store.upload_paced("below/whole").await.unwrap();
         for _ in 0..9 {
             upload.write(&vec![7; 1 << 20]).await.unwrap();
         }
         assert_eq!(keys().await, []);
-        let half = store.upload_gently("below/half").await.unwrap();
+        let half = store.upload_paced("below/half").await.unwrap();
         upload.finish().await.unwrap();
         drop(half);
         assert_eq!(keys().await, [("below/whole".to_owned(), 9 << 20)]);

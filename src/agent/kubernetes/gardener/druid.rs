@@ -25,7 +25,7 @@ use crate::ports::Fault;
 /// On the old StatefulSet, from the point of no return on. The policy of the chart guards its spec then.
 const REPLACED: &str = "quorate.dev/replaced";
 /// The field manager that keeps `spec.version` after the adoption.
-const KEEPER: &str = "quorate-gardener-version";
+const VERSION_MANAGER: &str = "quorate-gardener-version";
 /// Timeout for the requests to an old member.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -172,7 +172,7 @@ impl Pass<'_> {
         }
         let (old, spec) = (self.old().await?, &before.data["spec"]);
         let next = adoption::next(phase, &old, &typed);
-        let (name, parameters) = (before.name_any(), PatchParams::apply(KEEPER).force());
+        let (name, parameters) = (before.name_any(), PatchParams::apply(VERSION_MANAGER).force());
         let version = json!({
             "apiVersion": crd::API_VERSION, "kind": crd::KIND, "metadata": {"name": name, "uid": before.uid()},
             "spec": {"version": spec["version"]},

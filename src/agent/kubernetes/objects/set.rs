@@ -29,7 +29,7 @@ use crate::kubernetes::{names, paths};
 /// The container with etcd and its supervisor.
 pub(in super::super) const ETCD: &str = "etcd";
 /// The init container that installs the supervisor.
-const BRING: &str = "quorate";
+const INSTALL: &str = "quorate";
 /// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
 /// Ten seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
@@ -101,9 +101,9 @@ fn resources(section: &Kubernetes) -> ResourceRequirements {
 }
 
 /// Installs the supervisor next to etcd, so that the official etcd image is used unmodified.
-fn bring(section: &Kubernetes) -> Container {
+fn install_container(section: &Kubernetes) -> Container {
     Container {
-        name: BRING.to_owned(),
+        name: INSTALL.to_owned(),
         image: Some(section.image.clone()),
         image_pull_policy: Some(policy(section.pull_policy)),
         args: Some(vec!["install".to_owned(), paths::PROGRAM.to_owned()]),
@@ -118,7 +118,7 @@ fn bring(section: &Kubernetes) -> Container {
 pub(in super::super) fn has_other_supervisor(pod: &Pod, section: &Kubernetes) -> bool {
     let mut all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let image =
-        all.find(|container| container.name == BRING).and_then(|container| container.image.as_deref());
+        all.find(|container| container.name == INSTALL).and_then(|container| container.image.as_deref());
     image.is_some_and(|image| image.rsplit('/').next() != section.image.rsplit('/').next())
 }
 
@@ -260,7 +260,7 @@ pub(super) fn pod_with(section: &Kubernetes, container: Container) -> PodSpec {
         priority_class_name: priority_class_name.clone(),
         runtime_class_name: runtime_class_name.clone(),
         service_account_name: service_account_name.clone(),
-        init_containers: Some(vec![bring(section)]),
+        init_containers: Some(vec![install_container(section)]),
         containers: vec![container],
         volumes: Some(vec![empty(volume::PROGRAM)]),
         image_pull_secrets: (!section.pull_secrets.is_empty())

@@ -32,7 +32,9 @@ impl KubernetesRuntime {
     async fn answered(&self, slot: &Slot, anonymous: bool, federation: &Handle) {
         loop {
             let answer = |asked| snapshots::answer(federation.clone(), asked, self.shared.store().boxed());
-            if let Err(error) = self.shared.supervisors.borrow(slot, port::BACKUPS, anonymous, answer).await {
+            if let Err(error) =
+                self.shared.supervisors.serve_backup_requests(slot, port::BACKUPS, anonymous, answer).await
+            {
                 tracing::debug!(federation = %self.shared.federation, %slot, %error, "cannot serve backup requests");
             }
             tokio::time::sleep(AGAIN).await;

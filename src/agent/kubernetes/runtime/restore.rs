@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Shared;
 use crate::backup::pack::{Initial, fetched, packed};
-use crate::backup::vault::Vault;
+use crate::backup::vault::LocalBackups;
 use crate::kubernetes::cluster::refusal;
 use crate::kubernetes::image;
 use crate::kubernetes::objects::{self, Owner};
@@ -103,14 +103,14 @@ impl Shared {
         let file = match (&grant.restore, initial) {
             (Some(Origin::Backup(place)), _) => Some(packed(program, Path::new(place), grant.uid).await?),
             (None, Some(initial)) => {
-                let place = Vault::of(&self.site.config, federation, program.clone()).place();
+                let place = LocalBackups::of(&self.site.config, federation, program.clone()).path();
                 let credentials = self.own_credentials(&initial.store).await?;
                 Some(fetched(program, Path::new(&place), &initial, &credentials).await?)
             }
             _ => None,
         };
         if let Some(file) = file {
-            grant.restore = Some(Origin::Backup(self.supervisors.bring(&grant.slot, file).await?));
+            grant.restore = Some(Origin::Backup(self.supervisors.send_backup(&grant.slot, file).await?));
         }
         let pod = self.cluster.pod(federation, &slot).await?;
         let pod = pod.ok_or_else(|| Fault::new(format!("{slot} has no pod")))?;

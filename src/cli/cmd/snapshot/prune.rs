@@ -80,7 +80,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let keep = match (keep, max_size) {
         (Some(keep), _) => Keep::Newest(keep),
         (None, Some(most)) => Keep::Within(now, most.saturating_mul(1 << 20)),
-        (None, None) => Keep::Thinning(now),
+        (None, None) => Keep::Tiered(now),
     };
     let mut prune = Prune { store: &store, identity: &identity, journal };
     let old = match prune.verified(&newest, built.proven.is_some(), keep) {
