@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::Pair;
 use quorate_link::tls::EtcdTls;
@@ -96,7 +96,7 @@ impl Given {
 pub(crate) struct Application {
     /// Its writer.
     pub(crate) writer: Writer,
-    renewal: Drain,
+    renewal: Shutdown,
 }
 
 impl Application {
@@ -115,7 +115,7 @@ impl Application {
                 Err(_) => tokio::time::sleep(FIRST).await,
             }
         };
-        let (writer, renewal) = (Writer::start(clients, clock), Drain::new());
+        let (writer, renewal) = (Writer::start(clients, clock), Shutdown::new());
         renewal.spawn_until(renew(home, given, writer.clone()));
         Ok(Self { writer, renewal })
     }

@@ -19,7 +19,7 @@ use quorate_harness::mesh::{self, Mesh, Place, Plan};
 use quorate_harness::process::random_id;
 use quorate_harness::watch::Watch;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::flags::Minor;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -102,8 +102,8 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
         peer_cidrs: vec!["127.0.0.0/8".to_owned()],
     };
     let mesh = Mesh::lay_out(plan)?;
-    let drain = Drain::new();
-    mesh.run.collect_dead(&drain);
+    let shutdown = Shutdown::new();
+    mesh.run.collect_dead(&shutdown);
     let stage = Stage {
         mesh,
         sites: sites.to_vec(),
@@ -127,7 +127,7 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
             stage.story.line(&format!("-- log of {}\n{}", site.name, site.log_tail(12)));
         }
     }
-    drain.start();
+    shutdown.start();
     let Stage { mesh, story, .. } = stage;
     tokio::task::spawn_blocking(move || drop(mesh)).await?;
     match &args.dir {

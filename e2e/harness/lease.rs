@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::writer::ms;
 use anyhow::{Context as _, Result, ensure};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 
 /// That of the leader election of Kubernetes' controllers, s.
@@ -27,16 +27,16 @@ struct Seen {
 pub(crate) struct Holder {
     lease: i64,
     seen: Arc<Mutex<Seen>>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Holder {
     pub(crate) async fn start(members: Vec<EtcdClient>) -> Result<Self> {
         let mut first = members.first().context("no member")?.streams().await?;
         let lease = first.lease_grant(TTL, None).await?.id();
-        let holder = Self { lease, seen: Arc::default(), drain: Drain::new() };
+        let holder = Self { lease, seen: Arc::default(), shutdown: Shutdown::new() };
         let (seen, clock) = (Arc::clone(&holder.seen), Clock::start());
-        holder.drain.spawn_until(async move {
+        holder.shutdown.spawn_until(async move {
             for member in members.iter().cycle() {
                 while tokio::time::timeout(DEADLINE, renew(member, lease)).await.is_ok_and(|r| r.is_ok()) {
                     lock(&seen).note(clock.elapsed());
@@ -64,7 +64,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        self.drain.start();
+        self.shutdown.start();
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 
 use crate::mesh::Mesh;
@@ -47,24 +47,24 @@ pub struct Observer {
     mesh: Arc<Mesh>,
     watch: Watch,
     seen: Arc<Mutex<Seen>>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Observer {
-    pub(crate) fn new(mesh: Arc<Mesh>, watch: Watch, drain: Drain) -> Self {
-        Self { mesh, watch, seen: Arc::default(), drain }
+    pub(crate) fn new(mesh: Arc<Mesh>, watch: Watch, shutdown: Shutdown) -> Self {
+        Self { mesh, watch, seen: Arc::default(), shutdown }
     }
 
     /// Starts to poll. Benchmarks do without, since it takes processor time.
     pub(crate) fn start(&self) {
         let observer = self.clone();
-        self.drain.spawn_until(async move {
+        self.shutdown.spawn_until(async move {
             loop {
                 observer.poll_processes();
                 tokio::time::sleep(EVERY).await;
             }
         });
-        self.drain.spawn_until(self.clone().poll_answers());
+        self.shutdown.spawn_until(self.clone().poll_answers());
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 /// The variable that carries `<run>.<site>`. Its prefix is not `QUORATE_`: those are settings of the agent.
@@ -182,10 +182,10 @@ impl Run {
         }
     }
 
-    /// Reaps dead processes of this run until `drain` starts: no other process waits for orphans.
-    pub fn collect_dead(&self, drain: &Drain) {
+    /// Reaps dead processes of this run until `shutdown` starts: no other process waits for orphans.
+    pub fn collect_dead(&self, shutdown: &Shutdown) {
         let token = self.token.clone();
-        drain.spawn_until(async move {
+        shutdown.spawn_until(async move {
             let mut known = BTreeSet::new();
             loop {
                 collect_once(&token, &mut known);

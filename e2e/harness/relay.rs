@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ pub struct Relay {
     /// The address to connect to.
     pub address: SocketAddr,
     open: watch::Sender<bool>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Relay {
@@ -24,9 +24,9 @@ impl Relay {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))?;
         let (open, state) = watch::channel(false);
-        let drain = Drain::new();
-        drain.spawn_until(accept(listener, target, state, drain.clone()));
-        Ok(Self { address, open, drain })
+        let shutdown = Shutdown::new();
+        shutdown.spawn_until(accept(listener, target, state, shutdown.clone()));
+        Ok(Self { address, open, shutdown })
     }
 
     /// Opens the link.
@@ -42,11 +42,16 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        self.drain.start();
+        self.shutdown.start();
     }
 }
 
-async fn accept(listener: TcpListener, target: SocketAddr, mut open: watch::Receiver<bool>, drain: Drain) {
+async fn accept(
+    listener: TcpListener,
+    target: SocketAddr,
+    mut open: watch::Receiver<bool>,
+    shutdown: Shutdown,
+) {
     loop {
         let Ok((mut from, _)) = listener.accept().await else {
             // For example, there are no free file descriptors: wait before the next attempt.
@@ -57,7 +62,7 @@ async fn accept(listener: TcpListener, target: SocketAddr, mut open: watch::Rece
             continue;
         }
         let mut open = open.clone();
-        drain.spawn_until(async move {
+        shutdown.spawn_until(async move {
             let Ok(mut to) = TcpStream::connect(target).await else { return };
             tokio::select! {
                 _ = copy_bidirectional(&mut from, &mut to) => {}

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 
 use crate::case::Minor;
 use crate::mesh::{Mesh, NAMESPACE, Place, Plan, Site, manifest};
@@ -79,7 +79,7 @@ pub struct Sites {
     expected: checks::Expected,
     /// What has to last until the checks at the end are over. It ends before the folder does.
     kept: Mutex<Vec<Arc<dyn Send + Sync>>>,
-    drain: Drain,
+    shutdown: Shutdown,
     folder: tempfile::TempDir,
 }
 
@@ -114,10 +114,10 @@ impl Sites {
             keep: true,
             peer_cidrs: vec![range.to_owned(), "127.0.0.0/8".to_owned()],
         })?);
-        let drain = Drain::new();
-        mesh.run.collect_dead(&drain);
+        let shutdown = Shutdown::new();
+        mesh.run.collect_dead(&shutdown);
         let watch = Watch::start(&mesh, FEDERATION);
-        let observer = Observer::new(Arc::clone(&mesh), watch.clone(), drain.clone());
+        let observer = Observer::new(Arc::clone(&mesh), watch.clone(), shutdown.clone());
         let (clock, expected) = (Clock::start(), checks::Expected::default());
         Ok(Self {
             mesh,
@@ -129,7 +129,7 @@ impl Sites {
             net,
             expected,
             kept: Mutex::default(),
-            drain,
+            shutdown,
             folder,
         })
     }
@@ -250,6 +250,6 @@ impl Sites {
 
 impl Drop for Sites {
     fn drop(&mut self) {
-        self.drain.start();
+        self.shutdown.start();
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -57,13 +57,13 @@ pub struct Wan {
 struct Proxies {
     clock: Clock,
     links: Arc<Mutex<Links>>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Wan {
     /// Starts the proxies of all sites, with perfect links.
     pub fn start(net: &Net, sites: &[String]) -> Result<Self> {
-        let proxies = Proxies { clock: Clock::start(), links: Arc::default(), drain: Drain::new() };
+        let proxies = Proxies { clock: Clock::start(), links: Arc::default(), shutdown: Shutdown::new() };
         for from in sites {
             let namespace = net.path(from)?;
             let mut doors = Vec::new();
@@ -141,11 +141,11 @@ impl Proxies {
             for port in PORTS {
                 let listener = TcpListener::bind((door, port)).await?;
                 let target = SocketAddr::from((address, port));
-                self.drain.spawn_until(self.clone().accept(listener, from.clone(), to.clone(), target));
+                self.shutdown.spawn_until(self.clone().accept(listener, from.clone(), to.clone(), target));
             }
         }
         let _ = ready.send(Ok(()));
-        self.drain.signalled().await;
+        self.shutdown.signalled().await;
         Ok(())
     }
 
@@ -158,7 +158,7 @@ impl Proxies {
             };
             let (proxies, there, back) =
                 (self.clone(), (from.clone(), to.clone()), (to.clone(), from.clone()));
-            self.drain.spawn_until(async move {
+            self.shutdown.spawn_until(async move {
                 let Ok(far) = TcpStream::connect(target).await else { return };
                 let _ = (near.set_nodelay(true), far.set_nodelay(true));
                 let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
@@ -213,7 +213,7 @@ impl Proxies {
 
 impl Drop for Wan {
     fn drop(&mut self) {
-        self.proxies.drain.start();
+        self.proxies.shutdown.start();
     }
 }
 

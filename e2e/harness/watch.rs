@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberStatus, Status};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 
 use crate::mesh::{Mesh, NAMESPACE, Site};
 use crate::socket::{self, Event};
@@ -53,7 +53,7 @@ pub struct Watch {
     federation: String,
     seen: Arc<Mutex<Seen>>,
     changed: Arc<tokio::sync::Notify>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Watch {
@@ -63,11 +63,11 @@ impl Watch {
             federation: federation.to_owned(),
             seen: Arc::default(),
             changed: Arc::default(),
-            drain: Drain::new(),
+            shutdown: Shutdown::new(),
         };
         for site in &mesh.sites {
-            watch.drain.spawn_until(watch.clone().look(site.clone()));
-            watch.drain.spawn_until(watch.clone().look_at_etcd(site.clone()));
+            watch.shutdown.spawn_until(watch.clone().look(site.clone()));
+            watch.shutdown.spawn_until(watch.clone().look_at_etcd(site.clone()));
         }
         watch
     }
@@ -76,14 +76,14 @@ impl Watch {
     #[must_use]
     pub fn with_events(self, mesh: &Mesh, print: impl Fn(&str) + Clone + Send + 'static) -> Self {
         for site in &mesh.sites {
-            self.drain.spawn_until(self.clone().print_events(site.clone(), print.clone()));
+            self.shutdown.spawn_until(self.clone().print_events(site.clone(), print.clone()));
         }
         self
     }
 
     /// Stops polling.
     pub async fn stop(&self) {
-        self.drain.finish(Duration::from_secs(2)).await;
+        self.shutdown.finish(Duration::from_secs(2)).await;
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::Timestamp;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 use tokio::time::MissedTickBehavior;
 
@@ -83,7 +83,7 @@ pub struct Writer {
     clock: Clock,
     clients: Arc<Mutex<Arc<[EtcdClient]>>>,
     log: Arc<Mutex<Log>>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Writer {
@@ -95,8 +95,8 @@ impl Writer {
     /// The same with a minimum time between two puts.
     pub fn paced(clients: Vec<EtcdClient>, clock: Clock, pace: Duration) -> Self {
         let clients = Arc::new(Mutex::new(hasty(clients)));
-        let writer = Self { clock, clients, log: Arc::default(), drain: Drain::new() };
-        writer.drain.spawn(write(writer.clone(), pace));
+        let writer = Self { clock, clients, log: Arc::default(), shutdown: Shutdown::new() };
+        writer.shutdown.spawn(write(writer.clone(), pace));
         writer
     }
 
@@ -121,7 +121,7 @@ impl Writer {
 
     /// Stops it after the current put, and returns how many keys were acknowledged: all keys with a lower number.
     pub async fn stop(&self) -> usize {
-        self.drain.finish(2 * DEADLINE).await;
+        self.shutdown.finish(2 * DEADLINE).await;
         self.acknowledged()
     }
 
@@ -211,7 +211,7 @@ async fn write(writer: Writer, pace: Duration) {
         at = acknowledged_by;
         writer.log().acknowledged.push(writer.clock.elapsed());
         pace.tick().await;
-        if writer.drain.started() {
+        if writer.shutdown.started() {
             return;
         }
     }
@@ -235,7 +235,7 @@ async fn put(clients: &[EtcdClient], first: usize, number: usize, writer: &Write
                 }
             },
             () = tokio::time::sleep(wait) => {
-                if writer.drain.started() {
+                if writer.shutdown.started() {
                     return None;
                 }
                 let at = (first + started) % clients.len();

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use quorate_harness::net;
 use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::tls::EtcdTls;
 use tokio::sync::oneshot;
@@ -57,7 +57,7 @@ impl Keys {
 pub(crate) struct Writer {
     pub(crate) keys: Keys,
     pub(crate) progress: Progress,
-    drain: Drain,
+    shutdown: Shutdown,
     ended: oneshot::Receiver<Result<()>>,
 }
 
@@ -69,7 +69,7 @@ struct Task {
     tls: EtcdTls,
     keys: Keys,
     progress: Progress,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Writer {
@@ -81,14 +81,14 @@ impl Writer {
                 .await?;
         let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
         let keys = Keys { cluster: cluster.name.clone(), value: Clock::unix_millis().to_string() };
-        let (progress, drain) = (Progress::start(), Drain::new());
+        let (progress, shutdown) = (Progress::start(), Shutdown::new());
         let task = Task {
             node: cluster.network(),
             service: (format!("https://{name}.{}.svc:2379", namespace()), format!("{address}:2379")),
             tls: tls.clone(),
             keys: keys.clone(),
             progress: progress.clone(),
-            drain: drain.clone(),
+            shutdown: shutdown.clone(),
         };
         let (end, ended) = oneshot::channel();
         // A thread has one network namespace, so this runtime uses only this thread.
@@ -98,7 +98,7 @@ impl Writer {
             // After a case that failed there is no receiver.
             let _ = end.send(result);
         })?;
-        Ok(Self { keys, progress, drain, ended })
+        Ok(Self { keys, progress, shutdown, ended })
     }
 
     /// The cluster that it writes in.
@@ -124,7 +124,7 @@ impl Writer {
 
     /// Stops it after the attempt in flight; how many writes were acknowledged.
     pub(crate) async fn stop(&mut self) -> Result<usize> {
-        self.drain.start();
+        self.shutdown.start();
         tokio::time::timeout(SOON, &mut self.ended).await.context("a writer does not end")???;
         Ok(self.progress.count())
     }
@@ -132,7 +132,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.drain.start();
+        self.shutdown.start();
     }
 }
 
@@ -144,7 +144,7 @@ pub(crate) async fn go_on(cluster: &str, progress: &Progress) -> Result<()> {
 }
 
 async fn write(task: &Task) -> Result<()> {
-    let Task { node, service: (name, address), tls, keys, progress, drain } = task;
+    let Task { node, service: (name, address), tls, keys, progress, shutdown } = task;
     net::enter(node)?;
     let client = EtcdClient::connect_at(name, Some(address), tls).await?.with_deadline(DEADLINE);
     let mut pace = tokio::time::interval(PACE);
@@ -152,7 +152,7 @@ async fn write(task: &Task) -> Result<()> {
     for number in 0.. {
         while let Err(error) = client.put(&keys.key(number), keys.value.as_str()).await {
             progress.failed(error.to_string());
-            if drain.started() {
+            if shutdown.started() {
                 return Ok(());
             }
             // A node that was switched on again has another network, and one that is off has none.
@@ -161,7 +161,7 @@ async fn write(task: &Task) -> Result<()> {
         }
         progress.acknowledged();
         pace.tick().await;
-        if drain.started() {
+        if shutdown.started() {
             break;
         }
     }

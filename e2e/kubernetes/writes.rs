@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use quorate_harness::sites::LoggedEvent;
 use quorate_harness::verify::verify;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::{EtcdClient, Unknown};
 use quorate_link::pki::Pair;
 use quorate_link::tls::EtcdTls;
@@ -65,7 +65,7 @@ pub(crate) struct Writes {
     clients: Clients,
     /// The fewest voters that answered at one time.
     fewest: Arc<AtomicUsize>,
-    sampling: Drain,
+    sampling: Shutdown,
 }
 
 /// The results of writers that have stopped.
@@ -81,10 +81,10 @@ fn is_dropped(error: &str) -> bool {
 }
 
 /// Asks all voters at once, ten times a second.
-fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Drain {
-    let drain = Drain::new();
-    let answers = drain.clone();
-    drain.spawn_until(async move {
+fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Shutdown {
+    let shutdown = Shutdown::new();
+    let answers = shutdown.clone();
+    shutdown.spawn_until(async move {
         let mut beat = tokio::time::interval(SAMPLE);
         loop {
             beat.tick().await;
@@ -100,7 +100,7 @@ fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Drain {
             });
         }
     });
-    drain
+    shutdown
 }
 
 /// A client with the Secret of its cluster, at a member of that cluster.

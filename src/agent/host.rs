@@ -8,7 +8,7 @@ use quorate_api::config::SiteConfig;
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::peer_port::Permits;
 use quorate_link::pki::SitePki;
 use quorate_link::tls::TlsStore;
@@ -50,7 +50,7 @@ pub struct Site {
     /// Permits for idle connections to local etcds.
     pub resting: Arc<Semaphore>,
     /// Stops the loops, not the members.
-    pub drain: Drain,
+    pub shutdown: Shutdown,
 }
 
 /// A federation that was opened.
@@ -69,8 +69,8 @@ pub struct Opened {
 pub trait Host: Send + Sync + 'static {
     /// Reserves ports for a federation that is declared here, before it is opened.
     fn reserve<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, ()>;
-    /// Reads its record and creates its adapters, which work until `drain` is signalled.
-    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened>;
+    /// Reads its record and creates its adapters, which work until `shutdown` is signalled.
+    fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened>;
 }
 
 impl Site {
@@ -94,7 +94,7 @@ impl Site {
             clock,
             bootstrap_limit,
             resting,
-            drain,
+            shutdown,
         } = self;
         let folder = store::folder(&config.state_dir, federation);
         let local_backups = LocalBackups::of(config, federation, executable.clone());
@@ -134,7 +134,7 @@ impl Site {
         };
         let (etcd, peers) = (Arc::clone(&ports.etcd), ports.peers.clone());
         let (task, handle) = Federation::open(names.clone(), settings, ports, Arc::clone(metrics)).await;
-        let task = Box::new(task).run(drain.clone());
+        let task = Box::new(task).run(shutdown.clone());
         let members = Arc::new(Local {
             site: config.site.clone(),
             runtime: Arc::clone(&runtime),
@@ -142,7 +142,8 @@ impl Site {
             handle: handle.clone(),
             clock: *clock,
         });
-        drain.spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, local_backups }.run());
+        shutdown
+            .spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, local_backups }.run());
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })

@@ -14,7 +14,7 @@ use quorate_core::backup::Work;
 use quorate_core::controller::Declared;
 use quorate_core::id::FederationKey;
 use quorate_core::report::{CertificateReport, PeerReport, SaveReport, SiteReport};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
@@ -27,7 +27,7 @@ struct Running {
     handle: Handle,
     stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     /// Ends all that works for the federation.
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 /// See the module.
@@ -127,20 +127,20 @@ impl Registry {
         if let Some(handle) = self.handle(key) {
             return handle;
         }
-        let drain = self.site.drain.child();
-        let Opened { task, handle, members, stop } = self.host.open(key, drain.clone()).await;
+        let shutdown = self.site.shutdown.child();
+        let Opened { task, handle, members, stop } = self.host.open(key, shutdown.clone()).await;
         {
             let mut running = self.running.lock();
             // One task per federation: a concurrent call may have been faster.
             if let Some(other) = running.get(key) {
-                drain.start();
+                shutdown.start();
                 return other.handle.clone();
             }
-            running.insert(key.clone(), Running { handle: handle.clone(), stop, drain });
+            running.insert(key.clone(), Running { handle: handle.clone(), stop, shutdown });
         }
         self.site.rotator.enter(key, members);
         let (this, name) = (self.this.clone(), key.clone());
-        self.site.drain.spawn(async move {
+        self.site.shutdown.spawn(async move {
             task.await;
             if let Some(this) = this.upgrade() {
                 this.successor(&name).await;
@@ -154,16 +154,16 @@ impl Registry {
     pub fn successor<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Option<Handle>> {
         async move {
             let declared = self.declared.lock().await;
-            let (handle, drain) =
-                self.running.lock().get(key).map(|task| (task.handle.clone(), task.drain.clone()))?;
+            let (handle, shutdown) =
+                self.running.lock().get(key).map(|task| (task.handle.clone(), task.shutdown.clone()))?;
             if !handle.ended() {
                 return Some(handle);
             }
             // The agent stops, and may still have to stop the members.
-            if drain.started() {
+            if shutdown.started() {
                 return None;
             }
-            drain.start();
+            shutdown.start();
             self.site.mesh.leave(key);
             self.site.rotator.leave(key);
             self.site.metrics.forget(key);

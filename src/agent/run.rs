@@ -12,7 +12,7 @@ use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::{BootId, SiteName};
 use quorate_link::clock::{self, Clock};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::pki::{self, SitePki};
 use quorate_link::telemetry::Recent;
@@ -101,8 +101,8 @@ pub enum Error {
     Executable(#[source] io::Error),
 }
 
-/// Runs the agent until `drain` is signalled.
-pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
+/// Runs the agent until `shutdown` is signalled.
+pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
     let Options { config, stop_members, executable, log, peers } = options;
     let config = Arc::new(config);
     let executable = match executable {
@@ -111,7 +111,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
     };
     let active = tokio::select! {
         active = cluster(&config, &executable) => active?,
-        () = drain.signalled() => return Ok(()),
+        () = shutdown.signalled() => return Ok(()),
     };
     let fixed = Fixed {
         site: config.site.clone(),
@@ -147,7 +147,7 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         clock,
         bootstrap_limit: BootstrapLimit::default(),
         resting: Arc::new(Semaphore::new(RESTING)),
-        drain: drain.clone(),
+        shutdown: shutdown.clone(),
     };
     let host: Arc<dyn Host> = if let Some(active) = &active {
         active.host(site.clone())
@@ -164,18 +164,18 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         "agent started"
     );
 
-    drain.spawn(http::serve(http_listener, http::public(Arc::clone(&registry)), drain.clone()));
-    drain.spawn(http::serve_socket(socket, http::api(Arc::clone(&registry)), drain.clone()));
-    stay_current(&pki, &tls, &metrics, &drain);
+    shutdown.spawn(http::serve(http_listener, http::public(Arc::clone(&registry)), shutdown.clone()));
+    shutdown.spawn(http::serve_socket(socket, http::api(Arc::clone(&registry)), shutdown.clone()));
+    stay_current(&pki, &tls, &metrics, &shutdown);
     // Messages of peers are accepted from the start: a federation that has their state goes idle immediately.
     mesh.opening(true);
-    let router = peers::router(Arc::clone(&mesh), None, drain.clone());
-    serve_mesh(mesh_listener, tls.clone(), Admit::AnyAgent, router, &drain);
+    let router = peers::router(Arc::clone(&mesh), None, shutdown.clone());
+    serve_mesh(mesh_listener, tls.clone(), Admit::AnyAgent, router, &shutdown);
     mesh.read_unscoped();
-    mesh.start(&drain);
+    mesh.start(&shutdown);
     // On Kubernetes a change of the chart's values replaces the pod.
     if active.is_none() {
-        drain.spawn_until(follow_peers(peers, Arc::clone(&mesh), tls, drain.clone()));
+        shutdown.spawn_until(follow_peers(peers, Arc::clone(&mesh), tls, shutdown.clone()));
     }
     // Records first: a member without a manifest still belongs to this site.
     futures::stream::iter(known)
@@ -183,18 +183,18 @@ pub async fn run(options: Options, drain: Drain) -> Result<(), Error> {
         .await;
     mesh.opening(false);
     registry.done("records are read");
-    drain.spawn_until(rotator.run());
-    expire_backups(&config, &drain);
+    shutdown.spawn_until(rotator.run());
+    expire_backups(&config, &shutdown);
     if let Some(active) = active {
-        drain.spawn(active.work(Arc::clone(&registry), pki, drain.clone()));
+        shutdown.spawn(active.work(Arc::clone(&registry), pki, shutdown.clone()));
     } else {
         let folder = Folder::new(config.manifests.clone())
             .at(config.site.clone(), config.zones.clone())
             .remembering(config.state_dir.join("manifests.json"));
-        drain.spawn_until(manifests(Arc::clone(&registry), folder));
+        shutdown.spawn_until(manifests(Arc::clone(&registry), folder));
     }
 
-    drain.signalled().await;
+    shutdown.signalled().await;
     tracing::info!(stop_members, "agent stops");
     if stop_members {
         registry.stop_members().await;
@@ -213,28 +213,28 @@ async fn cluster(config: &Arc<SiteConfig>, executable: &Path) -> Result<Option<A
     }
 }
 
-/// Keeps copies of backups for the active agent of this site, until `drain` is signalled. Accepts no other peer.
+/// Keeps copies of backups for the active agent of this site, until `shutdown` is signalled. Accepts no other peer.
 pub(crate) async fn run_standby(
     config: &Arc<SiteConfig>,
     executable: &Path,
-    drain: &Drain,
+    shutdown: &Shutdown,
 ) -> Result<(), Error> {
     let (pki, tls) = identity(config)?;
     let metrics = Metrics::shared();
     let mesh = mesh(config, &[], (&pki, &tls), Clock::start(), &metrics)?;
     let listener = listen(SocketAddr::new(config.address, config.ports.agent)).await?;
-    stay_current(&pki, &tls, &metrics, drain);
-    expire_backups(config, drain);
-    let standby = StandbyBackups::new(Arc::clone(config), executable.to_owned(), drain.clone());
-    let router = peers::router(mesh, Some(standby), drain.clone());
-    serve_mesh(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, drain);
+    stay_current(&pki, &tls, &metrics, shutdown);
+    expire_backups(config, shutdown);
+    let standby = StandbyBackups::new(Arc::clone(config), executable.to_owned(), shutdown.clone());
+    let router = peers::router(mesh, Some(standby), shutdown.clone());
+    serve_mesh(listener, tls, Admit::Only(Identity::agent(config.site.to_string())), router, shutdown);
     Ok(())
 }
 
 /// Lets the backups of deleted federations expire, if that is configured.
-fn expire_backups(config: &SiteConfig, drain: &Drain) {
+fn expire_backups(config: &SiteConfig, shutdown: &Shutdown) {
     if let Some(keep) = config.keep_deleted_backups {
-        drain.spawn_until(leftovers::expire(vault::root(config), keep));
+        shutdown.spawn_until(leftovers::expire(vault::root(config), keep));
     }
 }
 
@@ -252,9 +252,9 @@ fn identity(config: &SiteConfig) -> Result<(SitePki, TlsStore), Error> {
 }
 
 /// Starts certificate reload and renewal.
-fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, drain: &Drain) {
-    drain.spawn(tls.clone().follow(RELOAD, drain.child()));
-    drain.spawn_until(renew(pki.clone(), tls.clone(), Arc::clone(metrics)));
+fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, shutdown: &Shutdown) {
+    shutdown.spawn(tls.clone().follow(RELOAD, shutdown.child()));
+    shutdown.spawn_until(renew(pki.clone(), tls.clone(), Arc::clone(metrics)));
 }
 
 /// The connections to the other agents in the configuration.
@@ -290,10 +290,15 @@ fn endpoints(peers: &[Peer]) -> Vec<(SiteName, String)> {
 }
 
 /// Connects to the peers of a changed configuration, until dropped.
-async fn follow_peers(mut peers: watch::Receiver<Vec<Peer>>, mesh: Arc<Mesh>, tls: TlsStore, drain: Drain) {
+async fn follow_peers(
+    mut peers: watch::Receiver<Vec<Peer>>,
+    mesh: Arc<Mesh>,
+    tls: TlsStore,
+    shutdown: Shutdown,
+) {
     while peers.changed().await.is_ok() {
         let now = endpoints(&peers.borrow_and_update());
-        match mesh.set_peers(now, &tls, &drain) {
+        match mesh.set_peers(now, &tls, &shutdown) {
             Ok(()) => {
                 tracing::info!(peers = mesh.peers().len(), "the peers of the configuration have changed");
             }
@@ -307,9 +312,9 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
 }
 
 /// Starts the gRPC server for other agents.
-fn serve_mesh(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, drain: &Drain) {
+fn serve_mesh(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, shutdown: &Shutdown) {
     let (limits, counters) = (Limits::default(), Arc::default());
-    drain.spawn(transport::serve(listener, tls, admit, router, limits, counters, drain.clone()));
+    shutdown.spawn(transport::serve(listener, tls, admit, router, limits, counters, shutdown.clone()));
 }
 
 /// Reads the manifests until dropped.

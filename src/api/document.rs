@@ -29,9 +29,9 @@ pub mod format {
     /// The outcome of an intent.
     pub const RESOLUTION: &str = "quorate.resolution/1";
     /// A request for the token to restart a voter.
-    pub const DRAIN: &str = "quorate.drain/1";
+    pub const TOKEN_REQUEST: &str = "quorate.drain/1";
     /// The answer to it.
-    pub const DRAIN_REPLY: &str = "quorate.drain-reply/1";
+    pub const TOKEN_REPLY: &str = "quorate.drain-reply/1";
     /// A certificate request of a site to the peer CA of an external etcd.
     pub const CERTIFICATE_REQUEST: &str = "quorate.certificate-request/1";
     /// The certificate chain, once it is issued.

@@ -10,12 +10,12 @@ use tokio_util::task::TaskTracker;
 
 /// The shutdown signal, and the tasks that have to stop after it; cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Drain {
+pub struct Shutdown {
     token: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl Drain {
+impl Shutdown {
     /// The signal is not sent yet.
     pub fn new() -> Self {
         Self::default()
@@ -76,15 +76,15 @@ impl Drain {
     pub fn on_signals(&self) -> std::io::Result<()> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        let drain = self.clone();
+        let shutdown = self.clone();
         self.spawn(async move {
             let name = tokio::select! {
                 _ = terminate.recv() => "SIGTERM",
                 _ = interrupt.recv() => "SIGINT",
-                () = drain.signalled() => return,
+                () = shutdown.signalled() => return,
             };
             tracing::info!(signal = name, "stopping");
-            drain.start();
+            shutdown.start();
         });
         Ok(())
     }
@@ -96,14 +96,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waits_for_tasks_and_counts_the_rest() {
-        let drain = Drain::new();
-        let part = drain.child();
+        let shutdown = Shutdown::new();
+        let part = shutdown.child();
         let watcher = part.clone();
-        let polite = drain.spawn(async move { watcher.signalled().await });
-        let dropped = drain.spawn_until(std::future::pending::<()>());
-        drain.spawn(std::future::pending::<()>());
+        let polite = shutdown.spawn(async move { watcher.signalled().await });
+        let dropped = shutdown.spawn_until(std::future::pending::<()>());
+        shutdown.spawn(std::future::pending::<()>());
         assert!(!part.started());
-        assert_eq!(drain.finish(Duration::from_secs(5)).await, 1);
+        assert_eq!(shutdown.finish(Duration::from_secs(5)).await, 1);
         assert!(part.started());
         polite.await.unwrap();
         assert_eq!(dropped.await.unwrap(), None);
@@ -111,11 +111,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_part_stops_alone() {
-        let drain = Drain::new();
-        let part = drain.child();
+        let shutdown = Shutdown::new();
+        let part = shutdown.child();
         part.start();
         part.signalled().await;
-        assert!(!drain.started());
-        assert_eq!(drain.finish(Duration::from_secs(1)).await, 0);
+        assert!(!shutdown.started());
+        assert_eq!(shutdown.finish(Duration::from_secs(1)).await, 0);
     }
 }

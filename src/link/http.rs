@@ -14,7 +14,7 @@ use axum::routing::get;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
 /// The tasks that must be ready before the process counts as ready; cheap to clone.
@@ -119,8 +119,8 @@ async fn render(State(parts): State<Parts>) -> impl IntoResponse {
 }
 
 /// Serves `router` without TLS until shutdown.
-pub async fn serve(listener: TcpListener, router: Router, drain: Drain) -> std::io::Result<()> {
-    axum::serve(listener, router).with_graceful_shutdown(async move { drain.signalled().await }).await
+pub async fn serve(listener: TcpListener, router: Router, shutdown: Shutdown) -> std::io::Result<()> {
+    axum::serve(listener, router).with_graceful_shutdown(async move { shutdown.signalled().await }).await
 }
 
 #[cfg(test)]
@@ -146,10 +146,10 @@ mod tests {
     async fn says_what_it_waits_for() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (readiness, drain) = (Readiness::new(), Drain::new());
+        let (readiness, shutdown) = (Readiness::new(), Shutdown::new());
         let extra = Router::new().route("/v1/hello", get(async || "hello"));
         let router = router(readiness.clone(), Metrics::new(), extra);
-        drain.spawn(serve(listener, router, drain.clone()));
+        shutdown.spawn(serve(listener, router, shutdown.clone()));
 
         assert_eq!(ask(address, "/readyz").await, (200, "ok\n".into()));
         let (records, mesh) = (readiness.register("records"), readiness.register("mesh"));
@@ -168,6 +168,6 @@ mod tests {
         assert_eq!(ask(address, "/v1/hello").await, (200, "hello".into()));
         assert_eq!(ask(address, "/metrics").await, (200, "# EOF\n".into()));
         assert_eq!(ask(address, "/other").await.0, 404);
-        assert_eq!(drain.finish(Duration::from_secs(5)).await, 0);
+        assert_eq!(shutdown.finish(Duration::from_secs(5)).await, 0);
     }
 }

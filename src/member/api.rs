@@ -18,7 +18,7 @@ use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
 use quorate_core::rotation::Held;
 use quorate_link::causes::chain;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use quorate_link::pki;
 use serde::Serialize;
@@ -39,7 +39,7 @@ struct Api {
     requests: mpsc::Sender<Request>,
     report: watch::Receiver<MemberReport>,
     release: Release,
-    drain: Drain,
+    shutdown: Shutdown,
     preflight: Preflight,
 }
 
@@ -49,9 +49,9 @@ pub(crate) fn router(
     requests: mpsc::Sender<Request>,
     report: watch::Receiver<MemberReport>,
     release: Release,
-    drain: Drain,
+    shutdown: Shutdown,
 ) -> Router {
-    let api = Api { options, requests, report, release, drain, preflight: Preflight::default() };
+    let api = Api { options, requests, report, release, shutdown, preflight: Preflight::default() };
     tonic::service::Routes::new(MemberServer::new(api)).prepare().into_axum_router()
 }
 
@@ -134,14 +134,14 @@ impl Member for Api {
     type WatchStream = BoxStream<'static, Result<Report, Status>>;
 
     async fn watch(&self, call: Call<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let drain = self.drain.clone();
+        let shutdown = self.shutdown.clone();
         let reports = WatchStream::new(self.report.clone()).map(|report| encode(&report));
         let samples = if call.into_inner().samples {
             sample::encode_reports(sample::samples(Arc::clone(&self.options), self.report.clone())).boxed()
         } else {
             stream::pending().boxed()
         };
-        let reported = stream::select(reports, samples).take_until(async move { drain.signalled().await });
+        let reported = stream::select(reports, samples).take_until(async move { shutdown.signalled().await });
         Ok(Response::new(reported.boxed()))
     }
 
@@ -204,6 +204,6 @@ impl Member for Api {
     type LendStream = BoxStream<'static, Result<Question, Status>>;
 
     async fn lend(&self, call: Call<Streaming<Reply>>) -> Result<Response<Self::LendStream>, Status> {
-        lend::serve(&self.options, call.into_inner(), &self.drain).await.map(Response::new)
+        lend::serve(&self.options, call.into_inner(), &self.shutdown).await.map(Response::new)
     }
 }

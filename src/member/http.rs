@@ -16,7 +16,7 @@ use axum::routing::get;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_core::federation::member::{MemberReport, Process};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -37,14 +37,15 @@ pub(crate) async fn serve(
     options: Arc<Options>,
     report: watch::Receiver<MemberReport>,
     leaving: watch::Receiver<bool>,
-    drain: Drain,
+    shutdown: Shutdown,
 ) {
     let router = Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .with_state(Http { options, report, leaving });
-    let served = axum::serve(listener, router).with_graceful_shutdown(async move { drain.signalled().await });
+    let served =
+        axum::serve(listener, router).with_graceful_shutdown(async move { shutdown.signalled().await });
     if let Err(error) = served.await {
         tracing::error!(%error, "the HTTP server for health and metrics failed");
     }

@@ -13,7 +13,7 @@ use axum::routing::get;
 use futures::stream::{BoxStream, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_api::member::{Question, Reply};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use quorate_link::transport::clients::{self, Routes};
 use tokio::net::TcpListener;
@@ -57,7 +57,7 @@ impl BackupProxy {
 pub(crate) async fn serve(
     options: &Options,
     mut replies: Streaming<Reply>,
-    drain: &Drain,
+    shutdown: &Shutdown,
 ) -> Result<BoxStream<'static, Result<Question, Status>>, Status> {
     let first = replies.message().await?.unwrap_or_default();
     let port = u16::try_from(first.port).map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -74,9 +74,9 @@ pub(crate) async fn serve(
         anonymous: first.anonymous.then(|| anonymous().with_state(Arc::clone(&counter))),
     };
     let (leaf, roots) = (options.certificates.client(), options.certificates.client_roots.clone());
-    let open = drain.child();
-    drain.spawn(clients::serve(listener, leaf, roots, routes, open.clone()));
-    drain.spawn(async move {
+    let open = shutdown.child();
+    shutdown.spawn(clients::serve(listener, leaf, roots, routes, open.clone()));
+    shutdown.spawn(async move {
         let answers = async {
             while let Ok(Some(reply)) = replies.message().await {
                 if let Some(client) = counter.open(|open| open.clients.remove(&reply.number)) {

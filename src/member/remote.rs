@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate_core::federation::member::{MemberReport, Process};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -41,11 +41,11 @@ pub(crate) async fn serve(
     client: SocketAddr,
     report: watch::Receiver<MemberReport>,
     release: watch::Receiver<u64>,
-    (drain, after): (Drain, Duration),
+    (shutdown, after): (Shutdown, Duration),
 ) {
-    let end = Drain::new();
-    let (stops, ends) = (drain.clone(), end.clone());
-    drain.spawn(async move {
+    let end = Shutdown::new();
+    let (stops, ends) = (shutdown.clone(), end.clone());
+    shutdown.spawn(async move {
         stops.signalled().await;
         tokio::time::sleep(after).await;
         ends.start();
@@ -65,7 +65,7 @@ pub(crate) async fn serve(
                     continue;
                 }
                 let (release, end) = (release.clone(), end.clone());
-                drain.spawn(async move {
+                shutdown.spawn(async move {
                     if let Err(error) = lead(stream, client, release, end).await {
                         tracing::debug!(%source, %error, "the connection of a remote client ended");
                     }
@@ -108,7 +108,7 @@ async fn lead(
     mut application: TcpStream,
     client: SocketAddr,
     mut release: watch::Receiver<u64>,
-    end: Drain,
+    end: Shutdown,
 ) -> io::Result<()> {
     release.mark_unchanged();
     let mut etcd = TcpStream::connect(client).await?;
@@ -171,7 +171,7 @@ mod tests {
         address: SocketAddr,
         report: watch::Sender<MemberReport>,
         release: Release,
-        drain: Drain,
+        shutdown: Shutdown,
     }
 
     async fn bed(process: Process) -> Bed {
@@ -179,16 +179,16 @@ mod tests {
         let (etcd, listener) = (etcd.await.unwrap(), listener.await.unwrap());
         let slot = Slot { site: SiteName::new("west").unwrap(), ordinal: 0, zone: default_zone() };
         let report = watch::Sender::new(MemberReport { process, ..MemberReport::unknown(slot) });
-        let (release, drain) = (Release::new(0), Drain::new());
+        let (release, shutdown) = (Release::new(0), Shutdown::new());
         let (address, client) = (listener.local_addr().unwrap(), etcd.local_addr().unwrap());
-        drain.spawn(serve(
+        shutdown.spawn(serve(
             listener,
             client,
             report.subscribe(),
             release.subscribe(),
-            (drain.clone(), Duration::ZERO),
+            (shutdown.clone(), Duration::ZERO),
         ));
-        Bed { etcd, address, report, release, drain }
+        Bed { etcd, address, report, release, shutdown }
     }
 
     #[tokio::test]
@@ -218,7 +218,7 @@ mod tests {
         next.read_exact(&mut text).await.unwrap();
         let stays = tokio::time::timeout(Duration::from_millis(150), next.read(&mut text)).await;
         assert!(stays.is_err());
-        assert_eq!(bed.drain.finish(Duration::from_secs(5)).await, 0);
+        assert_eq!(bed.shutdown.finish(Duration::from_secs(5)).await, 0);
     }
 
     #[test]

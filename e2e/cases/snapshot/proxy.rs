@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
@@ -35,7 +35,7 @@ struct Line {
 /// The proxy. It ends with the test.
 pub(crate) struct Proxy {
     line: Arc<Line>,
-    drain: Drain,
+    shutdown: Shutdown,
     _runtime: tokio::runtime::Runtime,
 }
 
@@ -53,8 +53,8 @@ impl Proxy {
         } else {
             format!("http://{address}")
         };
-        let (line, drain) = (Arc::<Line>::default(), Drain::new());
-        let (all, ends) = (Arc::clone(&line), drain.clone());
+        let (line, shutdown) = (Arc::<Line>::default(), Shutdown::new());
+        let (all, ends) = (Arc::clone(&line), shutdown.clone());
         runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let (all, tls) = (Arc::clone(&all), tls.clone());
@@ -71,7 +71,7 @@ impl Proxy {
                 });
             }
         });
-        Self { line, drain, _runtime: runtime }
+        Self { line, shutdown, _runtime: runtime }
     }
 
     /// Limits the bytes per second of all requests together.
@@ -87,7 +87,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.drain.start();
+        self.shutdown.start();
     }
 }
 

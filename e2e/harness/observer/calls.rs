@@ -63,7 +63,7 @@ impl Observer {
         let first = !std::mem::replace(&mut self.seen().calls.polling, true);
         if first {
             let observer = self.clone();
-            self.drain.spawn_until(async move {
+            self.shutdown.spawn_until(async move {
                 loop {
                     tokio::time::sleep(EVERY).await;
                     observer.poll_calls(PATIENCE).await;

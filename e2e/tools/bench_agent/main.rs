@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Parser as _;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use serde_json::json;
 
 use agent::Agent;
@@ -61,17 +61,17 @@ struct Options {
 async fn main() -> Result<()> {
     quorate_link::tls::crypto::install();
     let options = Options::parse();
-    let drain = Drain::new();
-    drain.on_signals()?;
+    let shutdown = Shutdown::new();
+    shutdown.on_signals()?;
     let result = tokio::select! {
-        result = Box::pin(run(&options, &drain)) => result,
-        () = drain.signalled() => Err(anyhow::anyhow!("ended by a signal")),
+        result = Box::pin(run(&options, &shutdown)) => result,
+        () = shutdown.signalled() => Err(anyhow::anyhow!("ended by a signal")),
     };
-    drain.finish(Duration::from_secs(5)).await;
+    shutdown.finish(Duration::from_secs(5)).await;
     result
 }
 
-async fn run(options: &Options, drain: &Drain) -> Result<()> {
+async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
     let Options { federations, settle, folder, .. } = options;
     let clock = Clock::start();
     let fleet = (0..*federations).map(Federation::new).collect::<Result<Vec<_>>>()?;
@@ -84,10 +84,10 @@ async fn run(options: &Options, drain: &Drain) -> Result<()> {
     eprintln!("{federations} federations are declared after {} s", clock.elapsed().as_secs());
 
     let members = Members::new(Arc::clone(&fleet), pki.clone(), folder);
-    members.listen(drain).await?;
+    members.listen(shutdown).await?;
     let mut peers = Vec::new();
     for (site, pki) in pki.iter().enumerate().skip(1) {
-        peers.push(Peer::start(site, folder, pki, &fleet, drain).await?);
+        peers.push(Peer::start(site, folder, pki, &fleet, shutdown).await?);
     }
     let shown = Shown::default();
     let course = async {

@@ -12,7 +12,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_api::member::member_server::MemberServer;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::pki::{Leaf, Pair, Root, SitePki};
 use quorate_link::tls::{crypto, pem};
 use rustls::ServerConfig;
@@ -72,12 +72,12 @@ impl Members {
     }
 
     /// Listens on all addresses of this network.
-    pub(crate) async fn listen(self: &Arc<Self>, drain: &Drain) -> Result<()> {
+    pub(crate) async fn listen(self: &Arc<Self>, shutdown: &Shutdown) -> Result<()> {
         for port in [Port::Supervisor, Port::Client, Port::Peer, Port::Health] {
             let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port as u16));
             let listener = TcpListener::bind(address).await.with_context(|| address.to_string())?;
-            let (members, connections) = (Arc::clone(self), drain.clone());
-            drain.spawn_until(async move {
+            let (members, connections) = (Arc::clone(self), shutdown.clone());
+            shutdown.spawn_until(async move {
                 while let Ok((stream, _)) = listener.accept().await {
                     let members = Arc::clone(&members);
                     connections.spawn_until(async move {

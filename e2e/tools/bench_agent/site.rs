@@ -12,7 +12,7 @@ use quorate_agent::peers::{self, FederationPeers, Mesh};
 use quorate_agent::ports::{Publication, Sender};
 use quorate_core::id::{BootId, Epoch, SiteName};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::pki::SitePki;
 use quorate_link::tls::{Admit, Source, TlsStore, Trust};
 use quorate_link::transport::{self, Limits};
@@ -62,7 +62,7 @@ impl Peer {
         folder: &Path,
         pki: &SitePki,
         fleet: &Arc<Vec<Federation>>,
-        drain: &Drain,
+        shutdown: &Shutdown,
     ) -> Result<Self> {
         let trust = Trust::Folder(pki.trust());
         let tls =
@@ -81,16 +81,16 @@ impl Peer {
         };
         let mesh = Mesh::new(setup, Metrics::shared())?;
         let listener = TcpListener::bind(agent(site)).await?;
-        let router = peers::router(Arc::clone(&mesh), None, drain.clone());
+        let router = peers::router(Arc::clone(&mesh), None, shutdown.clone());
         let limits = Limits::default();
-        drain.spawn(transport::serve(
+        shutdown.spawn(transport::serve(
             listener,
             tls,
             Admit::AnyAgent,
             router,
             limits,
             Arc::default(),
-            drain.clone(),
+            shutdown.clone(),
         ));
         let mut publications = Vec::new();
         for (number, federation) in fleet.iter().enumerate() {
@@ -106,8 +106,8 @@ impl Peer {
             };
             publications.push((FederationPeers::new(Arc::clone(&mesh), key), publication));
         }
-        mesh.start(drain);
-        drain.spawn_until(look(site, Arc::clone(fleet), clock, publications));
+        mesh.start(shutdown);
+        shutdown.spawn_until(look(site, Arc::clone(fleet), clock, publications));
         Ok(Self { mesh })
     }
 

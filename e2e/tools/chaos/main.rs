@@ -21,7 +21,7 @@ use quorate_harness::sites::{Sites, UP};
 use quorate_harness::verify::verify;
 use quorate_harness::watch::{member_ids, settled};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -109,7 +109,7 @@ impl Stage {
         let voters = field.in_spec(&first);
         field.until("three settled voters", |now| settled(now, &voters, 3)).await?;
         let (writer, users) = (field.start_writer().await?, Users::start(field, &self.folder)?);
-        let (begun, noting) = (field.clock.elapsed(), Drain::new());
+        let (begun, noting) = (field.clock.elapsed(), Shutdown::new());
         timeline.follow(&field.watch, &writer, &noting);
         timeline.record("begin", "", &format!("seed {seed}, etcd {}", field.minor));
         let clock = Clock::start();

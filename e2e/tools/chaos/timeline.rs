@@ -8,7 +8,7 @@ use anyhow::Result;
 use quorate_harness::watch::Watch;
 use quorate_harness::writer::Writer;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use serde::Serialize;
 
 /// How often the state is recorded.
@@ -85,10 +85,10 @@ impl Timeline {
         count
     }
 
-    /// Records the state regularly, until `drain` ends it.
-    pub(crate) fn follow(&self, watch: &Watch, writer: &Writer, drain: &Drain) {
+    /// Records the state regularly, until `shutdown` ends it.
+    pub(crate) fn follow(&self, watch: &Watch, writer: &Writer, shutdown: &Shutdown) {
         let (timeline, watch, writer) = (self.clone(), watch.clone(), writer.clone());
-        drain.spawn_until(async move {
+        shutdown.spawn_until(async move {
             loop {
                 timeline.look(&watch, &writer);
                 tokio::time::sleep(EVERY).await;

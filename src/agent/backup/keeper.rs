@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_core::backup::{Assignment, BackupJob, Depth};
 use quorate_core::id::{Epoch, FederationKey, FileId, Uid};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 
 use super::leftovers;
 use super::vault::{self, LocalBackups};
@@ -22,24 +22,24 @@ pub struct StandbyBackups {
     config: Arc<SiteConfig>,
     program: PathBuf,
     /// Each with the signal that ends its audits.
-    federations: Mutex<BTreeMap<FederationKey, (LocalBackups, Drain)>>,
-    drain: Drain,
+    federations: Mutex<BTreeMap<FederationKey, (LocalBackups, Shutdown)>>,
+    shutdown: Shutdown,
 }
 
 impl StandbyBackups {
-    /// Works until `drain` is signalled.
-    pub fn new(config: Arc<SiteConfig>, program: PathBuf, drain: Drain) -> Self {
-        Self { config, program, federations: Mutex::default(), drain }
+    /// Works until `shutdown` is signalled.
+    pub fn new(config: Arc<SiteConfig>, program: PathBuf, shutdown: Shutdown) -> Self {
+        Self { config, program, federations: Mutex::default(), shutdown }
     }
 
     /// The backup store of a federation, for the uid that the active agent sends for.
     pub(crate) fn local_backups(&self, federation: &FederationKey, uid: Uid, epoch: Epoch) -> LocalBackups {
         let new = || {
-            let (local_backups, drain) =
-                (LocalBackups::of(&self.config, federation, self.program.clone()), self.drain.child());
+            let (local_backups, shutdown) =
+                (LocalBackups::of(&self.config, federation, self.program.clone()), self.shutdown.child());
             let maintained = local_backups.clone();
-            drain.spawn_until(async move { maintained.maintain().await });
-            (local_backups, drain)
+            shutdown.spawn_until(async move { maintained.maintain().await });
+            (local_backups, shutdown)
         };
         let local_backups = self.federations.lock().entry(federation.clone()).or_insert_with(new).0.clone();
         let assignment = Assignment { uid: Some(uid), bound: true, epoch, ..Assignment::default() };
@@ -60,7 +60,7 @@ impl StandbyBackups {
             return leftovers::remove(&root, federation, uid).await.map(|()| Vec::new());
         }
         if offer.deleted {
-            self.federations.lock().remove(federation).iter().for_each(|(_, drain)| drain.start());
+            self.federations.lock().remove(federation).iter().for_each(|(_, shutdown)| shutdown.start());
             return leftovers::label_all(&vault::folder(&root, federation)).await.map(|_| Vec::new());
         }
         let local_backups = self.local_backups(federation, uid, epoch);
@@ -119,8 +119,8 @@ mod tests {
         });
         east.1.trust().write("west", &west.1.roots().unwrap()).unwrap();
         west.1.trust().write("east", &east.1.roots().unwrap()).unwrap();
-        let (config, drain) = (replica(&east.0, "east"), Drain::new());
-        crate::run_standby(&config, "/bin/false".as_ref(), &drain).await.unwrap();
+        let (config, shutdown) = (replica(&east.0, "east"), Shutdown::new());
+        crate::run_standby(&config, "/bin/false".as_ref(), &shutdown).await.unwrap();
 
         let key = FederationKey {
             namespace: ObjectName::new("etcd").unwrap(),
@@ -168,7 +168,7 @@ mod tests {
         active.send_file(&way, from, &entry, saved).await.unwrap();
         active.lacks(&way, from, &Offer { deleted: true, ..Offer::default() }).await.unwrap();
         assert!(leftovers::list(&root, true, |_, _| true).await.unwrap()[0].backups.deleted_at.is_some());
-        assert_eq!(drain.finish(Duration::from_secs(5)).await, 0);
+        assert_eq!(shutdown.finish(Duration::from_secs(5)).await, 0);
 
         // It becomes the active agent.
         let local_backups = LocalBackups::of(&config, &key, "/bin/false".into());

@@ -24,7 +24,7 @@ use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, 
 pub use quorate_core::controller::{Input, Names, Question, Reply, Snapshot};
 use quorate_core::report::SaveReport;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backup::vault::LocalBackups;
@@ -134,8 +134,8 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         (federation, handle)
     }
 
-    /// Runs until `drain` is signalled, or the controller ends the task. Members keep running.
-    pub async fn run(mut self: Box<Self>, drain: Drain) {
+    /// Runs until `shutdown` is signalled, or the controller ends the task. Members keep running.
+    pub async fn run(mut self: Box<Self>, shutdown: Shutdown) {
         let runtime = Arc::clone(&self.ports.runtime);
         let mut backups = self.local_backups.as_ref().map(LocalBackups::subscribe);
         loop {
@@ -163,7 +163,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             let pause = Duration::from_millis(self.controller.pause_ms(self.ports.clock.now_ms()));
             let input = tokio::select! {
-                () = drain.signalled() => break,
+                () = shutdown.signalled() => break,
                 message = self.inbox.recv(), if self.controller.requests() < REQUESTS => match message {
                     Some(message) => self.receive(message),
                     None => break,

@@ -13,7 +13,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::registry::Registry;
@@ -50,9 +50,9 @@ pub(crate) async fn metrics(State(registry): State<Arc<Registry>>) -> Response {
     ([(header::CONTENT_TYPE, kind)], registry.metrics().render()).into_response()
 }
 
-/// Serves a router on a TCP port until `drain` is signalled.
-pub async fn serve(listener: TcpListener, router: Router, drain: Drain) {
-    let end = drain.clone();
+/// Serves a router on a TCP port until `shutdown` is signalled.
+pub async fn serve(listener: TcpListener, router: Router, shutdown: Shutdown) {
+    let end = shutdown.clone();
     let served =
         axum::serve(listener, router).with_graceful_shutdown(async move { end.signalled().await }).await;
     if let Err(error) = served {
@@ -72,9 +72,9 @@ pub fn socket(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves a router on a UNIX socket until `drain` is signalled.
-pub async fn serve_socket(listener: UnixListener, router: Router, drain: Drain) {
-    let end = drain.clone();
+/// Serves a router on a UNIX socket until `shutdown` is signalled.
+pub async fn serve_socket(listener: UnixListener, router: Router, shutdown: Shutdown) {
+    let end = shutdown.clone();
     let served =
         axum::serve(listener, router).with_graceful_shutdown(async move { end.signalled().await }).await;
     if let Err(error) = served {

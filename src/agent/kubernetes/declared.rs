@@ -13,7 +13,7 @@ use quorate_api::config::Kubernetes;
 use quorate_api::crd;
 use quorate_api::manifest::{self, Manifest};
 use quorate_core::id::{FederationKey, ObjectName, SiteName, ZoneName};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::repeats::Failing;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
@@ -38,7 +38,7 @@ pub(super) struct Declared {
     here: (SiteName, Vec<ZoneName>),
     /// Whether NetworkPolicies are enabled for members.
     policies: bool,
-    drain: Drain,
+    shutdown: Shutdown,
     events: Events,
     /// The last state of each object, and the federations whose status is written.
     known: Arc<Mutex<Known>>,
@@ -127,10 +127,10 @@ impl Declared {
         registry: Arc<Registry>,
         here: (SiteName, Vec<ZoneName>),
         policies: bool,
-        drain: Drain,
+        shutdown: Shutdown,
     ) -> Self {
         let events = Events::new(client.clone());
-        Self { client, cluster, registry, here, policies, drain, events, known: Arc::default() }
+        Self { client, cluster, registry, here, policies, shutdown, events, known: Arc::default() }
     }
 
     /// Watches the namespaces of the configuration until dropped.
@@ -287,7 +287,7 @@ impl Declared {
         let api = Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
         let (key, events) = (key.clone(), self.events.clone());
         let (known, registry) = (Arc::clone(&self.known), Arc::clone(&self.registry));
-        self.drain.spawn_until(async move {
+        self.shutdown.spawn_until(async move {
             while let Some(handle) = task {
                 status::write(&api, &key, &mut object, handle.watch(), &events).await;
                 // Under the lock, so that a new object either finds this writer or starts another.

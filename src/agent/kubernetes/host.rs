@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;
@@ -30,28 +30,28 @@ impl Host for KubernetesHost {
         Box::pin(async {})
     }
 
-    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened> {
+    fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
             let Self { site, section, client, sight, cluster, ledger } = self;
-            let site = &Site { drain, ..site.clone() };
+            let site = &Site { shutdown, ..site.clone() };
             let runtime = KubernetesRuntime::new(site, section, cluster.clone(), sight.clone(), federation);
             runtime.know().await;
-            site.drain.spawn_until(runtime.reaching());
+            site.shutdown.spawn_until(runtime.reaching());
             // A record that another agent has written stops this whole agent.
             let records = SecretRecords::new(
                 client,
                 cluster.clone(),
                 ledger.clone(),
                 federation,
-                self.site.drain.clone(),
+                self.site.shutdown.clone(),
             );
             let listens = Arc::new(runtime.listen());
             let runtime = Arc::new(runtime);
             // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
-            site.drain.spawn_until(Arc::clone(&runtime).follow_users(opened.handle.clone()));
+            site.shutdown.spawn_until(Arc::clone(&runtime).follow_users(opened.handle.clone()));
             if section.backup_endpoints {
-                site.drain.spawn_until(runtime.answering(opened.handle.clone()));
+                site.shutdown.spawn_until(runtime.answering(opened.handle.clone()));
             }
             opened
         })

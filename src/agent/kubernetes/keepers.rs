@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::{Kubernetes, SiteConfig};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::repeats::Failing;
 use quorate_link::transport::{Channel, dial};
@@ -24,17 +24,17 @@ const LOOK: Duration = Duration::from_secs(10);
 /// Interval of checks for rotated roots: copies fail while this replica has other ones than the active agent.
 const ROOTS: Duration = Duration::from_secs(30);
 
-/// Keeps copies until `drain` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
+/// Keeps copies until `shutdown` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
 pub(super) async fn run(
     client: &Client,
     section: &Kubernetes,
     config: &Arc<SiteConfig>,
     executable: &Path,
-    drain: &Drain,
+    shutdown: &Shutdown,
 ) {
     let begin = async || {
         site::load(client, section, config).await?;
-        crate::run_standby(config, executable, drain).await.map_err(|error| Fault::from_error(&error))
+        crate::run_standby(config, executable, shutdown).await.map_err(|error| Fault::from_error(&error))
     };
     let failing = Failing::default();
     while let Err(fault) = begin().await {

@@ -51,7 +51,7 @@ use kube::client::ClientBuilder;
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_core::id::{FederationKey, ObjectName};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::pki::SitePki;
 use tokio::net::TcpListener;
 use tower::limit::ConcurrencyLimitLayer;
@@ -102,7 +102,7 @@ impl Active {
             listener.map_err(|error| Fault::new(format!("cannot listen on {address}: {error}")))?;
         let router =
             Router::new().route("/livez", get(async || "ok\n")).route("/readyz", get(async || "ok\n"));
-        let waiting = Drain::new();
+        let waiting = Shutdown::new();
         waiting.spawn(crate::http::serve(listener, router, waiting.clone()));
         tokio::select! {
             () = holding.acquire() => {}
@@ -121,7 +121,7 @@ impl Active {
     pub(crate) fn host(&self, site: Site) -> Arc<dyn Host> {
         let (section, client, sight) =
             (Arc::new(self.section.clone()), self.client.clone(), self.sight.clone());
-        site.drain.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
+        site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
         let (cluster, ledger) = (self.cluster.clone(), self.ledger.clone());
         Arc::new(host::KubernetesHost { site, section, client, sight, cluster, ledger })
     }
@@ -148,14 +148,15 @@ impl Active {
     }
 
     /// Runs the site-wide tasks of the active agent until dropped; ends when another replica is active.
-    pub(crate) async fn work(mut self, registry: Arc<Registry>, pki: SitePki, drain: Drain) {
+    pub(crate) async fn work(mut self, registry: Arc<Registry>, pki: SitePki, shutdown: Shutdown) {
         let here = (self.config.site.clone(), self.config.zones.clone());
         let policies = self.section.network_policy;
         let requests =
-            requests::answer(self.client.clone(), &self.section, Arc::clone(&registry), drain.clone());
-        let (client, cluster, drained) = (self.client.clone(), self.cluster.clone(), drain.clone());
+            requests::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
+        let (client, cluster, watcher_shutdown) =
+            (self.client.clone(), self.cluster.clone(), shutdown.clone());
         let declared =
-            declared::Declared::new(client, cluster, Arc::clone(&registry), here, policies, drained);
+            declared::Declared::new(client, cluster, Arc::clone(&registry), here, policies, watcher_shutdown);
         let renewed = tokio::sync::Notify::new();
         let beside = async {
             mesh::lead(&self.client, &self.section, &self.config, &renewed).await;
@@ -173,9 +174,9 @@ impl Active {
             () = beside => {}
             holder = self.holding.keep(&renewed) => {
                 tracing::error!(holder, "another replica is active; this one stops");
-                drain.start();
+                shutdown.start();
             }
-            () = drain.signalled() => self.holding.release().await,
+            () = shutdown.signalled() => self.holding.release().await,
         }
     }
 }

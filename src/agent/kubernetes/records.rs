@@ -15,7 +15,7 @@ use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use quorate_core::federation::member::{IncarnationState, OutsideMark};
 use quorate_core::id::{Digest, FederationKey, IncarnationId, Slot};
 use quorate_core::intent::record::Record;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::durable;
 use quorate_link::repeats::Failing;
 use tokio::sync::Mutex;
@@ -48,7 +48,7 @@ pub(super) struct SecretRecords {
     ledger: Ledger,
     federation: FederationKey,
     /// Stops the agent.
-    drain: Drain,
+    shutdown: Shutdown,
     state: Mutex<State>,
 }
 
@@ -127,7 +127,7 @@ impl SecretRecords {
         cluster: Cluster,
         ledger: Ledger,
         federation: &FederationKey,
-        drain: Drain,
+        shutdown: Shutdown,
     ) -> Self {
         let namespace = federation.namespace.as_str();
         Self {
@@ -137,7 +137,7 @@ impl SecretRecords {
             written_marks: Mutex::default(),
             ledger,
             federation: federation.clone(),
-            drain,
+            shutdown,
             state: Mutex::default(),
         }
     }
@@ -180,7 +180,7 @@ impl SecretRecords {
     /// Stops this agent, because another one of this Kubernetes cluster has written.
     fn end(&self) -> Fault {
         tracing::error!(federation = %self.federation, "another agent of this site changed the record; this one stops");
-        self.drain.start();
+        self.shutdown.start();
         Fault::new("the record was changed by another agent of this cluster")
     }
 

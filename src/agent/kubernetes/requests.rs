@@ -14,7 +14,7 @@ use quorate_api::crd::{self, EtcdSnapshot, EtcdSnapshotStatus};
 use quorate_core::backup;
 use quorate_core::condition::{Condition, ConditionStatus};
 use quorate_core::id::{FederationKey, ObjectName, Revision};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -29,12 +29,17 @@ const LOOK: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// Handles the objects of the configured namespaces until dropped.
-pub(super) async fn answer(client: Client, section: &Kubernetes, registry: Arc<Registry>, drain: Drain) {
-    let follow = |(_, api)| follow(api, client.clone(), Arc::clone(&registry), drain.clone());
+pub(super) async fn answer(
+    client: Client,
+    section: &Kubernetes,
+    registry: Arc<Registry>,
+    shutdown: Shutdown,
+) {
+    let follow = |(_, api)| follow(api, client.clone(), Arc::clone(&registry), shutdown.clone());
     futures::future::join_all(apis::<EtcdSnapshot>(&client, section).into_iter().map(follow)).await;
 }
 
-async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>, drain: Drain) {
+async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>, shutdown: Shutdown) {
     let mut events = events_of(api, watcher::Config::default(), "is the chart quorate-crds up to date?");
     // Dropping the sender ends the task of an object: another one may have the same name by then.
     let (mut begun, mut named) = (BTreeMap::new(), BTreeSet::new());
@@ -48,7 +53,7 @@ async fn follow(api: Api<EtcdSnapshot>, client: Client, registry: Arc<Registry>,
                     let (there, gone) = oneshot::channel::<()>();
                     entry.insert(there);
                     let served = serve(client.clone(), Arc::clone(&registry), object);
-                    drain.spawn_until(async move {
+                    shutdown.spawn_until(async move {
                         tokio::select! {
                             () = served => {}
                             _ = gone => {}

@@ -220,11 +220,11 @@ impl KubernetesRuntime {
     fn enter(&self, wanted: &Supervised, asked: watch::Receiver<u64>) -> Result<(), Fault> {
         let shared = &self.shared;
         let channel = shared.supervisors.connect(wanted, &shared.member_api(&wanted.slot)?)?;
-        let drain = shared.site.drain.child();
+        let shutdown = shared.site.shutdown.child();
         let files = Certificates::in_folder(&shared.volume(&wanted.slot));
-        shared.supervisors.enter(wanted, &files, channel, drain.clone());
+        shared.supervisors.enter(wanted, &files, channel, shutdown.clone());
         let (shared, wanted) = (Arc::clone(shared), wanted.clone());
-        drain.spawn_until(async move {
+        shutdown.spawn_until(async move {
             let address = || shared.member_api(&wanted.slot);
             let reports = shared.supervisors.follow(&wanted, address);
             futures::future::join(shared.renewing(&wanted, asked), reports).await;
@@ -284,7 +284,7 @@ impl Shared {
         self.served.lock().retain(|slot| !stray.contains(slot));
         self.placed();
         let (cluster, federation) = (self.cluster.clone(), self.federation.clone());
-        self.site.drain.spawn_until(async move {
+        self.site.shutdown.spawn_until(async move {
             for slot in stray {
                 if let Err(error) = cluster.retire(&federation, &slot).await {
                     tracing::warn!(%federation, %slot, %error, "cannot delete the objects of a removed member");

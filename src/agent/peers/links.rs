@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::id::SiteName;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, DialError, dial};
@@ -19,7 +19,7 @@ pub(super) struct Link {
     /// Notified when the peer connects: it is reachable again, so the delay before the next connection to it can end.
     called: Arc<Notify>,
     /// Ends its stream.
-    stream: Option<Drain>,
+    stream: Option<Shutdown>,
 }
 
 /// Links that do not connect yet.
@@ -35,8 +35,8 @@ pub(super) fn of(
 }
 
 impl Mesh {
-    /// Keeps a stream to each peer until `drain` is signalled.
-    pub fn start(self: &Arc<Self>, drain: &Drain) {
+    /// Keeps a stream to each peer until `shutdown` is signalled.
+    pub fn start(self: &Arc<Self>, shutdown: &Shutdown) {
         for (peer, link) in self.links.lock().iter_mut().filter(|(_, link)| link.stream.is_none()) {
             let stream_to_peer = client::stream_to_peer(
                 Arc::clone(self),
@@ -44,7 +44,7 @@ impl Mesh {
                 link.channel.clone(),
                 Arc::clone(&link.called),
             );
-            link.stream.insert(drain.child()).spawn_until(stream_to_peer);
+            link.stream.insert(shutdown.child()).spawn_until(stream_to_peer);
         }
     }
 
@@ -53,19 +53,19 @@ impl Mesh {
         self: &Arc<Self>,
         peers: Vec<(SiteName, String)>,
         tls: &TlsStore,
-        drain: &Drain,
+        shutdown: &Shutdown,
     ) -> Result<(), DialError> {
         let mut next = of(peers, tls)?;
         let mut links = self.links.lock();
         for (site, old) in std::mem::take(&mut *links) {
             match next.get_mut(&site).filter(|new| new.endpoint == old.endpoint) {
                 Some(new) => *new = old,
-                None => old.stream.iter().for_each(Drain::start),
+                None => old.stream.iter().for_each(Shutdown::start),
             }
         }
         *links = next;
         drop(links);
-        self.start(drain);
+        self.start(shutdown);
         Ok(())
     }
 

@@ -50,6 +50,6 @@ questions! {
     Vote(ballot): Vote, BALLOT => Vote, VOTE_REPLY;
     Propose(intent): Propose, INTENT => Ack, ACK;
     Resolve(resolution): Resolve, RESOLUTION => Resolved, ACK;
-    Drain(request): Drain, DRAIN => Drain, DRAIN_REPLY;
+    Token(request): Drain, TOKEN_REQUEST => Token, TOKEN_REPLY;
     Certify(request): Certify, CERTIFICATE_REQUEST => Certified, CERTIFICATE;
 }

@@ -14,7 +14,7 @@ use quorate_api::peer::{
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName, Uid};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::transport::serve::PeerIdentity;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -32,14 +32,14 @@ const LIMIT: usize = document::LIMIT + 64 * 1024;
 
 struct Service {
     mesh: Arc<Mesh>,
-    drain: Drain,
+    shutdown: Shutdown,
     /// Set while this agent is a standby replica.
     standby: Option<StandbyBackups>,
 }
 
 /// The service, ready for the transport.
-pub fn router(mesh: Arc<Mesh>, standby: Option<StandbyBackups>, drain: Drain) -> Router {
-    let service = PeerServer::new(Service { mesh, drain, standby }).max_decoding_message_size(LIMIT);
+pub fn router(mesh: Arc<Mesh>, standby: Option<StandbyBackups>, shutdown: Shutdown) -> Router {
+    let service = PeerServer::new(Service { mesh, shutdown, standby }).max_decoding_message_size(LIMIT);
     tonic::service::Routes::new(service).prepare().into_axum_router()
 }
 
@@ -174,8 +174,8 @@ impl Peer for Service {
         let mesh = Arc::clone(&self.mesh);
         let mut incoming = request.into_inner();
         let (answers, stream) = mpsc::channel(4);
-        self.drain.spawn_until(parting::send_notices(Arc::clone(&mesh), site.clone(), answers.clone()));
-        self.drain.spawn_until(async move {
+        self.shutdown.spawn_until(parting::send_notices(Arc::clone(&mesh), site.clone(), answers.clone()));
+        self.shutdown.spawn_until(async move {
             let mut last = (Vec::new(), 0);
             loop {
                 match incoming.message().await {

@@ -10,7 +10,7 @@ use quorate_api::peer::{Document, Envelope, HelloRequest, Ping, SyncMessage, Vie
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, ObjectName, SiteName};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::pki::SitePki;
 use quorate_link::tls::{Admit, Source, TlsStore, Trust};
@@ -31,7 +31,7 @@ struct Agent {
     metrics: Arc<Metrics>,
     tls: TlsStore,
     address: String,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 struct Pair {
@@ -74,8 +74,8 @@ async fn pair() -> Pair {
             clock: Clock::start(),
         };
         let mesh = Mesh::new(setup, Arc::clone(&metrics)).unwrap();
-        let drain = Drain::new();
-        let routes = router(Arc::clone(&mesh), None, drain.clone());
+        let shutdown = Shutdown::new();
+        let routes = router(Arc::clone(&mesh), None, shutdown.clone());
         let limits = Limits::default();
         let served = transport::serve(
             listener,
@@ -84,11 +84,11 @@ async fn pair() -> Pair {
             routes,
             limits,
             Arc::default(),
-            drain.clone(),
+            shutdown.clone(),
         );
-        drain.spawn(served);
+        shutdown.spawn(served);
         let address = addresses[i].clone();
-        agents.push(Agent { site, mesh, metrics, tls, address, drain });
+        agents.push(Agent { site, mesh, metrics, tls, address, shutdown });
     }
     let west = agents.pop().unwrap();
     let east = agents.pop().unwrap();
@@ -211,7 +211,7 @@ async fn a_stream_is_cut_at_the_first_lie() {
 async fn views_arrive_and_are_renewed() {
     let Pair { east, west, _state } = pair().await;
     east.publish(1);
-    east.mesh.start(&east.drain);
+    east.mesh.start(&east.shutdown);
     let reported = |version: u64| {
         let received = west.mesh.received.lock();
         received

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_core::id::{FederationKey, Slot};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::peer_port::Permits;
 
 use super::{Addresses, ProcessRuntime, Setup};
@@ -33,9 +33,9 @@ impl Host for ProcessHost {
         })
     }
 
-    fn open<'a>(&'a self, federation: &'a FederationKey, drain: Drain) -> BoxFuture<'a, Opened> {
+    fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
-            let (site, addresses) = (Site { drain, ..self.site.clone() }, &self.addresses);
+            let (site, addresses) = (Site { shutdown, ..self.site.clone() }, &self.addresses);
             addresses.reload(federation);
             let setup = Setup {
                 site: Arc::clone(&site.config),
@@ -45,7 +45,7 @@ impl Host for ProcessHost {
                 executable: site.executable.clone(),
                 metrics: Arc::clone(&site.metrics),
             };
-            let runtime = ProcessRuntime::new(setup, federation.clone(), site.drain.clone());
+            let runtime = ProcessRuntime::new(setup, federation.clone(), site.shutdown.clone());
             let records = FileRecords::new(store::folder(&site.config.state_dir, federation), federation);
             let (addresses, key) = (Arc::clone(addresses), federation.clone());
             let listens = move |slot: &Slot| {

@@ -20,7 +20,7 @@ use quorate_core::federation::observed::{MemberEndpoint, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::program;
 use quorate_link::options::Certificates;
 use quorate_link::pki::{ForeignPeers, SitePki};
@@ -66,7 +66,7 @@ struct Shared {
 /// See the module.
 pub struct ProcessRuntime {
     shared: Arc<Shared>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 /// What a [`ProcessRuntime`] needs of its site.
@@ -87,8 +87,8 @@ pub struct Setup {
 }
 
 impl ProcessRuntime {
-    /// Creates a runtime that supervises no slot yet. `drain` ends the supervision, not the members.
-    pub fn new(setup: Setup, federation: FederationKey, drain: Drain) -> Self {
+    /// Creates a runtime that supervises no slot yet. `shutdown` ends the supervision, not the members.
+    pub fn new(setup: Setup, federation: FederationKey, shutdown: Shutdown) -> Self {
         let Setup { site, addresses, pki, tls, executable, metrics } = setup;
         let folder = store::folder(&site.state_dir, &federation);
         let foreign = foreign_peers(&pki, &folder);
@@ -110,7 +110,7 @@ impl ProcessRuntime {
             shares: Mutex::default(),
             clock: Clock::start(),
         };
-        Self { shared: Arc::new(shared), drain }
+        Self { shared: Arc::new(shared), shutdown }
     }
 }
 
@@ -239,10 +239,10 @@ impl Runtime for ProcessRuntime {
         let asked = self.shared.renewals.subscribe();
         slot::prepared(&self.shared, wanted).await?;
         let channel = supervisors.connect(wanted, &slot::member_api(&self.shared, &wanted.slot)?)?;
-        let drain = self.drain.child();
+        let shutdown = self.shutdown.child();
         let files = Certificates::in_folder(&self.shared.volume(&wanted.slot).join(self.certificates()));
-        supervisors.enter(wanted, &files, channel, drain.clone());
-        drain.spawn_until(slot::keep(Arc::clone(&self.shared), wanted.clone(), asked));
+        supervisors.enter(wanted, &files, channel, shutdown.clone());
+        shutdown.spawn_until(slot::keep(Arc::clone(&self.shared), wanted.clone(), asked));
         Ok(())
     }
 

@@ -26,7 +26,7 @@ use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, SiteName, 
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::options::Certificates;
 use quorate_link::pki::Scope;
@@ -68,7 +68,7 @@ struct State {
     index: PathBuf,
     channel: Channel,
     /// Ends the tasks of this slot.
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 /// See the module.
@@ -116,13 +116,13 @@ impl Supervisors {
         dial::connect(address, &tls, member).map_err(|error| Fault::from_error(&error))
     }
 
-    /// Adds a supervised slot; `drain` ends its tasks.
-    pub fn enter(&self, wanted: &Supervised, files: &Certificates, channel: Channel, drain: Drain) {
+    /// Adds a supervised slot; `shutdown` ends its tasks.
+    pub fn enter(&self, wanted: &Supervised, files: &Certificates, channel: Channel, shutdown: Shutdown) {
         let Supervised { uid, slot } = wanted.clone();
         let (report, index) = (MemberReport::unknown(slot.clone()), bundles::index_path(files));
         self.slots.lock().insert(
             slot,
-            Box::new(State { uid, report, sample: None, stale: BTreeMap::new(), index, channel, drain }),
+            Box::new(State { uid, report, sample: None, stale: BTreeMap::new(), index, channel, shutdown }),
         );
         self.touched();
     }
@@ -140,7 +140,7 @@ impl Supervisors {
     /// Removes a slot and ends its tasks.
     pub fn leave(&self, slot: &Slot) {
         if let Some(state) = self.slots.lock().remove(slot) {
-            state.drain.start();
+            state.shutdown.start();
             tracing::info!(%slot, uid = %state.uid, "the supervisor is no longer needed");
         }
         self.touched();
@@ -150,7 +150,7 @@ impl Supervisors {
     pub fn leave_all(&self) -> Vec<Slot> {
         let states = std::mem::take(&mut *self.slots.lock());
         for state in states.values() {
-            state.drain.start();
+            state.shutdown.start();
         }
         states.into_keys().collect()
     }

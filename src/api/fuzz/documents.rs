@@ -12,7 +12,7 @@ use quorate_core::federation::observed::{Sample, SiteObservation};
 use quorate_core::intent::record::Record;
 use quorate_core::intent::retirement::Retired;
 use quorate_core::intent::{Intent, Resolution};
-use quorate_core::membership::disruption::DrainRequest;
+use quorate_core::membership::disruption::TokenRequest;
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((which, bytes)) = bytes.split_first() else { return };
@@ -25,7 +25,7 @@ fuzz_target!(|bytes: &[u8]| {
         4 => drop(decode::<Record>(format::RECORD, format::RECORD, bytes)),
         5 => drop(decode::<Retired>("retired", "retired", bytes)),
         6 => drop(decode::<CertificateRequest>(format::CERTIFICATE_REQUEST, format::CERTIFICATE_REQUEST, bytes)),
-        7 => drop(decode::<DrainRequest>(format::DRAIN, format::DRAIN, bytes)),
+        7 => drop(decode::<TokenRequest>(format::TOKEN_REQUEST, format::TOKEN_REQUEST, bytes)),
         8 => drop(decode::<MemberReport>(format::REPORT, format::REPORT, bytes)),
         9 => drop(decode::<Sample>(format::SAMPLE, format::SAMPLE, bytes)),
         10 => drop(decode::<Grant>(format::GRANT, format::GRANT, bytes)),

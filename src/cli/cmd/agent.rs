@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_agent::{Error, Options};
 use quorate_api::config::{Key, Peer};
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::host;
 use quorate_link::repeats::Failing;
 use quorate_link::telemetry::{self, Format};
@@ -61,12 +61,12 @@ pub(super) fn run(args: &Args) -> Outcome {
     let (configured, peers) = watch::channel(site.peers.clone());
     let options = Options { config: site, stop_members: *stop_members, executable: None, log, peers };
     super::runtime(true)?.block_on(async {
-        let drain = Drain::new();
-        drain.on_signals()?;
-        drain.spawn_until(follow(config.clone(), flags, configured));
-        let result = Box::pin(quorate_agent::run(options, drain.clone())).await;
-        drain.start();
-        drain.finish(PATIENCE).await;
+        let shutdown = Shutdown::new();
+        shutdown.on_signals()?;
+        shutdown.spawn_until(follow(config.clone(), flags, configured));
+        let result = Box::pin(quorate_agent::run(options, shutdown.clone())).await;
+        shutdown.start();
+        shutdown.finish(PATIENCE).await;
         result.map_err(failure)?;
         Ok(ExitCode::SUCCESS)
     })

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_core::federation::member::Grant;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use quorate_link::telemetry::{self, Format};
 use quorate_member::{HandOver, Service};
@@ -57,11 +57,11 @@ pub(super) fn run(args: &Args) -> Outcome {
                 .map_err(|reason| Failure::message(Exit::Bug, reason.site(&grant.slot.site).to_string()))?;
             return Ok(ExitCode::SUCCESS);
         }
-        let drain = Drain::new();
-        drain.on_signals()?;
-        let result = Box::pin(Service::run(options, clients, drain.clone())).await;
-        drain.start();
-        drain.finish(PATIENCE).await;
+        let shutdown = Shutdown::new();
+        shutdown.on_signals()?;
+        let result = Box::pin(Service::run(options, clients, shutdown.clone())).await;
+        shutdown.start();
+        shutdown.finish(PATIENCE).await;
         result.map_err(|error| Failure::new(Exit::Bug, error))?;
         Ok(ExitCode::SUCCESS)
     })

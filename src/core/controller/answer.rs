@@ -118,7 +118,7 @@ impl Controller {
             }
             Question::NameTaken => Reply::NameTaken(self.record.uid.is_some() || self.missing.is_some()),
             Question::Spec(digest) => Reply::Spec(self.spec_of(digest)),
-            Question::Drain(request) => Reply::Drain(self.token_for(&site, request)),
+            Question::Token(request) => Reply::Token(self.token_for(&site, request)),
             Question::LocalBackups => {
                 Reply::LocalBackups(self.backups_of().filter(|_| self.settings.backups.is_some()))
             }

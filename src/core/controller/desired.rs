@@ -108,14 +108,14 @@ impl Controller {
             }
             let (members, voters) = (view.members.len(), view.voters().count());
             self.settings.bootstrap_limit.advance(&self.names.federation, members, voters, self.now);
-            self.drains.tokens.note(&view, self.now);
+            self.restarts.tokens.note(&view, self.now);
             self.updating.note(&view, &mut desired, self.now);
             let decision = self.explained(plan::next(&view, &desired), &view);
             let decision = self.after_audit(decision, &view, &desired);
-            self.last.decision = self.drains.tokens.held(decision, &view, self.now);
+            self.last.decision = self.restarts.tokens.held(decision, &view, self.now);
             self.last.closed = window::open(&view, &desired).err();
             self.set_view(Some(Arc::clone(&view)));
-            self.drains.queue = restart::queue(&view, &desired);
+            self.restarts.queue = restart::queue(&view, &desired);
             self.update(&view, &desired);
             self.reclaim(&view);
             self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &desired);
@@ -217,7 +217,7 @@ impl Controller {
             leader: self.last.leader,
             deadline_ms: self.deadline_ms(),
             options: self.options()?,
-            restarting: self.drains.tokens.running(self.now),
+            restarting: self.restarts.tokens.running(self.now),
             update: self.updating.desired(&effective.spec, self.now),
             maintenance: Maintenance::of(&effective.spec, self.facts.unix_s, self.opening.clone()),
         })

@@ -4,7 +4,7 @@
 
 use crate::federation::member::{EtcdOptions, Incarnation, MemberReport, Process};
 use crate::id::{MemberId, SiteName, Slot};
-use crate::membership::disruption::{self, DrainGrant, DrainRequest, Tokens};
+use crate::membership::disruption::{self, TokenGrant, TokenRequest, Tokens};
 use crate::membership::spare::{self, Turn};
 use crate::membership::step::Decision;
 use crate::membership::upgrade;
@@ -31,7 +31,7 @@ const ADMIT: &str = "admit";
 
 /// The state of planned restarts and evictions.
 #[derive(Debug, Default)]
-pub(super) struct Drains {
+pub(super) struct Restarts {
     /// The tokens that this agent grants as executor.
     pub(super) tokens: Tokens,
     /// The restarts that are due, as of the last view.
@@ -74,7 +74,7 @@ enum Changing {
     RevokesInVain,
 }
 
-impl Drains {
+impl Restarts {
     /// Whether nothing is requested, and nothing permitted that would have to be revoked within seconds.
     pub(super) fn rest(&self) -> bool {
         self.asked.is_none()
@@ -98,7 +98,7 @@ impl Drains {
     pub(super) fn answered(&mut self, mut replies: Replies) {
         let Some(asked) = &mut self.asked else { return };
         asked.answer = Some(match replies.pop() {
-            Some((_, Ok(Reply::Drain(answer)))) => answer,
+            Some((_, Ok(Reply::Token(answer)))) => answer,
             Some((_, Err(reason))) => Err(reason),
             _ => Err(Code::ExecutorUnavailable.into()),
         });
@@ -145,13 +145,13 @@ enum Purpose {
 struct Asked {
     due: Due,
     at: u64,
-    answer: Option<Result<DrainGrant, Reason>>,
+    answer: Option<Result<TokenGrant, Reason>>,
 }
 
 impl Controller {
     /// Whether the host may evict the member of a slot.
     pub(super) fn admits(&self, slot: &Slot) -> bool {
-        match &self.drains.host {
+        match &self.restarts.host {
             Host::Bound => false,
             // With turns it is likely that an earlier agent has left a permission.
             Host::Unsure => self.facts.autoscaled,
@@ -162,51 +162,51 @@ impl Controller {
     /// Whether it is the turn of a local member to be evicted. An agent that stops has to revoke that: nothing would end
     /// the turn if another member failed.
     pub const fn spares_member(&self) -> bool {
-        matches!(self.drains.host, Host::Spared(..))
+        matches!(self.restarts.host, Host::Spared(..))
     }
 
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
     pub(super) fn restart(&mut self) {
-        if self.now >= self.drains.unused_until {
-            self.drains.unused_until = 0;
+        if self.now >= self.restarts.unused_until {
+            self.restarts.unused_until = 0;
         }
-        if self.drains.changing.is_none() {
+        if self.restarts.changing.is_none() {
             self.bind_host();
         }
-        if self.drains.changing.is_some() {
+        if self.restarts.changing.is_some() {
             return;
         }
-        if self.drains.asked.is_none() && !self.local.active() && self.now >= self.drains.again_at {
+        if self.restarts.asked.is_none() && !self.local.active() && self.now >= self.restarts.again_at {
             self.ask_for_token();
         }
-        if let Some(asked) = self.drains.asked.take_if(|asked| asked.answer.is_some())
+        if let Some(asked) = self.restarts.asked.take_if(|asked| asked.answer.is_some())
             && let Asked { due, at, answer: Some(answer) } = *asked
         {
-            self.drained(due, at, answer);
+            self.token_answered(due, at, answer);
         }
     }
 
     fn ask_for_token(&mut self) {
         let Some((due, view)) = self.due().zip(self.last.view.clone()) else {
-            self.drains.refused = None;
+            self.restarts.refused = None;
             return;
         };
         let (spare, windowed) = (matches!(due.purpose, Purpose::Spare(_)), due.windowed);
-        let request = DrainRequest { member: due.member, spare, windowed };
+        let request = TokenRequest { member: due.member, spare, windowed };
         let answer = match view.leader.and_then(|id| view.site_of(id)) {
             _ if view.own_leads => Some(self.grant_token(request)),
             Some(executor) => {
-                self.ask(Round::Token, vec![executor.clone()], &Question::Drain(request), PATIENCE_MS);
+                self.ask(Round::Token, vec![executor.clone()], &Question::Token(request), PATIENCE_MS);
                 None
             }
             None => return self.refuse_restart(Code::ExecutorUnavailable.into()),
         };
-        self.drains.asked = Some(Box::new(Asked { due, at: self.now, answer }));
+        self.restarts.asked = Some(Box::new(Asked { due, at: self.now, answer }));
     }
 
     /// The local member that is to be interrupted next.
     fn due(&self) -> Option<Due> {
-        restart::head(&self.drains.queue).and_then(|next| self.local_restart(next)).or_else(|| self.spare())
+        restart::head(&self.restarts.queue).and_then(|next| self.local_restart(next)).or_else(|| self.spare())
     }
 
     /// What an entry of the queue means here, if its member is a local one. The leader waits until it is no longer leader,
@@ -225,7 +225,7 @@ impl Controller {
         let to = self.options_after(next, &i.slot, from)?;
         let (purpose, urgent) = match next.cause {
             Cause::Site if self.leaves(&i.slot) => (
-                Some(Purpose::Leave).filter(|_| !self.drains.lets_go(&i.slot))?,
+                Some(Purpose::Leave).filter(|_| !self.restarts.lets_go(&i.slot))?,
                 self.facts.leaving.contains(&i.slot),
             ),
             Cause::Defragmentation => (Purpose::Defragment, next.urgent),
@@ -248,7 +248,7 @@ impl Controller {
         let patch = upgrade::minor(&effective.version) == upgrade::minor(&from.version);
         let due =
             |r: &Restart| r.member == next.member && r.cause == Cause::Options && r.blocked_by.is_none();
-        let brings = if next.cause == Cause::Version { patch } else { self.drains.queue.iter().any(due) };
+        let brings = if next.cause == Cause::Version { patch } else { self.restarts.queue.iter().any(due) };
         let mut to = from.clone();
         if brings {
             to = disruption::options_for(view, next.member, from, &effective.beside(from));
@@ -266,7 +266,7 @@ impl Controller {
     /// Whether the host waits for the permission to stop the member of a slot.
     pub(super) fn leaves(&self, slot: &Slot) -> bool {
         let outdated = self.facts.outdated.contains(slot) && self.last.closed.is_none();
-        self.now >= self.drains.unused_until && (self.facts.leaving.contains(slot) || outdated)
+        self.now >= self.restarts.unused_until && (self.facts.leaving.contains(slot) || outdated)
     }
 
     /// Why the etcd of a slot may be restarted now for its CA roots.
@@ -290,8 +290,8 @@ impl Controller {
 
     /// The local member whose turn it is, unless it is leader.
     fn spare(&self) -> Option<Due> {
-        let idle = self.drains.host == Host::Bound && self.now >= self.drains.spare_at;
-        let turn = self.turn_of().filter(|turn| idle && self.drains.used != Some(turn.number))?;
+        let idle = self.restarts.host == Host::Bound && self.now >= self.restarts.spare_at;
+        let turn = self.turn_of().filter(|turn| idle && self.restarts.used != Some(turn.number))?;
         let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
         let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads);
         // The host would use the turn for work that waits for a window.
@@ -305,9 +305,9 @@ impl Controller {
     }
 
     /// Handles the executor's answer to a request for the token.
-    fn drained(&mut self, due: Due, asked_at: u64, answer: Result<DrainGrant, Reason>) {
+    fn token_answered(&mut self, due: Due, asked_at: u64, answer: Result<TokenGrant, Reason>) {
         match answer {
-            Ok(DrainGrant { begin_ms, .. }) => {
+            Ok(TokenGrant { begin_ms, .. }) => {
                 let late = self.now.saturating_sub(asked_at) >= begin_ms;
                 // The situation may have changed since the request.
                 if late || self.local.active() || self.due().as_ref() != Some(&due) {
@@ -316,12 +316,12 @@ impl Controller {
                 match due.purpose {
                     Purpose::Options { from, to } => self.restart_now(&due.incarnation, &from, &to),
                     Purpose::Defragment => {
-                        self.drains.refused = None;
+                        self.restarts.refused = None;
                         self.defragment_now(due.incarnation, due.member);
                     }
                     Purpose::Roots => {
                         let Incarnation { slot, id, .. } = due.incarnation;
-                        self.drains.refused = None;
+                        self.restarts.refused = None;
                         self.event("Restarting", format!("{slot}: it reads the current CA roots"));
                         self.act(Done::Other("restart"), Action::Restart { slot, id, defragment: false });
                     }
@@ -336,7 +336,7 @@ impl Controller {
                 }
             }
             Err(_) if matches!(due.purpose, Purpose::Spare(_)) => {
-                self.drains.spare_at = self.now + SPARE_AGAIN_MS;
+                self.restarts.spare_at = self.now + SPARE_AGAIN_MS;
             }
             Err(reason) => self.refuse_restart(reason),
         }
@@ -346,43 +346,43 @@ impl Controller {
         // These two say how long they last.
         let timed = matches!(reason.code, Code::TooSoon | Code::TokenUnsure);
         let rest = if timed { reason.need.saturating_sub(reason.have) } else { AGAIN_MS };
-        self.drains.again_at = self.now + rest.min(AGAIN_MS);
+        self.restarts.again_at = self.now + rest.min(AGAIN_MS);
         self.note(Note::Refusal(reason.code.name()));
-        let known = self.drains.refused.as_ref().is_some_and(|old| old.code == reason.code);
+        let known = self.restarts.refused.as_ref().is_some_and(|old| old.code == reason.code);
         if !known {
             self.event("RestartWaits", reason.to_string());
         }
-        self.drains.refused = Some(reason);
+        self.restarts.refused = Some(reason);
     }
 
     /// Permits the host to evict the member: in its turn, or as long as the token allows a restart to begin.
     fn let_go(&mut self, host: Host, slot: Slot) {
         // Set before the command, so that other requests are refused meanwhile.
-        self.drains.host = host;
-        self.drains.changing = Some(Changing::Permits);
+        self.restarts.host = host;
+        self.restarts.changing = Some(Changing::Permits);
         self.commands.push(Command::Admit(Some(slot)));
     }
 
     pub(super) fn admitted(&mut self, result: Result<(), Failure>) {
-        let Some(changing) = self.drains.changing.take() else { return };
+        let Some(changing) = self.restarts.changing.take() else { return };
         if let Err(failure) = result {
             if changing == Changing::Permits {
-                self.drains.host = Host::Unsure;
-                self.drains.spare_at = self.now + SPARE_AGAIN_MS;
+                self.restarts.host = Host::Unsure;
+                self.restarts.spare_at = self.now + SPARE_AGAIN_MS;
             }
-            self.drains.revoke_at = self.now + REVOKE_AGAIN_MS;
+            self.restarts.revoke_at = self.now + REVOKE_AGAIN_MS;
             return self.refused(ADMIT, failure);
         }
         self.succeeded(ADMIT);
         match changing {
             Changing::Permits => {
-                self.drains.refused = None;
-                if let Host::Admitted(slot, _) = &self.drains.host {
+                self.restarts.refused = None;
+                if let Host::Admitted(slot, _) = &self.restarts.host {
                     self.event("MayLeave", format!("{slot}: its host may evict the member for a while"));
                 }
             }
-            Changing::Revokes => self.drains.host = Host::Bound,
-            Changing::RevokesInVain => self.drains.host = Host::Unsure,
+            Changing::Revokes => self.restarts.host = Host::Bound,
+            Changing::RevokesInVain => self.restarts.host = Host::Unsure,
         }
     }
 
@@ -390,16 +390,16 @@ impl Controller {
     fn bind_host(&mut self) {
         let (now, reports) = (self.now, &self.facts.reports);
         let runs = |slot: &Slot| reports.iter().any(|r| r.slot == *slot && r.process == Process::Running);
-        let stays = match &self.drains.host {
+        let stays = match &self.restarts.host {
             Host::Bound => true,
             Host::Unsure => false,
             Host::Admitted(slot, until) if now >= *until && runs(slot) => {
-                self.drains.unused_until = now + UNUSED_AGAIN_MS;
+                self.restarts.unused_until = now + UNUSED_AGAIN_MS;
                 false
             }
             Host::Admitted(slot, _) => runs(slot),
             Host::Spared(slot, turn) if !runs(slot) => {
-                self.drains.used = Some(turn.number);
+                self.restarts.used = Some(turn.number);
                 false
             }
             Host::Spared(_, turn) => {
@@ -407,20 +407,20 @@ impl Controller {
                 !leads && self.turn_of() == Some(*turn)
             }
         };
-        if !stays && now >= self.drains.revoke_at {
+        if !stays && now >= self.restarts.revoke_at {
             // The runtime knows only the slots that have an address: for others it is repeated.
             let unplaced =
                 !self.at_rest() && self.own_slots().iter().any(|slot| self.facts.address(slot).is_none());
-            let unsure = unplaced && self.drains.host == Host::Unsure;
-            self.drains.revoke_at = if unsure { now + REVOKE_AGAIN_MS } else { now };
-            self.drains.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
+            let unsure = unplaced && self.restarts.host == Host::Unsure;
+            self.restarts.revoke_at = if unsure { now + REVOKE_AGAIN_MS } else { now };
+            self.restarts.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
             self.commands.push(Command::Admit(None));
         }
     }
 
     fn restart_now(&mut self, incarnation: &Incarnation, from: &EtcdOptions, to: &EtcdOptions) {
         let Some(grant) = self.resume_grant(incarnation, to.clone()) else { return };
-        self.drains.refused = None;
+        self.restarts.refused = None;
         let gap = if self.last.view.as_ref().is_some_and(|view| view.voters().count() == 1) {
             "; writes pause until it is back"
         } else {
@@ -432,7 +432,7 @@ impl Controller {
     }
 
     /// Answers a site that wants to restart its member.
-    pub(super) fn token_for(&mut self, site: &SiteName, request: DrainRequest) -> Result<DrainGrant, Reason> {
+    pub(super) fn token_for(&mut self, site: &SiteName, request: TokenRequest) -> Result<TokenGrant, Reason> {
         let view = self.last.view.as_ref();
         if view.and_then(|view| view.site_of(request.member)) != Some(site) {
             return Err(Reason::new(Code::IdRemoved).member(request.member).site(site));
@@ -440,7 +440,7 @@ impl Controller {
         self.grant_token(request)
     }
 
-    fn grant_token(&mut self, request: DrainRequest) -> Result<DrainGrant, Reason> {
+    fn grant_token(&mut self, request: TokenRequest) -> Result<TokenGrant, Reason> {
         let now = self.now;
         let busy = self.run.active()
             || self.hibernation().is_some()
@@ -450,10 +450,10 @@ impl Controller {
         let pauses = |(desired, m)| !request.spare && restart::may_pause_writes(view, &desired, m);
         let pauses = self.desired().zip(view.member(request.member)).is_some_and(pauses);
         let margin = usize::from(!pauses);
-        let granted = open.and_then(|()| self.drains.tokens.grant_with(view, request, busy, margin, now));
+        let granted = open.and_then(|()| self.restarts.tokens.grant_with(view, request, busy, margin, now));
         let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
-        if let Ok(DrainGrant { term, .. }) = granted {
-            let inherited = self.drains.tokens.relies_on_handover(now);
+        if let Ok(TokenGrant { term, .. }) = granted {
+            let inherited = self.restarts.tokens.relies_on_handover(now);
             self.note(Note::Granted(Granted { member: request.member, term, inherited }));
         }
         match &granted {

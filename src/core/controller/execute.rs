@@ -369,7 +369,7 @@ impl Controller {
     /// Announces a planned leader change to the other sites before the call.
     pub(super) fn note_move(&mut self, to: MemberId) {
         self.tracker.expect_leader_change(to, self.now);
-        self.drains.tokens.hand_over(to, self.now);
+        self.restarts.tokens.hand_over(to, self.now);
         self.publish_if_changed();
     }
 

@@ -201,7 +201,7 @@ pub struct Controller {
     trusting: trust::Trusting,
     authenticating: Option<admission::Authenticating>,
     vouching: vouch::Vouching,
-    drains: drain::Drains,
+    restarts: drain::Restarts,
     updating: update::Updating,
     space: space::Reclaiming,
     hibernating: Option<Box<hibernate::Hibernating>>,
@@ -256,7 +256,7 @@ impl Controller {
             trusting: trust::Trusting::default(),
             authenticating: None,
             vouching: vouch::Vouching::default(),
-            drains: drain::Drains::default(),
+            restarts: drain::Restarts::default(),
             updating: update::Updating::default(),
             space: space::Reclaiming::default(),
             hibernating: None,
@@ -406,7 +406,7 @@ impl Controller {
             && self.troubles().next().is_none()
             && self.missing.is_none()
             && self.rounds.is_empty()
-            && self.drains.rest()
+            && self.restarts.rest()
             && !self.specs.wanting()
             && !self.awaits_roots()
             && !self.vouching.waits()

@@ -203,7 +203,7 @@ impl Controller {
             seen: self.tracker.seen(),
             held_up,
             moved: self.tracker.moved(),
-            handover: self.drains.tokens.handover(),
+            handover: self.restarts.tokens.handover(),
             hindered: self.hindrances().collect(),
             endpoints: self.facts.endpoints.clone(),
             backup: self.facts.backups.clone(),

@@ -154,7 +154,7 @@ impl Controller {
                 view,
                 desired,
                 self.failing_step(view).as_ref().unwrap_or(&self.last.decision),
-                self.drains.refused.as_ref(),
+                self.restarts.refused.as_ref(),
             )
         } else {
             let observations = self.tracker.observations(self.now);

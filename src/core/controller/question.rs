@@ -9,7 +9,7 @@ use crate::federation::spec::Spec;
 use crate::id::{Digest, Epoch, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, Resolution};
-use crate::membership::disruption::{DrainGrant, DrainRequest};
+use crate::membership::disruption::{TokenGrant, TokenRequest};
 use crate::reason::Reason;
 
 /// A request of a peer.
@@ -30,7 +30,7 @@ pub enum Question {
     /// Recording the result of an intent.
     Resolve(Arc<Resolution>),
     /// The restart token.
-    Drain(DrainRequest),
+    Token(TokenRequest),
     /// A certificate of the external CA.
     Certify(Box<CertificateRequest>),
     /// Whether copies of backups are accepted.
@@ -57,7 +57,7 @@ pub enum Reply {
     /// `Ok(true)` if it was persisted.
     Resolved(Result<bool, Reason>),
     /// The token, or the reason for refusing it.
-    Drain(Result<DrainGrant, Reason>),
+    Token(Result<TokenGrant, Reason>),
     /// The certificate chain; none = not yet.
     Certified(Result<Option<String>, Reason>),
     /// The federation, and the highest epoch that is accepted; none if this site keeps no backups.

@@ -23,7 +23,7 @@ impl Controller {
             return;
         }
         self.commands.push(Command::Renew);
-        self.drains.distrust();
+        self.restarts.distrust();
         self.restoring.marks = true;
     }
 

@@ -139,7 +139,7 @@ impl Controller {
                 Purpose::Name => self.named(&replies),
                 Purpose::Recovery => self.recovered_from(replies),
                 Purpose::Spec(digest) => self.fetched(digest, replies),
-                Purpose::Token => self.drains.answered(replies),
+                Purpose::Token => self.restarts.answered(replies),
                 Purpose::Collect => self.collected(replies),
                 Purpose::Propose(sent) => self.acknowledged(sent, replies),
                 Purpose::Resolution => self.run.answer(crate::executor::Answer::ResolutionSent),

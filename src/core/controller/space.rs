@@ -102,8 +102,8 @@ impl Controller {
             self.event("Defragmented", text);
         }
         let Some((stage, since)) = self.space.request.take().map(|request| *request) else { return };
-        let next = self.drains.queue.iter().find(|restart| restart.cause == Cause::Defragmentation);
-        let blocked = next.and_then(|next| next.blocked_by.clone()).or_else(|| self.drains.refused.clone());
+        let next = self.restarts.queue.iter().find(|restart| restart.cause == Cause::Defragmentation);
+        let blocked = next.and_then(|next| next.blocked_by.clone()).or_else(|| self.restarts.refused.clone());
         let next = match blocked {
             Some(reason)
                 if reason.code == Code::NoRoomToDefragment && matches!(stage, Stage::Restarting(_)) =>

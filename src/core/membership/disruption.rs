@@ -28,7 +28,7 @@ pub const BEGIN_MS: u64 = 15_000;
 /// An agent's request to the executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct DrainRequest {
+pub struct TokenRequest {
     /// The voter that it wants to restart.
     pub member: MemberId,
     /// The restart is not needed yet: the host may evict the member in its turn ([`super::spare`]).
@@ -42,7 +42,7 @@ pub struct DrainRequest {
 /// The executor's permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct DrainGrant {
+pub struct TokenGrant {
     /// The term in which it leads.
     pub term: Term,
     /// How long the holder may still begin, counted from its request, ms.
@@ -207,10 +207,10 @@ impl Tokens {
     pub fn grant(
         &mut self,
         view: &View,
-        request: DrainRequest,
+        request: TokenRequest,
         busy: bool,
         now: u64,
-    ) -> Result<DrainGrant, Reason> {
+    ) -> Result<TokenGrant, Reason> {
         self.grant_with(view, request, busy, 1, now)
     }
 
@@ -221,11 +221,11 @@ impl Tokens {
     pub(crate) fn grant_with(
         &mut self,
         view: &View,
-        request: DrainRequest,
+        request: TokenRequest,
         busy: bool,
         margin: usize,
         now: u64,
-    ) -> Result<DrainGrant, Reason> {
+    ) -> Result<TokenGrant, Reason> {
         i11_quorum_lost_hands_off(view)?;
         i8_only_the_executor(view)?;
         // It has reported that it grants none in this term any more.
@@ -258,7 +258,7 @@ impl Tokens {
             before: m.options.clone(),
             defragmented_s: m.space.defragmented_s(),
         });
-        Ok(DrainGrant { term: view.term, begin_ms: BEGIN_MS })
+        Ok(TokenGrant { term: view.term, begin_ms: BEGIN_MS })
     }
 
     fn margin(&self, view: &View, m: &MemberView, margin: usize, now: u64) -> Result<(), Reason> {
@@ -453,7 +453,7 @@ mod tests {
     fn ask(story: &str, tokens: &mut Tokens, member: u64, now: u64) -> Result<(), Code> {
         let view = Story::read(story).view();
         tokens.note(&view, now);
-        let request = DrainRequest { member: MemberId(member), spare: false, windowed: false };
+        let request = TokenRequest { member: MemberId(member), spare: false, windowed: false };
         tokens.grant(&view, request, false, now).map(drop).map_err(|reason| reason.code)
     }
 
@@ -486,7 +486,7 @@ mod tests {
         let view = Story::read(THREE).view();
         let busy = settled().grant(
             &view,
-            DrainRequest { member: MemberId(2), spare: false, windowed: false },
+            TokenRequest { member: MemberId(2), spare: false, windowed: false },
             true,
             now,
         );
@@ -510,7 +510,7 @@ mod tests {
         let reported = view.sites.iter_mut().filter_map(|site| site.observation.as_mut());
         let mut local = reported.flat_map(|observation| &mut std::sync::Arc::make_mut(observation).members);
         local.find(|local| local.member == Some(MemberId(2))).unwrap().process = Process::Exited;
-        let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+        let request = TokenRequest { member: MemberId(2), spare: false, windowed: false };
         let granted = Tokens::default().grant(&view, request, false, 0);
         assert!(granted.is_ok(), "what is down is not interrupted: {granted:?}");
     }
@@ -557,7 +557,7 @@ mod tests {
         let kept = |spare, change: fn(&mut View)| {
             let (mut tokens, mut view) = (settled(), Story::read(THREE).view());
             tokens
-                .grant(&view, DrainRequest { member: MemberId(2), spare, windowed: false }, false, TOKEN_MS)
+                .grant(&view, TokenRequest { member: MemberId(2), spare, windowed: false }, false, TOKEN_MS)
                 .unwrap();
             change(&mut view);
             tokens.note(&view, 3 * TOKEN_MS);
@@ -579,7 +579,7 @@ mod tests {
                 Some(crate::federation::member::VolumeUse { size: 1, free: 1, defragmented_s })
             };
             view.members[1].space.volume = volume(Some(5));
-            let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+            let request = TokenRequest { member: MemberId(2), spare: false, windowed: false };
             tokens.grant(&view, request, false, TOKEN_MS).unwrap();
             view.members[1].space.volume = volume(defragmented_s);
             tokens.note(&view, TOKEN_MS + 1);
@@ -596,7 +596,7 @@ mod tests {
         let grant = |member| {
             settled().grant(
                 &away,
-                DrainRequest { member: MemberId(member), spare: false, windowed: false },
+                TokenRequest { member: MemberId(member), spare: false, windowed: false },
                 false,
                 now,
             )
@@ -612,7 +612,7 @@ mod tests {
         assert_eq!(ask(THREE, &mut tokens, 3, now + 3 * TOKEN_MS), Err(Code::TooSoon));
         let view = Story::read(&THREE.replace("member 2 west", "member 2 west unknown")).view();
         let reason = settled()
-            .grant(&view, DrainRequest { member: MemberId(3), spare: false, windowed: false }, false, now)
+            .grant(&view, TokenRequest { member: MemberId(3), spare: false, windowed: false }, false, now)
             .unwrap_err();
         assert_eq!((reason.have, reason.need), (2, 3), "{reason}");
     }
@@ -621,7 +621,7 @@ mod tests {
     fn whoever_may_go_unasked_holds_up_steps_only_until_its_host_is_bound() {
         let now = TOKEN_MS;
         let (mut tokens, view) = (settled(), Story::read(THREE).view());
-        let request = DrainRequest { member: MemberId(2), spare: true, windowed: false };
+        let request = TokenRequest { member: MemberId(2), spare: true, windowed: false };
         assert!(tokens.grant(&view, request, false, now).is_ok());
         assert!(tokens.running(now).is_none(), "nothing else has to wait for it");
         let mut away = view.clone();

@@ -77,7 +77,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::membership::disruption::{DrainRequest, Tokens};
+    use crate::membership::disruption::{TokenRequest, Tokens};
     use crate::membership::scenario::Story;
     use crate::reason::Code;
 
@@ -106,7 +106,7 @@ mod tests {
 
     fn grant(tokens: &mut Tokens, view: &View, member: u64, now: u64) -> Result<(), Code> {
         tokens.note(view, now);
-        let request = DrainRequest { member: MemberId(member), spare: false, windowed: false };
+        let request = TokenRequest { member: MemberId(member), spare: false, windowed: false };
         tokens.grant(view, request, false, now).map(drop).map_err(|reason| reason.code)
     }
 
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn elections_delay_only_a_restart_that_needs_a_margin() {
         let unstable = View { leader_changes: 2, ..view(1, 1, 7) };
-        let request = DrainRequest { member: MemberId(2), spare: false, windowed: false };
+        let request = TokenRequest { member: MemberId(2), spare: false, windowed: false };
         let refusal =
             |margin| east(0).grant_with(&unstable, request, false, margin, NOW).err().map(|why| why.code);
         assert_eq!([1, 0].map(refusal), [Some(Code::LeaderUnstable), None]);

@@ -19,7 +19,7 @@ use rustls::{RootCertStore, SignatureScheme};
 
 use super::{crypto, pem};
 use crate::causes::chain;
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::identity::{self, Identity, Validity};
 use crate::pki::{Pair, Scope, TrustFolder};
 
@@ -173,10 +173,10 @@ impl TlsStore {
     }
 
     /// Checks the files every `period` until shutdown.
-    pub async fn follow(self, period: Duration, drain: Drain) {
+    pub async fn follow(self, period: Duration, shutdown: Shutdown) {
         loop {
             tokio::select! {
-                () = drain.signalled() => return,
+                () = shutdown.signalled() => return,
                 () = tokio::time::sleep(period) => {}
             }
             self.reload();

@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::store::Error;
 use super::*;
 use crate::clock::Clock;
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::identity::Identity;
 use crate::pki::{Leaf, Pair, Root};
 use crate::testing::{Site, UID};
@@ -115,10 +115,10 @@ fn tls_for_etcd_follows_its_files() {
 #[tokio::test(start_paused = true)]
 async fn files_are_followed_until_the_end() {
     let [east, west] = ["east", "west"].map(Site::new);
-    let (store, drain) = (east.store(), Drain::new());
-    drain.spawn(store.clone().follow(Duration::from_secs(3), drain.clone()));
+    let (store, shutdown) = (east.store(), Shutdown::new());
+    shutdown.spawn(store.clone().follow(Duration::from_secs(3), shutdown.clone()));
     east.trust(&west);
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert!(store.trusts("west"));
-    assert_eq!(drain.finish(Duration::from_secs(1)).await, 0);
+    assert_eq!(shutdown.finish(Duration::from_secs(1)).await, 0);
 }

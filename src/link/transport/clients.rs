@@ -14,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt as _;
 
 use crate::causes::chain;
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::pki::Pair;
 use crate::tls::etcd;
 use crate::tls::verify::reason;
@@ -33,19 +33,19 @@ pub struct Routes {
 }
 
 /// Serves over HTTP/1.1 until shutdown. Certificates of clients must be below `roots`.
-pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, routes: Routes, drain: Drain) {
+pub async fn serve(listener: TcpListener, leaf: Pair, roots: PathBuf, routes: Routes, shutdown: Shutdown) {
     let (files, routes) = (Arc::new((leaf, roots)), Arc::new(routes));
     let places = Arc::new(Semaphore::new(MOST));
     loop {
         let accepted = tokio::select! {
-            () = drain.signalled() => return,
+            () = shutdown.signalled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok((stream, source)) => {
                 let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
                 let (files, routes) = (Arc::clone(&files), Arc::clone(&routes));
-                drain.spawn_until(async move {
+                shutdown.spawn_until(async move {
                     if let Err(why) = connection(stream, &files, &routes).await {
                         tracing::debug!(%source, why, "a client's connection ended");
                     }

@@ -18,7 +18,7 @@ use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
 use crate::clock::Clock;
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::identity::{self, Identity, Validity};
 use crate::repeats::Repeats;
 use crate::tls::store::Error as StoreError;
@@ -84,7 +84,7 @@ pub async fn serve(
     router: Router,
     limits: Limits,
     counters: Arc<Counters>,
-    drain: Drain,
+    shutdown: Shutdown,
 ) -> Result<(), StoreError> {
     let server = Arc::new(Server {
         tls: store.server(admit.clone())?,
@@ -95,11 +95,11 @@ pub async fn serve(
         counters,
         sources: Arc::default(),
         logged: Repeats::default(),
-        drain: drain.clone(),
+        shutdown: shutdown.clone(),
     });
     loop {
         let accepted = tokio::select! {
-            () = drain.signalled() => return Ok(()),
+            () = shutdown.signalled() => return Ok(()),
             accepted = listener.accept() => accepted,
         };
         match accepted {
@@ -113,7 +113,7 @@ pub async fn serve(
                     continue;
                 };
                 let server = server.clone();
-                drain.spawn(async move {
+                shutdown.spawn(async move {
                     server.connection(stream, source).await;
                     drop(place);
                 });
@@ -136,7 +136,7 @@ struct Server {
     counters: Arc<Counters>,
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
     logged: Repeats,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Server {
@@ -155,7 +155,7 @@ impl Server {
             }
         };
         let stream = tokio::select! {
-            () = self.drain.signalled() => return,
+            () = self.shutdown.signalled() => return,
             done = tokio::time::timeout(self.limits.handshake, handshake) => match done {
                 Ok(Ok(stream)) => stream,
                 Ok(Err(error)) => return refused(&reason(&error)),
@@ -200,7 +200,7 @@ impl Server {
                 }
                 return;
             }
-            () = self.drain.signalled() => {}
+            () = self.shutdown.signalled() => {}
             error = self.revoked(&chain, generation) => {
                 tracing::info!(peer = %peer.identity, %error, "closing: its certificate is no longer valid");
             }

@@ -18,7 +18,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::serve::Counters;
 use super::*;
 use crate::clock::Clock;
-use crate::drain::Drain;
+use crate::drain::Shutdown;
 use crate::identity::Identity;
 use crate::pki::{Leaf, Pair};
 use crate::testing::{DOMAIN, Site, UID};
@@ -91,7 +91,7 @@ impl Peer for Stub {
 struct Server {
     address: String,
     counters: Arc<Counters>,
-    drain: Drain,
+    shutdown: Shutdown,
 }
 
 impl Server {
@@ -99,9 +99,9 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let router = Routes::new(PeerServer::new(Stub)).into_axum_router();
-        let (drain, counters) = (Drain::new(), Arc::new(Counters::default()));
-        drain.spawn(serve(listener, store, admit, router, limits, counters.clone(), drain.clone()));
-        Self { address, counters, drain }
+        let (shutdown, counters) = (Shutdown::new(), Arc::new(Counters::default()));
+        shutdown.spawn(serve(listener, store, admit, router, limits, counters.clone(), shutdown.clone()));
+        Self { address, counters, shutdown }
     }
 
     async fn mesh(site: &Site) -> Self {
@@ -140,7 +140,7 @@ async fn handlers_know_who_calls() {
     assert_eq!(server.hello(&west.store(), "east").await.unwrap(), "agent of west");
     assert_eq!(server.hello(&east.store(), "east").await.unwrap(), "agent of east");
     assert_eq!(server.counters.accepted.load(Ordering::Relaxed), 2);
-    assert_eq!(server.drain.finish(Duration::from_secs(10)).await, 0);
+    assert_eq!(server.shutdown.finish(Duration::from_secs(10)).await, 0);
 }
 
 #[tokio::test]
@@ -396,22 +396,22 @@ async fn a_channel_connects_again() {
     let mut client =
         PeerClient::new(connect(&server.address, &west.store(), Identity::agent("east")).unwrap());
     client.hello(HelloRequest::default()).await.unwrap();
-    assert_eq!(server.drain.finish(Duration::from_secs(10)).await, 0);
+    assert_eq!(server.shutdown.finish(Duration::from_secs(10)).await, 0);
     let error = client.hello(HelloRequest::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
 
     let listener = TcpListener::bind(&server.address).await.unwrap();
     let router = Routes::new(PeerServer::new(Stub)).into_axum_router();
-    let drain = Drain::new();
+    let shutdown = Shutdown::new();
     let limits = Limits::default();
-    drain.spawn(serve(
+    shutdown.spawn(serve(
         listener,
         east.store(),
         Admit::AnyAgent,
         router,
         limits,
         Arc::default(),
-        drain.clone(),
+        shutdown.clone(),
     ));
     assert_eq!(client.hello(HelloRequest::default()).await.unwrap().into_inner().version, "agent of west");
 }
@@ -426,7 +426,7 @@ async fn the_end_lets_requests_finish() {
     let slow = HelloRequest { version: "slow".into(), ..Default::default() };
     let (answer, left) = tokio::join!(client.hello(slow), async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        server.drain.finish(Duration::from_secs(10)).await
+        server.shutdown.finish(Duration::from_secs(10)).await
     });
     answer.unwrap();
     assert_eq!(left, 0);

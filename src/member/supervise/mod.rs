@@ -24,7 +24,7 @@ use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::etcd::program::{self, Program};
 use quorate_link::etcd::{ClientPort, Minor};
 use quorate_link::identity::Identity;
@@ -106,9 +106,9 @@ pub enum Error {
 pub struct Service;
 
 impl Service {
-    /// Runs until `drain` begins, then stops etcd and returns. Call it in `block_on` of a current-thread runtime on the
+    /// Runs until `shutdown` begins, then stops etcd and returns. Call it in `block_on` of a current-thread runtime on the
     /// main thread: etcd's parent-death signal is bound to the thread that starts it.
-    pub async fn run(options: Options, clients: HandOver, drain: Drain) -> Result<(), Error> {
+    pub async fn run(options: Options, clients: HandOver, shutdown: Shutdown) -> Result<(), Error> {
         let flavor = tokio::runtime::Handle::current().runtime_flavor();
         // The main thread is the one whose id is that of the process.
         let main = rustix::thread::gettid() == rustix::process::getpid();
@@ -137,15 +137,27 @@ impl Service {
         let (requests, queue) = mpsc::channel(QUEUE);
         let (release, (leaving, leaves)) = (remote::Release::new(0), channel::channel(false));
         let moved = Clients { after: clients.after, leaving, release: release.clone() };
-        let (supervisor, report) = Supervisor::new(options.clone(), moved, drain.clone(), queue, lock);
+        let (supervisor, report) = Supervisor::new(options.clone(), moved, shutdown.clone(), queue, lock);
         if let Some(listener) = remote_listener {
             let etcd = options.address(options.ports.client);
             let (report, release) = (report.clone(), release.subscribe());
-            drain.spawn(remote::serve(listener, etcd, report, release, (drain.clone(), clients.after / 2)));
+            shutdown.spawn(remote::serve(
+                listener,
+                etcd,
+                report,
+                release,
+                (shutdown.clone(), clients.after / 2),
+            ));
         }
-        drain.spawn(tls.clone().follow(RELOAD, drain.child()));
-        drain.spawn(http::serve(http_listener, Arc::clone(&options), report.clone(), leaves, drain.clone()));
-        let router = api::router(options, requests, report, release, drain.clone());
+        shutdown.spawn(tls.clone().follow(RELOAD, shutdown.child()));
+        shutdown.spawn(http::serve(
+            http_listener,
+            Arc::clone(&options),
+            report.clone(),
+            leaves,
+            shutdown.clone(),
+        ));
+        let router = api::router(options, requests, report, release, shutdown.clone());
         let admit = Admit::Only(Identity::agent(site));
         let serve = transport::serve(
             api_listener,
@@ -154,9 +166,9 @@ impl Service {
             router,
             Limits::default(),
             Arc::default(),
-            drain.clone(),
+            shutdown.clone(),
         );
-        drain.spawn(serve);
+        shutdown.spawn(serve);
         Box::pin(supervisor.run()).await;
         Ok(())
     }
@@ -207,7 +219,7 @@ struct Supervisor {
     lock: Lock,
     arrivals: returned::Arrivals,
     clock: Clock,
-    drain: Drain,
+    shutdown: Shutdown,
     queue: mpsc::Receiver<Request>,
     /// Observations of the running process, with the number of its start.
     seen: (mpsc::Sender<watch::Numbered>, mpsc::Receiver<watch::Numbered>),
@@ -241,7 +253,7 @@ impl Supervisor {
     fn new(
         options: Arc<Options>,
         clients: Clients,
-        drain: Drain,
+        shutdown: Shutdown,
         queue: mpsc::Receiver<Request>,
         lock: Lock,
     ) -> (Self, channel::Receiver<MemberReport>) {
@@ -256,7 +268,7 @@ impl Supervisor {
             lock,
             arrivals: returned::Arrivals::default(),
             clock: Clock::start(),
-            drain,
+            shutdown,
             queue,
             seen: mpsc::channel(QUEUE),
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
@@ -315,7 +327,7 @@ impl Supervisor {
         };
         tokio::select! {
             biased;
-            () = self.drain.signalled() => Event::Drain,
+            () = self.shutdown.signalled() => Event::Drain,
             event = process => event,
             Some((start, seen)) = self.seen.1.recv() => Event::Seen(start, seen),
             _ = tick.tick() => Event::Tick,
@@ -489,7 +501,7 @@ impl Supervisor {
     }
 
     fn watch(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<Option<()>> {
-        AbortOnDropHandle::new(self.drain.spawn_until(work))
+        AbortOnDropHandle::new(self.shutdown.spawn_until(work))
     }
 
     /// A probe of etcd's client port. `None` if it cannot be created; then a joiner may only take longer to serve.
@@ -668,7 +680,7 @@ impl Supervisor {
 
     fn read_log(&self) {
         let (volume, start, sender) = (self.volume.clone(), self.starts, self.seen.0.clone());
-        self.drain.spawn_until(watch::read_log(volume, start, sender));
+        self.shutdown.spawn_until(watch::read_log(volume, start, sender));
     }
 
     /// Updates the record from the log: the ids of a seed, and the high-water mark.

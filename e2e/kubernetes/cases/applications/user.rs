@@ -16,7 +16,7 @@ use kube::core::PartialObjectMeta;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use tokio::time::MissedTickBehavior;
 
 use super::server;
@@ -56,8 +56,8 @@ pub(super) struct User {
     objects: Api<ConfigMap>,
     created: Arc<Mutex<Numbers>>,
     seen: Arc<Mutex<Numbers>>,
-    creating: Drain,
-    watching: Drain,
+    creating: Shutdown,
+    watching: Shutdown,
 }
 
 /// Acknowledged objects that are not where they have to be.
@@ -90,18 +90,19 @@ impl User {
             objects,
             created: Arc::default(),
             seen: Arc::default(),
-            creating: Drain::new(),
-            watching: Drain::new(),
+            creating: Shutdown::new(),
+            watching: Shutdown::new(),
         };
         // A watch has connections of its own: the timeout of a request ends the connection that it was on.
         let watched = Api::namespaced(server::client(cluster).await?, "default");
         user.watching.spawn_until(watch(watched, user.name.clone(), Arc::clone(&user.seen)));
         for client in 0..CLIENTS {
             let (objects, created) = (user.objects.clone(), Arc::clone(&user.created));
-            let (progress, drain, name) = (user.progress.clone(), user.creating.clone(), user.name.clone());
+            let (progress, shutdown, name) =
+                (user.progress.clone(), user.creating.clone(), user.name.clone());
             user.creating.spawn(async move {
                 tokio::time::sleep(PACE * client / CLIENTS).await;
-                create(objects, (name, client), (progress, created), drain).await;
+                create(objects, (name, client), (progress, created), shutdown).await;
             });
         }
         Ok(user)
@@ -154,7 +155,7 @@ async fn create(
     objects: Api<ConfigMap>,
     (name, client): (String, u32),
     (progress, created): (Progress, Arc<Mutex<Numbers>>),
-    drain: Drain,
+    shutdown: Shutdown,
 ) {
     let mut pace = tokio::time::interval(PACE);
     // Each client keeps its turn. Otherwise they all send at the same moments after the first pause of etcd.
@@ -167,7 +168,7 @@ async fn create(
         };
         let object = ConfigMap { metadata, ..ConfigMap::default() };
         loop {
-            if drain.started() {
+            if shutdown.started() {
                 return;
             }
             match tokio::time::timeout(DEADLINE, objects.create(&PostParams::default(), &object)).await {

@@ -86,7 +86,7 @@ impl Server {
         self.0.lock()
     }
 
-    fn replica(&self) -> (SecretRecords, Drain) {
+    fn replica(&self) -> (SecretRecords, Shutdown) {
         let server = self.clone();
         let client = Client::new(
             tower::service_fn(move |request: Request<Body>| {
@@ -105,10 +105,10 @@ impl Server {
             }),
             "etcd",
         );
-        let (ledger, drain) = (Ledger::default(), Drain::new());
+        let (ledger, shutdown) = (Ledger::default(), Shutdown::new());
         self.lock().watches.push(ledger.clone());
         let cluster = Cluster::new(client.clone(), Healing::new());
-        (SecretRecords::new(&client, cluster, ledger, &key(), drain.clone()), drain)
+        (SecretRecords::new(&client, cluster, ledger, &key(), shutdown.clone()), shutdown)
     }
 
     fn delete(&self) {
@@ -143,7 +143,7 @@ fn found(record: &Record, version: u64) -> Loaded {
 #[tokio::test(start_paused = true)]
 async fn the_newest_record_is_written_again_after_its_deletion() {
     let server = Server::default();
-    let (records, drain) = server.replica();
+    let (records, shutdown) = server.replica();
     assert_eq!(records.load().await, Loaded::Missing, "volumes are there");
     let version = records.store(&record(1), 0).await.unwrap();
     server.annotate();
@@ -156,7 +156,7 @@ async fn the_newest_record_is_written_again_after_its_deletion() {
     assert_eq!(records.restore(&record(2), false).await, Ok(found(&record(2), version)));
     assert!(!records.gone());
     records.store(&record(3), version).await.unwrap();
-    assert!(!drain.started());
+    assert!(!shutdown.started());
     // An agent that starts now reads it.
     assert_eq!(server.replica().0.load().await, found(&record(3), 0));
 }
@@ -164,10 +164,10 @@ async fn the_newest_record_is_written_again_after_its_deletion() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_slept_writes_nothing_old() {
     let server = Server::default();
-    let (old, old_drain) = server.replica();
+    let (old, old_shutdown) = server.replica();
     old.load().await;
     let version = old.store(&record(1), 0).await.unwrap();
-    let (new, new_drain) = server.replica();
+    let (new, new_shutdown) = server.replica();
     assert_eq!(new.load().await, found(&record(1), 0));
     new.store(&record(2), 0).await.unwrap();
     server.delete();
@@ -176,7 +176,7 @@ async fn a_replica_that_slept_writes_nothing_old() {
     assert!(matches!(server.replica().0.load().await, Loaded::Unreadable(_)));
     assert_eq!(new.restore(&record(2), false).await, Ok(found(&record(2), 1)));
     old.store(&record(1), 0).await.unwrap_err();
-    assert!(old_drain.started() && !new_drain.started(), "the old one ends");
+    assert!(old_shutdown.started() && !new_shutdown.started(), "the old one ends");
     assert_eq!(version, 1);
 }
 
@@ -195,11 +195,11 @@ async fn write_without_answers(server: &Server, records: &SecretRecords) -> u64 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_write_is_not_taken_for_that_of_another_agent() {
     let server = Server::default();
-    let (records, drain) = server.replica();
+    let (records, shutdown) = server.replica();
     let version = write_without_answers(&server, &records).await;
     assert_eq!(server.replica().0.load().await, found(&record(2), 0));
     records.store(&record(5), version).await.unwrap();
-    assert!(!drain.started());
+    assert!(!shutdown.started());
     assert_eq!(server.replica().0.load().await, found(&record(5), 0));
 }
 
@@ -215,7 +215,7 @@ async fn a_record_that_is_deleted_after_unanswered_writes_is_written_again() {
 #[tokio::test(start_paused = true)]
 async fn what_the_watch_has_not_told_is_not_assumed() {
     let server = Server::default();
-    let (records, drain) = server.replica();
+    let (records, shutdown) = server.replica();
     records.load().await;
     let version = records.store(&record(1), 0).await.unwrap();
     server.lock().watches.clear();
@@ -225,7 +225,7 @@ async fn what_the_watch_has_not_told_is_not_assumed() {
     assert_eq!(records.restore(&record(1), false).await, Ok(Loaded::Missing));
     // The record that is rebuilt from the other sites replaces the placeholder Secret.
     records.store(&record(1), 0).await.unwrap();
-    assert!(!drain.started());
+    assert!(!shutdown.started());
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,7 +63,7 @@ impl Shared {
         initial: Option<Initial>,
     ) -> Result<(), Fault> {
         let begin = || {
-            let task = self.site.drain.spawn_until(Arc::clone(self).restore(grant.clone(), initial));
+            let task = self.site.shutdown.spawn_until(Arc::clone(self).restore(grant.clone(), initial));
             let stopped = || Err(Fault::new("the agent is stopping"));
             let result =
                 AbortOnDropHandle::new(task).map(move |done| done.ok().flatten().unwrap_or_else(stopped));

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use quorate_link::drain::Drain;
+use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use quorate_member::{HandOver, Service, exec_etcd};
 
@@ -37,10 +37,10 @@ fn supervise(config: &Path, hand_over_s: u64) -> ExitCode {
     let clients = HandOver { after: Duration::from_secs(hand_over_s), remote_clients: None };
     let options = Options::load(config).unwrap();
     runtime().block_on(async {
-        let drain = Drain::new();
-        drain.on_signals().unwrap();
-        let result = Box::pin(Service::run(options, clients, drain.clone())).await;
-        drain.finish(Duration::from_secs(10)).await;
+        let shutdown = Shutdown::new();
+        shutdown.on_signals().unwrap();
+        let result = Box::pin(Service::run(options, clients, shutdown.clone())).await;
+        shutdown.finish(Duration::from_secs(10)).await;
         match result {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
