@@ -9,7 +9,7 @@ use quorate_core::federation::observed::Version;
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 
-use super::cluster::{self, Cluster};
+use super::cluster::{self, MemberObjects};
 use super::objects::{self, Owner};
 use super::{image, trouble};
 
@@ -29,7 +29,7 @@ fn result(pod: &Pod) -> Option<Found> {
     serde_json::from_str(ended.message.as_ref()?).ok()
 }
 
-impl Cluster {
+impl MemberObjects {
     /// The result of the Job for a version, which is created if it does not exist. Fails while there is no result.
     pub(super) async fn check(
         &self,

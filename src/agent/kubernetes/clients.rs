@@ -13,7 +13,7 @@ use quorate_link::pki::{Leaf, Pair, SitePki};
 use quorate_link::tls::EtcdTls;
 use quorate_link::tls::provided::{Provided, joined};
 
-use super::cluster::Cluster;
+use super::cluster::MemberObjects;
 use super::{folder, names, objects};
 use crate::ports::Fault;
 
@@ -27,15 +27,18 @@ const ENDPOINTS: &str = "endpoints";
 const FOLDER: &str = "client";
 
 /// The URLs of members in the Secret.
-pub(super) async fn listed(cluster: &Cluster, federation: &FederationKey) -> Result<BTreeSet<String>, Fault> {
-    let secret = cluster.secret(federation, &names::client_secret(&federation.name)).await?;
+pub(super) async fn listed(
+    member_objects: &MemberObjects,
+    federation: &FederationKey,
+) -> Result<BTreeSet<String>, Fault> {
+    let secret = member_objects.secret(federation, &names::client_secret(&federation.name)).await?;
     let text = secret.and_then(|secret| folder::text(&secret, ENDPOINTS)).unwrap_or_default();
     Ok(text.trim().split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect())
 }
 
 /// Makes or renews the Secret. `pki` has the scope of the federation, and `state` is its folder in memory.
-pub(super) async fn keep(
-    cluster: &Cluster,
+pub(super) async fn reconcile(
+    member_objects: &MemberObjects,
     federation: &FederationKey,
     pki: &SitePki,
     state: &Path,
@@ -44,7 +47,7 @@ pub(super) async fn keep(
 ) -> Result<(), Fault> {
     let name = names::client_secret(&federation.name);
     let here = state.join(FOLDER);
-    let before = cluster.secret(federation, &name).await?;
+    let before = member_objects.secret(federation, &name).await?;
     if let Some(before) = before.as_ref().filter(|_| !here.join(KEY).exists()) {
         // Keep the key that an earlier agent created, so that applications do not need a new one.
         folder::write(&here, before)?;
@@ -67,9 +70,9 @@ pub(super) async fn keep(
     if before.as_ref().is_some_and(known) {
         return Ok(());
     }
-    let reference = cluster.owner(federation).await?;
+    let reference = member_objects.owner(federation).await?;
     let owner = objects::Owner { federation, reference: reference.as_ref() };
-    cluster.apply(federation, &objects::client_secret(&owner, files)).await.map(drop)
+    member_objects.apply(federation, &objects::client_secret(&owner, files)).await.map(drop)
 }
 
 /// The certificate of this site's applications, and the roots that they trust.

@@ -37,7 +37,7 @@ use crate::ports::Fault;
 
 /// See the module; cheap to clone.
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(super) struct MemberObjects {
     client: Client,
     healing: Healing,
     /// Suppresses repeated log messages about objects that cannot be updated.
@@ -145,7 +145,7 @@ fn image(set: &StatefulSet) -> Option<String> {
     template.metadata.as_ref().and_then(asked).or_else(|| etcd?.image.clone())
 }
 
-impl Cluster {
+impl MemberObjects {
     pub(super) fn new(client: Client, healing: Healing) -> Self {
         Self { client, healing, repeats: Arc::default() }
     }
@@ -323,7 +323,7 @@ impl Cluster {
     }
 
     /// Routes clients to the pod of a slot, or away from it before its member is removed.
-    pub(super) async fn lead_clients(
+    pub(super) async fn set_serving(
         &self,
         federation: &FederationKey,
         slot: &Slot,
@@ -341,7 +341,7 @@ impl Cluster {
     }
 
     /// Adds a remote member as a fallback for local clients.
-    pub(super) async fn offer(
+    pub(super) async fn add_fallback(
         &self,
         federation: &FederationKey,
         endpoint: &MemberEndpoint,
@@ -352,7 +352,7 @@ impl Cluster {
         for slice in &slices {
             self.apply(federation, slice).await?;
         }
-        let there = self.standing_by(federation).await?;
+        let there = self.fallback_slices(federation).await?;
         let name = endpoint.slot.name(&federation.name);
         let of_slot = |slice: &EndpointSlice| slice.labels().get(names::MEMBER) == Some(&name.to_string());
         let there: Vec<EndpointSlice> = there.into_iter().filter(of_slot).collect();
@@ -362,16 +362,20 @@ impl Cluster {
     }
 
     /// Removes all remote members as fallbacks, except those of the slots in `stay`.
-    pub(super) async fn withdraw(&self, federation: &FederationKey, stay: &[&Slot]) -> Result<(), Fault> {
+    pub(super) async fn remove_fallbacks(
+        &self,
+        federation: &FederationKey,
+        stay: &[&Slot],
+    ) -> Result<(), Fault> {
         let stay: Vec<String> = stay.iter().map(|slot| slot.name(&federation.name).to_string()).collect();
         let stays =
             |slice: &EndpointSlice| slice.labels().get(names::MEMBER).is_some_and(|name| stay.contains(name));
         let gone: Vec<EndpointSlice> =
-            self.standing_by(federation).await?.into_iter().filter(|slice| !stays(slice)).collect();
+            self.fallback_slices(federation).await?.into_iter().filter(|slice| !stays(slice)).collect();
         self.prune(federation, &gone, &[]).await
     }
 
-    async fn standing_by(&self, federation: &FederationKey) -> Result<Vec<EndpointSlice>, Fault> {
+    async fn fallback_slices(&self, federation: &FederationKey) -> Result<Vec<EndpointSlice>, Fault> {
         let ours = ListParams::default().labels(&names::of_kind(&federation.name, names::FALLBACK));
         let there = self.api::<EndpointSlice>(federation).list(&ours).await;
         there.map(|list| list.items).map_err(|error| refusal(&error))
@@ -487,7 +491,7 @@ impl Cluster {
             )));
         }
         if changed {
-            self.look(federation, &slot_name, &secret).await;
+            self.refresh_secrets(federation, &slot_name, &secret).await;
         }
         Ok(())
     }
@@ -541,9 +545,9 @@ impl Cluster {
     }
 
     /// Makes kubelet refresh a changed Secret in the pod immediately. Best effort: it takes at most two minutes anyway.
-    pub(super) async fn look(&self, federation: &FederationKey, slot: &str, secret: &Secret) {
+    pub(super) async fn refresh_secrets(&self, federation: &FederationKey, slot: &str, secret: &Secret) {
         let digest = quorate_core::id::Digest::of(&serde_json::to_vec(&secret.data).unwrap_or_default());
-        let patch = json!({"metadata": {"annotations": {names::LOOK: digest.short()}}});
+        let patch = json!({"metadata": {"annotations": {names::REFRESH: digest.short()}}});
         let pods = self.api::<Pod>(federation);
         if let Err(error) = pods.patch(&names::pod(slot), &PatchParams::default(), &Patch::Merge(patch)).await
         {

@@ -18,7 +18,7 @@ use quorate_link::repeats::Failing;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
-use super::cluster::{Cluster, orphans, resource};
+use super::cluster::{MemberObjects, orphans, resource};
 use super::events::Events;
 use super::index::PAGE;
 use super::watch::{Namespaces, events_of};
@@ -31,9 +31,9 @@ const TRIES: usize = 5;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// See the module.
-pub(super) struct Declared {
+pub(super) struct SpecWatcher {
     client: Client,
-    cluster: Cluster,
+    member_objects: MemberObjects,
     registry: Arc<Registry>,
     here: (SiteName, Vec<ZoneName>),
     /// Whether NetworkPolicies are enabled for members.
@@ -120,17 +120,17 @@ fn key(object: &DynamicObject) -> Option<FederationKey> {
     Some(FederationKey { namespace, name: ObjectName::new(&object.name_any()).ok()? })
 }
 
-impl Declared {
+impl SpecWatcher {
     pub(super) fn new(
         client: Client,
-        cluster: Cluster,
+        member_objects: MemberObjects,
         registry: Arc<Registry>,
         here: (SiteName, Vec<ZoneName>),
         policies: bool,
         shutdown: Shutdown,
     ) -> Self {
         let events = Events::new(client.clone());
-        Self { client, cluster, registry, here, policies, shutdown, events, known: Arc::default() }
+        Self { client, member_objects, registry, here, policies, shutdown, events, known: Arc::default() }
     }
 
     /// Watches the namespaces of the configuration until dropped.
@@ -160,17 +160,17 @@ impl Declared {
             match event {
                 watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
                     listed.names(&object);
-                    self.seen(&object).await;
+                    self.on_apply(&object).await;
                 }
                 watcher::Event::Delete(object) => {
                     let Some(key) = key(&object) else { continue };
                     listed.there.remove(&key);
-                    self.gone(&key, orphans(&object)).await;
+                    self.on_delete(&key, orphans(&object)).await;
                 }
                 watcher::Event::Init => listed.begins(),
                 watcher::Event::InitDone => {
                     for (key, orphan) in std::mem::take(&mut listed.before) {
-                        self.gone(&key, orphan).await;
+                        self.on_delete(&key, orphan).await;
                     }
                     self.known.lock().await.listed.insert(api.namespace());
                     self.registry.done("manifests are read");
@@ -179,7 +179,7 @@ impl Declared {
         }
     }
 
-    async fn seen(&self, object: &DynamicObject) {
+    async fn on_apply(&self, object: &DynamicObject) {
         let Some(key) = key(object) else { return };
         let asked = object.annotations().get(names::RECONCILE).cloned();
         let before = self.known.lock().await.asked.insert(key.clone(), asked.clone());
@@ -190,16 +190,16 @@ impl Declared {
         }
         match declaration(object) {
             Declaration::Present(manifest) => match misfit(&self.here, &manifest) {
-                None => self.be(object, &key, *manifest).await,
-                Some(problem) => self.wrong(&key, problem).await,
+                None => self.apply_declaration(object, &key, *manifest).await,
+                Some(problem) => self.reject(&key, problem).await,
             },
-            Declaration::Wrong(problem) => self.wrong(&key, problem).await,
+            Declaration::Wrong(problem) => self.reject(&key, problem).await,
             Declaration::Go { orphan: true } => {
                 tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
-                match self.cluster.disown(&key, self.policies).await {
+                match self.member_objects.disown(&key, self.policies).await {
                     Ok(()) => self.hold(object, false).await,
                     // The object and its members stay; the next change of the object or its annotations tries again.
-                    Err(error) => self.wrong(&key, format!("cannot release its members: {error}")).await,
+                    Err(error) => self.reject(&key, format!("cannot release its members: {error}")).await,
                 }
             }
             Declaration::Go { orphan: false } => {
@@ -213,7 +213,7 @@ impl Declared {
         }
     }
 
-    async fn be(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {
+    async fn apply_declaration(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {
         let manifest = Arc::new(manifest);
         let placed_anew = {
             let mut known = self.known.lock().await;
@@ -238,7 +238,7 @@ impl Declared {
     }
 
     /// An invalid object changes nothing; the last valid state stays in force.
-    async fn wrong(&self, key: &FederationKey, problem: String) {
+    async fn reject(&self, key: &FederationKey, problem: String) {
         let mut known = self.known.lock().await;
         if known.problems.get(key) != Some(&problem) {
             tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
@@ -253,7 +253,7 @@ impl Declared {
     }
 
     /// Processes a deleted object: its finalizer was removed, by the agent or by the operator.
-    async fn gone(&self, key: &FederationKey, orphan: bool) {
+    async fn on_delete(&self, key: &FederationKey, orphan: bool) {
         let mut known = self.known.lock().await;
         known.manifests.remove(key);
         known.problems.remove(key);

@@ -85,8 +85,8 @@ pub(super) fn serves(pod: &Pod) -> bool {
         .iter()
         .flat_map(|spec| &spec.containers)
         .flat_map(|container| container.ports.iter().flatten());
-    let door = ports.any(|port| port.container_port == i32::from(Port::Client.in_pod()));
-    door && ready && !leaves(pod) && pod.metadata.deletion_timestamp.is_none()
+    let has_remote_port = ports.any(|port| port.container_port == i32::from(Port::Client.in_pod()));
+    has_remote_port && ready && !leaves(pod) && pod.metadata.deletion_timestamp.is_none()
 }
 
 /// Whether clients are routed away from a pod because its member is about to be removed.

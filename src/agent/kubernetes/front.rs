@@ -16,9 +16,9 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::repeats::Repeats;
 use tokio::sync::watch;
 
-use super::cluster::Cluster;
+use super::cluster::MemberObjects;
 use super::objects::port;
-use super::reach::{self, Sight};
+use super::reach::{self, ClusterCache};
 use super::topology::{Certificate, Topology};
 use super::{clients, exposure, names};
 use crate::host::Site;
@@ -32,15 +32,15 @@ const AGAIN_MAX: Duration = Duration::from_mins(5);
 /// Timeout for a request to a remote member.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Delay between the return of a remote member and that of its site's clients: the proxies there know it by then.
-const HOME: Duration = Duration::from_secs(5);
+const FAILBACK_DELAY: Duration = Duration::from_secs(5);
 
 /// Keeps one federation available to the applications here.
-pub(super) struct Front {
+pub(super) struct ClientAccess {
     pub(super) site: Site,
     pub(super) section: Arc<Kubernetes>,
     pub(super) federation: FederationKey,
-    pub(super) cluster: Cluster,
-    pub(super) sight: Sight,
+    pub(super) member_objects: MemberObjects,
+    pub(super) cache: ClusterCache,
     /// The federation's folder in memory.
     pub(super) folder: PathBuf,
     /// Counts the requests to check all objects.
@@ -54,7 +54,7 @@ pub(super) struct Front {
 
 impl Topology {
     /// The remote members that can be fallbacks: they admit applications of other sites, and are not known to be down.
-    fn stand_by(&self) -> impl Iterator<Item = &MemberEndpoint> {
+    fn usable_fallbacks(&self) -> impl Iterator<Item = &MemberEndpoint> {
         let usable = |slot: &Slot| self.fallbacks.as_ref().is_none_or(|all| all.contains(slot));
         self.remote.iter().filter(move |endpoint| !endpoint.clients.is_empty() && usable(&endpoint.slot))
     }
@@ -70,7 +70,7 @@ impl Topology {
 
     /// The URLs of all members that applications here may use. A member that is down for a while stays in the list:
     /// clients skip it by themselves, and rarely read the list again.
-    fn names(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
+    fn client_urls(&self, federation: &FederationKey, before: &BTreeSet<String>) -> BTreeSet<String> {
         let url = |slot: &Slot| self.url(federation, slot);
         let remote =
             self.remote.iter().filter(|endpoint| !endpoint.clients.is_empty()).map(|endpoint| &endpoint.slot);
@@ -88,7 +88,7 @@ impl Topology {
 
 /// Completed work that need not be repeated.
 #[derive(Default)]
-struct Done {
+struct Applied {
     service: bool,
     /// When the Secret was checked last, and with which URLs.
     secret: Option<(Clock, BTreeSet<String>)>,
@@ -100,13 +100,13 @@ struct Done {
     served: BTreeSet<Slot>,
 }
 
-impl Front {
+impl ClientAccess {
     /// Keeps all of it current until dropped.
-    pub(super) async fn keep(mut self) {
+    pub(super) async fn run(mut self) {
         let mut roots = self.site.mesh.client_roots();
-        let mut seen = self.sight.changes.of(&self.federation);
-        let (mut done, mut wait, repeats) = (Done::default(), AGAIN, Repeats::default());
-        let (clock, mut home, mut renewed) = (Clock::start(), None, (0, 0));
+        let mut seen = self.cache.changes.of(&self.federation);
+        let (mut done, mut wait, repeats) = (Applied::default(), AGAIN, Repeats::default());
+        let (clock, mut failback_at, mut renewed) = (Clock::start(), None, (0, 0));
         loop {
             let here =
                 self.topology.borrow_and_update().sites.iter().flatten().any(|s| *s == self.site.config.site);
@@ -115,36 +115,36 @@ impl Front {
             // Compares the numbers, because the wait below has already consumed the notification.
             let asked = (*self.renewals.borrow_and_update(), *roots.borrow_and_update());
             if std::mem::replace(&mut renewed, asked) != asked {
-                done = Done { served: done.served, ..Done::default() };
+                done = Applied { served: done.served, ..Applied::default() };
             }
             if here {
-                let turn = self.sight.turn().await;
+                let permit = self.cache.permit().await;
                 // Stays marked as changed: the sites may have changed during the wait.
                 let now = self.topology.borrow().clone();
                 let served = now.remote.iter().filter(|endpoint| !endpoint.clients.is_empty());
                 let served: BTreeSet<Slot> = served.map(|endpoint| endpoint.slot.clone()).collect();
                 if !served.is_subset(&done.served) {
-                    home = Some(clock.elapsed() + HOME);
+                    failback_at = Some(clock.elapsed() + FAILBACK_DELAY);
                 }
                 done.served = served;
                 // Boxed: this task waits most of the time, and there may be a thousand of them.
-                if let Err(error) = Box::pin(self.serve(&now, &mut done)).await {
+                if let Err(error) = Box::pin(self.reconcile(&now, &mut done)).await {
                     failed = true;
                     if repeats.is_new(error.to_string()) {
                         tracing::warn!(federation = %self.federation, %error, "a fallback member may be missing");
                     }
                 }
-                drop(turn);
+                drop(permit);
             }
             let needed = here && self.topology.borrow().scope.is_some();
             self.written.send_replace((!needed || done.secret.is_some()).then_some(renewed.1));
-            if home.is_some_and(|at| at <= clock.elapsed()) {
-                home = None;
+            if failback_at.is_some_and(|at| at <= clock.elapsed()) {
+                failback_at = None;
                 self.releases.send_modify(|count| *count += 1);
             }
             wait = if failed { (wait * 2).min(AGAIN_MAX) } else { AGAIN };
             let next = if failed { wait } else { RENEW };
-            let next = home.map_or(next, |at| at.saturating_sub(clock.elapsed()).min(next));
+            let next = failback_at.map_or(next, |at| at.saturating_sub(clock.elapsed()).min(next));
             tokio::select! {
                 changed = self.topology.changed() => if changed.is_err() { return },
                 changed = self.renewals.changed() => if changed.is_err() { return },
@@ -156,19 +156,19 @@ impl Front {
         }
     }
 
-    async fn serve(&self, now: &Topology, done: &mut Done) -> Result<(), Fault> {
+    async fn reconcile(&self, now: &Topology, done: &mut Applied) -> Result<(), Fault> {
         // First, because the removal of the member does not wait for this.
         for slot in &now.slots {
             let pod = names::pod(&slot.name(&self.federation.name));
-            let pod = self.sight.pods.get(self.federation.namespace.as_str(), &pod);
+            let pod = self.cache.pods.get(self.federation.namespace.as_str(), &pod);
             let leaves = now.leaves.contains(slot);
             if pod.is_some_and(|pod| exposure::leaves(&pod) != leaves) {
-                self.cluster.lead_clients(&self.federation, slot, !leaves).await?;
+                self.member_objects.set_serving(&self.federation, slot, !leaves).await?;
             }
         }
         if !done.service {
             done.service =
-                self.cluster.clients(&self.federation, &self.site.config.site, &self.section).await?;
+                self.member_objects.clients(&self.federation, &self.site.config.site, &self.section).await?;
         }
         let Some(scope) = now.scope.filter(|_| now.certificate != Certificate::Unknown) else {
             return Ok(());
@@ -176,13 +176,13 @@ impl Front {
         let listed = done.secret.as_ref().map(|(_, names)| names.clone());
         let before = match listed {
             Some(names) => names,
-            None => clients::listed(&self.cluster, &self.federation).await?,
+            None => clients::listed(&self.member_objects, &self.federation).await?,
         };
-        let all = now.names(&self.federation, &before);
+        let all = now.client_urls(&self.federation, &before);
         if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW || *names != all) {
             let provided = now.certificate.provided().map(Arc::as_ref);
-            clients::keep(
-                &self.cluster,
+            clients::reconcile(
+                &self.member_objects,
                 &self.federation,
                 &self.site.pki.scoped(scope),
                 &self.folder,
@@ -192,18 +192,18 @@ impl Front {
             .await?;
             done.secret = Some((Clock::start(), all));
         }
-        self.offer(now, done).await
+        self.update_fallbacks(now, done).await
     }
 
     /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
-    async fn offer(&self, now: &Topology, done: &mut Done) -> Result<(), Fault> {
+    async fn update_fallbacks(&self, now: &Topology, done: &mut Applied) -> Result<(), Fault> {
         let wanted: BTreeMap<&Slot, &MemberEndpoint> =
-            now.stand_by().map(|endpoint| (&endpoint.slot, endpoint)).collect();
+            now.usable_fallbacks().map(|endpoint| (&endpoint.slot, endpoint)).collect();
         if now.fallbacks.is_some()
             && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
         {
             let stay: Vec<&Slot> = wanted.keys().copied().collect();
-            self.cluster.withdraw(&self.federation, &stay).await?;
+            self.member_objects.remove_fallbacks(&self.federation, &stay).await?;
             done.offered.retain(|slot, _| wanted.contains_key(slot));
             done.sorted = true;
         }
@@ -214,9 +214,9 @@ impl Front {
             }
             let mut admitted = endpoint.clone();
             reach::admit(&self.site.config, &mut admitted.clients);
-            match self.tried(&admitted, &now.url(&self.federation, slot)).await {
+            match self.probe_fallback(&admitted, &now.url(&self.federation, slot)).await {
                 Ok(()) => {
-                    self.cluster.offer(&self.federation, &admitted).await?;
+                    self.member_objects.add_fallback(&self.federation, &admitted).await?;
                     done.offered.insert(slot.clone(), endpoint.seq);
                 }
                 // The other members are still tried.
@@ -228,7 +228,7 @@ impl Front {
 
     /// Tests a remote member with the request of an application. It may not know the root of this site yet, since etcd
     /// reads roots only at its start, or a firewall may block the connection: then it is no usable fallback.
-    async fn tried(&self, endpoint: &MemberEndpoint, url: &str) -> Result<(), Fault> {
+    async fn probe_fallback(&self, endpoint: &MemberEndpoint, url: &str) -> Result<(), Fault> {
         let address = endpoint.clients.first().ok_or_else(|| {
             let slot = &endpoint.slot;
             Fault::new(format!("{slot} has no address for clients within peerCIDRs and outside this host"))
@@ -274,7 +274,7 @@ mod tests {
         let remote = vec![endpoint("west", &["10.0.0.2:2379"]), endpoint("north", &[])];
         let now = Topology { remote, ..Topology::default() };
         let sites = |now: &Topology| {
-            now.stand_by().map(|endpoint| endpoint.slot.site.to_string()).collect::<Vec<_>>()
+            now.usable_fallbacks().map(|endpoint| endpoint.slot.site.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
         assert_eq!(sites(&Topology { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
@@ -293,11 +293,11 @@ mod tests {
             remote: vec![endpoint("west", &["10.0.0.2:2379"])],
             ..Topology::default()
         };
-        let first = now.names(&key, &BTreeSet::new());
+        let first = now.client_urls(&key, &BTreeSet::new());
         assert_eq!(first, BTreeSet::from([url("east"), url("west")]));
         now.remote = vec![endpoint("west", &[])];
-        assert_eq!(now.names(&key, &first), first);
+        assert_eq!(now.client_urls(&key, &first), first);
         now.all = Some(vec![slot("east")]);
-        assert_eq!(now.names(&key, &first), BTreeSet::from([url("east")]));
+        assert_eq!(now.client_urls(&key, &first), BTreeSet::from([url("east")]));
     }
 }

@@ -7,9 +7,9 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
 use quorate_link::drain::Shutdown;
 
-use super::cluster::Cluster;
-use super::ledger::Ledger;
-use super::reach::Sight;
+use super::cluster::MemberObjects;
+use super::ledger::RecordWatch;
+use super::reach::ClusterCache;
 use super::records::SecretRecords;
 use super::runtime::KubernetesRuntime;
 use crate::host::{Host, Opened, Site};
@@ -19,9 +19,9 @@ pub(super) struct KubernetesHost {
     pub(super) site: Site,
     pub(super) section: Arc<Kubernetes>,
     pub(super) client: kube::Client,
-    pub(super) sight: Sight,
-    pub(super) cluster: Cluster,
-    pub(super) ledger: Ledger,
+    pub(super) cache: ClusterCache,
+    pub(super) member_objects: MemberObjects,
+    pub(super) record_watch: RecordWatch,
 }
 
 impl Host for KubernetesHost {
@@ -32,16 +32,17 @@ impl Host for KubernetesHost {
 
     fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
-            let Self { site, section, client, sight, cluster, ledger } = self;
+            let Self { site, section, client, cache, member_objects, record_watch } = self;
             let site = &Site { shutdown, ..site.clone() };
-            let runtime = KubernetesRuntime::new(site, section, cluster.clone(), sight.clone(), federation);
-            runtime.know().await;
-            site.shutdown.spawn_until(runtime.reaching());
+            let runtime =
+                KubernetesRuntime::new(site, section, member_objects.clone(), cache.clone(), federation);
+            runtime.load_services().await;
+            site.shutdown.spawn_until(runtime.networking());
             // A record that another agent has written stops this whole agent.
             let records = SecretRecords::new(
                 client,
-                cluster.clone(),
-                ledger.clone(),
+                member_objects.clone(),
+                record_watch.clone(),
                 federation,
                 self.site.shutdown.clone(),
             );
@@ -51,7 +52,7 @@ impl Host for KubernetesHost {
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
             site.shutdown.spawn_until(Arc::clone(&runtime).follow_users(opened.handle.clone()));
             if section.backup_endpoints {
-                site.shutdown.spawn_until(runtime.answering(opened.handle.clone()));
+                site.shutdown.spawn_until(runtime.serve_backup_ports(opened.handle.clone()));
             }
             opened
         })

@@ -87,30 +87,30 @@ fn place<K: Resource<DynamicType = ()>>(object: &K) -> Place {
 }
 
 /// The part of an object that is cached: a thousand complete pods would need more memory than everything else.
-pub(super) trait Kept {
+pub(super) trait Trim {
     /// Drops the fields that the agent does not use.
-    fn keep(&mut self);
+    fn trim(&mut self);
 }
 
-impl Kept for Service {
-    fn keep(&mut self) {
+impl Trim for Service {
+    fn trim(&mut self) {
         let ports = self.spec.take().and_then(|spec| spec.ports).map(fitted);
         self.spec = Some(ServiceSpec { ports, ..ServiceSpec::default() });
     }
 }
 
-impl Kept for Node {
-    fn keep(&mut self) {
+impl Trim for Node {
+    fn trim(&mut self) {
         if let Some(status) = &mut self.status {
             status.images = None;
         }
     }
 }
 
-impl Kept for Pod {
-    fn keep(&mut self) {
+impl Trim for Pod {
+    fn trim(&mut self) {
         let PodSpec { node_name, containers, .. } = self.spec.take().unwrap_or_default();
-        let containers = fitted(containers.into_iter().filter_map(door).collect());
+        let containers = fitted(containers.into_iter().filter_map(remote_port).collect());
         self.spec = Some(PodSpec { node_name, containers, ..PodSpec::default() });
         // The status of a pod that does not start is kept completely, since it contains the cause.
         if trouble::of(self).is_none() {
@@ -129,14 +129,14 @@ fn fitted<T>(mut list: Vec<T>) -> Vec<T> {
 }
 
 /// The part of a container that is cached: its port for applications of other sites, if it has one.
-fn door(container: Container) -> Option<Container> {
+fn remote_port(container: Container) -> Option<Container> {
     let ours = |port: &ContainerPort| port.container_port == i32::from(port::REMOTE);
     let port = container.ports?.into_iter().find(ours)?;
     Some(Container { ports: Some(vec![port]), ..Container::default() })
 }
 
 /// Drops unused metadata and fields. The list of managed fields alone is half of an object.
-fn keep<K: Resource + Kept>(object: &mut K) {
+fn trim<K: Resource + Trim>(object: &mut K) {
     let ObjectMeta { name, namespace, generation, annotations, labels, deletion_timestamp, .. } =
         std::mem::take(object.meta_mut());
     let leaving = labels.and_then(|mut all| all.remove_entry(names::COMPONENT));
@@ -154,12 +154,12 @@ fn keep<K: Resource + Kept>(object: &mut K) {
         deletion_timestamp,
         ..ObjectMeta::default()
     };
-    object.keep();
+    object.trim();
 }
 
 impl<K> Index<K>
 where
-    K: Resource<DynamicType = ()> + Kept + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource<DynamicType = ()> + Trim + Clone + Debug + DeserializeOwned + Send + 'static,
 {
     /// An empty cache.
     pub(super) fn new(changes: Changes) -> Self {
@@ -168,7 +168,7 @@ where
 
     fn put(&self, mut object: K) {
         let concerned = federation(&object);
-        keep(&mut object);
+        trim(&mut object);
         let place = place(&object);
         self.objects.lock().insert(place, Arc::new(object));
         self.changes.notify(concerned.as_ref());

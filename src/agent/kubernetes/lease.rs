@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 pub(super) const ANSWER: Duration = Duration::from_secs(4);
 
 /// The Lease from the view of one replica.
-pub(super) struct Holding {
+pub(super) struct LeaderElection {
     api: Api<Lease>,
     name: String,
     me: String,
@@ -34,7 +34,7 @@ pub(super) enum Attempt {
     Unknown(String),
 }
 
-impl Holding {
+impl LeaderElection {
     /// Creates the state without a request. `me` begins with the name of the pod.
     pub(super) fn new(api: Api<Lease>, name: &str, me: &str) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl Holding {
     }
 
     /// Renews the Lease, and wakes those that wait for a renewal. Ends when another replica holds it, and returns that one.
-    pub(super) async fn keep(&mut self, renewed: &Notify) -> String {
+    pub(super) async fn renew_loop(&mut self, renewed: &Notify) -> String {
         loop {
             tokio::time::sleep(Duration::from_millis(RENEW_MS)).await;
             match self.attempt().await {

@@ -42,7 +42,7 @@ struct Entry {
 
 /// See the module; cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Ledger {
+pub(super) struct RecordWatch {
     entries: Arc<Mutex<BTreeMap<Place, Entry>>>,
     changes: watch::Sender<()>,
 }
@@ -64,7 +64,7 @@ fn uid(secret: &Secret) -> Option<Box<str>> {
     secret.metadata.uid.as_deref().map(Into::into)
 }
 
-impl Ledger {
+impl RecordWatch {
     /// Processes a new or changed Secret. After a `gap` in the watch earlier versions are unknown. Returns whether
     /// another Secret of this name was deleted meanwhile.
     pub(super) fn applied(&self, secret: &Secret, gap: bool) -> bool {
@@ -212,48 +212,48 @@ mod tests {
         Secret { metadata, data: record.map(content), ..Secret::default() }
     }
 
-    async fn last(ledger: &Ledger, uid: &str) -> Option<Digest> {
-        ledger.last("etcd", "r", uid, Duration::from_secs(1)).await
+    async fn last(record_watch: &RecordWatch, uid: &str) -> Option<Digest> {
+        record_watch.last("etcd", "r", uid, Duration::from_secs(1)).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_lay_there_last_is_known_only_without_a_gap() {
-        let (ledger, newest) = (Ledger::default(), Some(Digest::of(b"2")));
-        assert_eq!(last(&ledger, "a").await, None, "nothing was told");
-        ledger.applied(&secret("a", Some("1")), true);
-        ledger.applied(&secret("a", Some("2")), false);
-        assert_eq!(last(&ledger, "a").await, newest);
-        ledger.deleted(&secret("a", Some("2")));
-        assert!(ledger.is_deleted("etcd", "r", "a") && !ledger.is_deleted("etcd", "r", "b"));
-        assert_eq!(last(&ledger, "b").await, None, "not there yet");
-        ledger.applied(&secret("b", None), false);
-        assert_eq!(last(&ledger, "b").await, newest, "an empty one only keeps the place");
+        let (record_watch, newest) = (RecordWatch::default(), Some(Digest::of(b"2")));
+        assert_eq!(last(&record_watch, "a").await, None, "nothing was told");
+        record_watch.applied(&secret("a", Some("1")), true);
+        record_watch.applied(&secret("a", Some("2")), false);
+        assert_eq!(last(&record_watch, "a").await, newest);
+        record_watch.deleted(&secret("a", Some("2")));
+        assert!(record_watch.is_deleted("etcd", "r", "a") && !record_watch.is_deleted("etcd", "r", "b"));
+        assert_eq!(last(&record_watch, "b").await, None, "not there yet");
+        record_watch.applied(&secret("b", None), false);
+        assert_eq!(last(&record_watch, "b").await, newest, "an empty one only keeps the place");
 
         // Deleted and created again while the watch was interrupted.
-        ledger.list_begins(None);
-        assert!(ledger.applied(&secret("c", None), true), "another one is gone");
-        assert_eq!(ledger.list_ends(None), []);
-        assert_eq!(last(&ledger, "c").await, None);
-        assert!(ledger.is_deleted("etcd", "r", "b"));
-        ledger.applied(&secret("c", Some("3")), false);
-        ledger.list_begins(Some("other"));
-        assert_eq!(ledger.list_ends(Some("other")), [], "another namespace");
-        ledger.list_begins(Some("etcd"));
-        assert_eq!(ledger.list_ends(Some("etcd")), [(("etcd".into(), "r".into()), "main".into())]);
-        ledger.applied(&secret("d", None), false);
-        assert_eq!(last(&ledger, "d").await, None, "who knows what was written before the end");
+        record_watch.list_begins(None);
+        assert!(record_watch.applied(&secret("c", None), true), "another one is gone");
+        assert_eq!(record_watch.list_ends(None), []);
+        assert_eq!(last(&record_watch, "c").await, None);
+        assert!(record_watch.is_deleted("etcd", "r", "b"));
+        record_watch.applied(&secret("c", Some("3")), false);
+        record_watch.list_begins(Some("other"));
+        assert_eq!(record_watch.list_ends(Some("other")), [], "another namespace");
+        record_watch.list_begins(Some("etcd"));
+        assert_eq!(record_watch.list_ends(Some("etcd")), [(("etcd".into(), "r".into()), "main".into())]);
+        record_watch.applied(&secret("d", None), false);
+        assert_eq!(last(&record_watch, "d").await, None, "who knows what was written before the end");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_watch_that_is_behind_is_waited_for() {
-        let ledger = Ledger::default();
-        ledger.applied(&secret("a", Some("1")), true);
+        let record_watch = RecordWatch::default();
+        record_watch.applied(&secret("a", Some("1")), true);
         let later = async {
             tokio::time::sleep(Duration::from_millis(500)).await;
-            ledger.deleted(&secret("a", Some("2")));
-            ledger.applied(&secret("b", None), false);
+            record_watch.deleted(&secret("a", Some("2")));
+            record_watch.applied(&secret("b", None), false);
         };
-        let (found, ()) = futures::future::join(last(&ledger, "b"), later).await;
+        let (found, ()) = futures::future::join(last(&record_watch, "b"), later).await;
         assert_eq!(found, Some(Digest::of(b"2")));
     }
 }

@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_mins(5);
 ///
 /// Each retry follows a renewal of the Lease, and ends before that expires. After an outage of the API server another
 /// replica may be the active one, and a late write would lead all other sites to this one instead.
-pub(super) async fn lead(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
+pub(super) async fn route_here(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     let failing = Failing::default();
     loop {
         let error = match tokio::time::timeout(ANSWER, point(client, section, config)).await {
@@ -36,12 +36,12 @@ pub(super) async fn lead(client: &Client, section: &Kubernetes, config: &SiteCon
     }
 }
 
-/// Repeats [`lead`] periodically, each time after a renewal of the Lease.
-pub(super) async fn keep(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
+/// Repeats [`route_here`] periodically, each time after a renewal of the Lease.
+pub(super) async fn route_loop(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     loop {
         tokio::time::sleep(AGAIN).await;
         renewed.notified().await;
-        lead(client, section, config, renewed).await;
+        route_here(client, section, config, renewed).await;
     }
 }
 

@@ -74,11 +74,11 @@ pub(crate) struct Active {
     client: Client,
     section: Kubernetes,
     config: Arc<SiteConfig>,
-    holding: lease::Holding,
-    sight: reach::Sight,
+    election: lease::LeaderElection,
+    cache: reach::ClusterCache,
     healing: healing::Healing,
-    ledger: ledger::Ledger,
-    cluster: cluster::Cluster,
+    record_watch: ledger::RecordWatch,
+    member_objects: cluster::MemberObjects,
 }
 
 impl Active {
@@ -95,7 +95,7 @@ impl Active {
         let pod = std::env::var("POD_NAME").unwrap_or_else(|_| config.address.to_string());
         // A replaced pod has the same name as the old one; the uid tells them apart.
         let me = format!("{pod}_{}", std::env::var("POD_UID").unwrap_or_default());
-        let mut holding = lease::Holding::new(leases, section.service.as_str(), &me);
+        let mut election = lease::LeaderElection::new(leases, section.service.as_str(), &me);
         let address = config.http();
         let listener = TcpListener::bind(address).await;
         let listener =
@@ -105,25 +105,25 @@ impl Active {
         let waiting = Shutdown::new();
         waiting.spawn(crate::http::serve(listener, router, waiting.clone()));
         tokio::select! {
-            () = holding.acquire() => {}
+            () = election.acquire() => {}
             () = keepers::run(&client, section, config, executable, &waiting) => {}
         }
         waiting.finish(PATIENCE).await;
         site::load(&client, section, config).await?;
-        let (sight, healing, ledger) =
-            (reach::Sight::new(), healing::Healing::new(), ledger::Ledger::default());
-        let cluster = cluster::Cluster::new(client.clone(), healing.clone());
+        let (cache, healing, record_watch) =
+            (reach::ClusterCache::new(), healing::Healing::new(), ledger::RecordWatch::default());
+        let member_objects = cluster::MemberObjects::new(client.clone(), healing.clone());
         let (section, config) = (section.clone(), Arc::clone(config));
-        Ok(Self { client, section, config, holding, sight, healing, ledger, cluster })
+        Ok(Self { client, section, config, election, cache, healing, record_watch, member_objects })
     }
 
     /// Creates the host that opens federations in this Kubernetes cluster.
     pub(crate) fn host(&self, site: Site) -> Arc<dyn Host> {
-        let (section, client, sight) =
-            (Arc::new(self.section.clone()), self.client.clone(), self.sight.clone());
+        let (section, client, cache) =
+            (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
         site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
-        let (cluster, ledger) = (self.cluster.clone(), self.ledger.clone());
-        Arc::new(host::KubernetesHost { site, section, client, sight, cluster, ledger })
+        let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
+        Arc::new(host::KubernetesHost { site, section, client, cache, member_objects, record_watch })
     }
 
     /// The durable place of the site's roots.
@@ -153,30 +153,36 @@ impl Active {
         let policies = self.section.network_policy;
         let requests =
             requests::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
-        let (client, cluster, watcher_shutdown) =
-            (self.client.clone(), self.cluster.clone(), shutdown.clone());
-        let declared =
-            declared::Declared::new(client, cluster, Arc::clone(&registry), here, policies, watcher_shutdown);
+        let (client, member_objects, watcher_shutdown) =
+            (self.client.clone(), self.member_objects.clone(), shutdown.clone());
+        let spec_watcher = declared::SpecWatcher::new(
+            client,
+            member_objects,
+            Arc::clone(&registry),
+            here,
+            policies,
+            watcher_shutdown,
+        );
         let renewed = tokio::sync::Notify::new();
         let beside = async {
-            mesh::lead(&self.client, &self.section, &self.config, &renewed).await;
-            let led = mesh::keep(&self.client, &self.section, &self.config, &renewed);
+            mesh::route_here(&self.client, &self.section, &self.config, &renewed).await;
+            let led = mesh::route_loop(&self.client, &self.section, &self.config, &renewed);
             let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
-            let sight = self.sight.follow(&self.client, &self.section);
+            let cache = self.cache.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
-            let records = self.ledger.follow(&self.client, &self.section, &self.healing);
+            let records = self.record_watch.follow(&self.client, &self.section, &self.healing);
             let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config));
-            let users = self.sight.users.follow(&self.client, &self.section, &registry, &declared);
+            let users = self.cache.users.follow(&self.client, &self.section, &registry, &spec_watcher);
             let made = futures::future::join5(healing, records, led, etcds, Box::pin(users));
-            futures::future::join5(declared.watch(&self.section), requests, trust, sight, made).await;
+            futures::future::join5(spec_watcher.watch(&self.section), requests, trust, cache, made).await;
         };
         tokio::select! {
             () = beside => {}
-            holder = self.holding.keep(&renewed) => {
+            holder = self.election.renew_loop(&renewed) => {
                 tracing::error!(holder, "another replica is active; this one stops");
                 shutdown.start();
             }
-            () = shutdown.signalled() => self.holding.release().await,
+            () = shutdown.signalled() => self.election.release().await,
         }
     }
 }

@@ -16,7 +16,7 @@ pub(super) const INITIAL: &str = "quorate.dev/initial-data";
 /// Its value after the bootstrap: a second one would start without the writes since then.
 pub(super) const SPENT: &str = "spent";
 /// Annotation on a pod. A new value makes kubelet refresh its Secrets immediately instead of within a minute or two.
-pub(super) const LOOK: &str = "quorate.dev/look";
+pub(super) const REFRESH: &str = "quorate.dev/look";
 /// Annotation on a pod: the etcd image that was requested for it. Admission may have replaced the image itself, by a
 /// digest or a mirror.
 pub(super) const IMAGE: &str = "quorate.dev/image";

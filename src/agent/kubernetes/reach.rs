@@ -13,7 +13,7 @@ use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::cluster::Cluster;
+use super::cluster::MemberObjects;
 use super::exposure::{self, Seen};
 use super::index::{Changes, Index};
 use super::objects::Port;
@@ -28,22 +28,22 @@ const AGAIN: Duration = Duration::from_secs(10);
 /// Federations that are reconciled at the same time.
 const AT_ONCE: usize = 32;
 /// How long Services of an earlier exposure stay. Other sites switch to new addresses within seconds.
-const STAYS: Duration = Duration::from_mins(1);
+const OLD_EXPOSURE_GRACE: Duration = Duration::from_mins(1);
 
 /// The taints of a node that an autoscaler drains: Cluster Autoscaler, Karpenter, and Karpenter before its version 1.
-const EMPTIED: [&str; 3] =
+const DRAIN_TAINTS: [&str; 3] =
     ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "karpenter.sh/disruption"];
 
 /// Whether a node accepts no new pods, as at the beginning of a drain.
-fn is_emptied(node: &Node) -> bool {
+fn is_draining(node: &Node) -> bool {
     let Some(spec) = &node.spec else { return false };
     let mut taints = spec.taints.iter().flatten();
-    spec.unschedulable == Some(true) || taints.any(|taint| EMPTIED.contains(&taint.key.as_str()))
+    spec.unschedulable == Some(true) || taints.any(|taint| DRAIN_TAINTS.contains(&taint.key.as_str()))
 }
 
 /// The state of the Kubernetes cluster that all federations of the site share.
 #[derive(Clone)]
-pub(super) struct Sight {
+pub(super) struct ClusterCache {
     /// The Services that expose members.
     services: Index<Service>,
     pub(super) pods: Index<Pod>,
@@ -51,10 +51,10 @@ pub(super) struct Sight {
     pub(super) users: super::users::Users,
     refusals: Refusals,
     pub(super) changes: Changes,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl Sight {
+impl ClusterCache {
     pub(super) fn new() -> Self {
         let changes = Changes::default();
         Self {
@@ -64,14 +64,14 @@ impl Sight {
             refusals: Refusals::new(changes.clone()),
             users: super::users::Users::default(),
             changes,
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            permits: Arc::new(Semaphore::new(AT_ONCE)),
         }
     }
 
     /// Waits for a permit for work that is not urgent. After a start all federations have such work, and a thousand at
     /// the same time would need too much memory.
-    pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.turns).acquire_owned().await.ok() // fails only if it was closed, which never happens
+    pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).acquire_owned().await.ok() // fails only if it was closed, which never happens
     }
 
     /// Whether the pod of a slot is about to stop for a while: its node is being drained, or the pod is annotated
@@ -81,7 +81,7 @@ impl Sight {
         let Some(pod) = pod else { return false };
         let asked = pod.annotations().get(names::LEAVE).is_some_and(|value| value == "true");
         let node = pod.spec.as_ref().and_then(|spec| self.nodes.get("", spec.node_name.as_deref()?));
-        asked || node.is_some_and(|node| is_emptied(&node))
+        asked || node.is_some_and(|node| is_draining(&node))
     }
 
     /// Whether the pod of a slot has to be replaced to get its resources.
@@ -117,29 +117,29 @@ impl Sight {
 }
 
 /// The addresses of one federation's members.
-pub(super) struct Reach {
+pub(super) struct PeerRouting {
     pub(super) config: Arc<SiteConfig>,
     pub(super) section: Arc<Kubernetes>,
     pub(super) federation: FederationKey,
-    pub(super) cluster: Cluster,
-    pub(super) sight: Sight,
+    pub(super) member_objects: MemberObjects,
+    pub(super) cache: ClusterCache,
     /// Counts the requests to check all objects.
     pub(super) renewals: watch::Receiver<u64>,
     pub(super) topology: watch::Sender<Topology>,
 }
 
-impl Reach {
+impl PeerRouting {
     /// Keeps local and remote addresses current until dropped.
-    pub(super) async fn keep(mut self) {
+    pub(super) async fn run(mut self) {
         let mut topology = self.topology.subscribe();
-        let mut seen = self.sight.changes.of(&self.federation);
+        let mut seen = self.cache.changes.of(&self.federation);
         // The sequence number of the addresses to which each remote member is routed.
-        let mut led: BTreeMap<Slot, u64> = BTreeMap::new();
+        let mut routed: BTreeMap<Slot, u64> = BTreeMap::new();
         let mut exposed: Option<Vec<Slot>> = None;
         let mut known: Option<Vec<Slot>> = None;
         let (clock, mut left, mut renewed) = (Clock::start(), None, 0);
         loop {
-            let turn = self.sight.turn().await;
+            let permit = self.cache.permit().await;
             let Topology { slots, remote, all, .. } = topology.borrow_and_update().clone();
             seen.mark_unchanged();
             let mut again = false;
@@ -147,40 +147,41 @@ impl Reach {
             let asked = *self.renewals.borrow_and_update();
             if std::mem::replace(&mut renewed, asked) != asked {
                 exposed = None;
-                led.clear();
+                routed.clear();
             }
             if exposed.as_ref() != Some(&slots) {
                 // Boxed: this task waits most of the time, and there may be a thousand of them.
-                again |= self.tried("expose", &Box::pin(self.expose(&slots)).await);
+                again |= self.needs_retry("expose", &Box::pin(self.expose(&slots)).await);
                 if !again {
                     exposed = Some(slots.clone());
-                    left = Some(clock.elapsed() + STAYS);
+                    left = Some(clock.elapsed() + OLD_EXPOSURE_GRACE);
                 }
             }
             if known != all {
                 known = all;
-                left = Some(clock.elapsed() + STAYS);
+                left = Some(clock.elapsed() + OLD_EXPOSURE_GRACE);
             }
             let addressed = Box::pin(self.publish_addresses(&slots)).await;
-            again |= self.tried("tell", &addressed);
+            again |= self.needs_retry("tell", &addressed);
             if addressed == Ok(true) && left.is_some_and(|until| until <= clock.elapsed()) {
-                again |= self.tried("clear", &Box::pin(self.clear(&slots, known.as_deref())).await);
-                led.retain(|slot, _| known.as_ref().is_none_or(|known| known.contains(slot)));
+                again |=
+                    self.needs_retry("clear", &Box::pin(self.delete_unused(&slots, known.as_deref())).await);
+                routed.retain(|slot, _| known.as_ref().is_none_or(|known| known.contains(slot)));
                 left = left.filter(|_| again);
             }
             let all = [self.topology.borrow().published.as_slice(), &remote].concat();
             for endpoint in remote {
-                let known = led.get(&endpoint.slot);
+                let known = routed.get(&endpoint.slot);
                 if known.is_some_and(|known| *known >= endpoint.seq) {
                     continue;
                 }
-                let result = Box::pin(self.lead(&endpoint, &all)).await;
+                let result = Box::pin(self.route_to(&endpoint, &all)).await;
                 if result.is_ok() {
-                    led.insert(endpoint.slot, endpoint.seq);
+                    routed.insert(endpoint.slot, endpoint.seq);
                 }
-                again |= self.tried("lead", &result);
+                again |= self.needs_retry("lead", &result);
             }
-            drop(turn);
+            drop(permit);
             let named = self.section.exposure.mode != quorate_api::config::ExposureMode::PodNetwork
                 && !slots.is_empty();
             let pause = async {
@@ -200,9 +201,9 @@ impl Reach {
     }
 
     /// Logs a new error. Returns whether a retry is necessary.
-    fn tried<T>(&self, what: &str, result: &Result<T, Fault>) -> bool {
+    fn needs_retry<T>(&self, what: &str, result: &Result<T, Fault>) -> bool {
         if let Err(error) = result
-            && self.cluster.repeats.is_new(format!("{} {what}: {error}", self.federation))
+            && self.member_objects.repeats.is_new(format!("{} {what}: {error}", self.federation))
         {
             tracing::warn!(federation = %self.federation, what, %error, "cannot update the addresses of members");
         }
@@ -210,22 +211,22 @@ impl Reach {
     }
 
     async fn expose(&self, slots: &[Slot]) -> Result<(), Fault> {
-        let owner = self.cluster.owner(&self.federation).await?;
+        let owner = self.member_objects.owner(&self.federation).await?;
         let owner = objects::Owner { federation: &self.federation, reference: owner.as_ref() };
         for service in objects::exposing_services(&owner, &self.section.exposure, slots) {
-            self.cluster.apply(&self.federation, &service).await?;
+            self.member_objects.apply(&self.federation, &service).await?;
         }
         Ok(())
     }
 
     /// Deletes the Services of removed members, local and remote, and those that exposed members in another way.
-    async fn clear(&self, slots: &[Slot], all: Option<&[Slot]>) -> Result<(), Fault> {
+    async fn delete_unused(&self, slots: &[Slot], all: Option<&[Slot]>) -> Result<(), Fault> {
         if let Some(all) = all {
-            self.cluster.unalias(&self.federation, all).await?;
+            self.member_objects.unalias(&self.federation, all).await?;
         }
         let owner = objects::Owner { federation: &self.federation, reference: None };
         let stay = objects::exposing_services(&owner, &self.section.exposure, slots);
-        self.cluster.unexpose(&self.federation, &stay).await
+        self.member_objects.unexpose(&self.federation, &stay).await
     }
 
     /// Publishes changed addresses, after their number is durable. Returns whether every member has addresses.
@@ -247,7 +248,7 @@ impl Reach {
             // A slot that is used again has a new Service without the old number, which must not decrease.
             let seq = (old.as_ref().map_or(0, |old| old.seq) + 1).max(Clock::unix_seconds());
             let endpoint = MemberEndpoint { slot: slot.clone(), seq, addresses, clients };
-            self.cluster.store_endpoint(&self.federation, &endpoint).await?;
+            self.member_objects.store_endpoint(&self.federation, &endpoint).await?;
             tracing::info!(federation = %self.federation, %slot, seq, addresses = ?endpoint.addresses, "published");
             match old {
                 Some(old) => *old = endpoint,
@@ -261,7 +262,7 @@ impl Reach {
     /// Whether applications of other sites may use the member of a slot now.
     fn serves_others(&self, slot: &Slot) -> bool {
         let pod = names::pod(&slot.name(&self.federation.name));
-        let pod = self.sight.pods.get(self.federation.namespace.as_str(), &pod);
+        let pod = self.cache.pods.get(self.federation.namespace.as_str(), &pod);
         Port::of(&self.section.exposure).contains(&Port::Client)
             && pod.is_some_and(|pod| exposure::serves(&pod))
     }
@@ -269,10 +270,10 @@ impl Reach {
     async fn addresses(&self, slot: &Slot, port: Port) -> Vec<SocketAddr> {
         let (namespace, name) = (self.federation.namespace.as_str(), &self.federation.name);
         let exposure = &self.section.exposure;
-        let pod = self.sight.pods.get(namespace, &names::pod(&slot.name(name)));
+        let pod = self.cache.pods.get(namespace, &names::pod(&slot.name(name)));
         let service = objects::exposing(exposure, name, slot);
-        let service = service.and_then(|service| self.sight.services.get(namespace, &service));
-        let nodes = self.sight.nodes.of("");
+        let service = service.and_then(|service| self.cache.services.get(namespace, &service));
+        let nodes = self.cache.nodes.of("");
         let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
         let seen = Seen {
             exposure,
@@ -292,7 +293,7 @@ impl Reach {
     }
 
     /// Routes to a remote member, if its addresses are permitted and no other member of `all` has one of them.
-    async fn lead(&self, remote: &MemberEndpoint, all: &[MemberEndpoint]) -> Result<(), Fault> {
+    async fn route_to(&self, remote: &MemberEndpoint, all: &[MemberEndpoint]) -> Result<(), Fault> {
         if let Some((other, address)) = shared(remote, all) {
             let slot = &remote.slot;
             let text = format!(
@@ -312,11 +313,11 @@ impl Reach {
             );
             return Err(Fault::new(text));
         }
-        let owner = self.cluster.owner(&self.federation).await?;
+        let owner = self.member_objects.owner(&self.federation).await?;
         let owner = objects::Owner { federation: &self.federation, reference: owner.as_ref() };
         let service = objects::alias_service(&owner, &endpoint);
         let slices = objects::alias_slices(&owner, &endpoint);
-        self.cluster.alias(&self.federation, &endpoint, &service, slices).await
+        self.member_objects.alias(&self.federation, &endpoint, &service, slices).await
     }
 }
 

@@ -20,8 +20,8 @@ use quorate_link::durable;
 use quorate_link::repeats::Failing;
 use tokio::sync::Mutex;
 
-use super::cluster::{Cluster, refusal};
-use super::ledger::Ledger;
+use super::cluster::{MemberObjects, refusal};
+use super::ledger::RecordWatch;
 use super::names;
 use crate::ports::{Fault, Loaded, Records};
 use crate::store::{MARK, RECORD};
@@ -42,10 +42,10 @@ pub(super) const MARK_KEY: &str = "mark.json";
 pub(super) struct SecretRecords {
     secrets: Api<Secret>,
     claims: Api<PersistentVolumeClaim>,
-    cluster: Cluster,
+    member_objects: MemberObjects,
     /// The incarnation and state with which kubelet was last made to refresh the mark in the pod of each slot.
     written_marks: Mutex<BTreeMap<Slot, (IncarnationId, IncarnationState)>>,
-    ledger: Ledger,
+    record_watch: RecordWatch,
     federation: FederationKey,
     /// Stops the agent.
     shutdown: Shutdown,
@@ -124,8 +124,8 @@ fn place(secret: &str, key: &str) -> String {
 impl SecretRecords {
     pub(super) fn new(
         client: &Client,
-        cluster: Cluster,
-        ledger: Ledger,
+        member_objects: MemberObjects,
+        record_watch: RecordWatch,
         federation: &FederationKey,
         shutdown: Shutdown,
     ) -> Self {
@@ -133,9 +133,9 @@ impl SecretRecords {
         Self {
             secrets: Api::namespaced(client.clone(), namespace),
             claims: Api::namespaced(client.clone(), namespace),
-            cluster,
+            member_objects,
             written_marks: Mutex::default(),
-            ledger,
+            record_watch,
             federation: federation.clone(),
             shutdown,
             state: Mutex::default(),
@@ -310,7 +310,7 @@ impl Records for SecretRecords {
         // The supervisor starts nothing before it sees a new incarnation or state; a higher mark is not urgent.
         let now = (mark.incarnation, mark.state);
         if self.written_marks.lock().await.insert(slot.clone(), now) != Some(now) {
-            self.cluster.look(&self.federation, &slot_name, &secret).await;
+            self.member_objects.refresh_secrets(&self.federation, &slot_name, &secret).await;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use quorate_api::workload::Resources;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
-use super::cluster::{Cluster, refusal};
+use super::cluster::{MemberObjects, refusal};
 use super::volume::amount;
 use super::{names, objects};
 use crate::ports::Fault;
@@ -42,7 +42,7 @@ fn shrinks(now: &ResourceRequirements, wanted: &Resources) -> bool {
     wanted.is_some_and(|wanted| has(now.limits.as_ref(), "memory").is_none_or(|now| wanted < now))
 }
 
-impl Cluster {
+impl MemberObjects {
     /// Resizes the pod of a slot in place, or marks it for a planned restart. To be called before its StatefulSet
     /// becomes `next`: the template tells what was asked for, whatever an autoscaler has made of the pod. Returns the
     /// resources for the template.

@@ -27,10 +27,10 @@ use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
 use super::check::Found;
-use super::cluster::{Cluster, Workload};
-use super::front::Front;
+use super::cluster::{MemberObjects, Workload};
+use super::front::ClientAccess;
 use super::objects::{has_other_supervisor, port};
-use super::reach::{Reach, Sight};
+use super::reach::{ClusterCache, PeerRouting};
 use super::records::MARK_KEY;
 use super::topology::{Topology, update};
 use super::{folder, names, paths};
@@ -52,8 +52,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 pub(super) struct Shared {
     site: Site,
     section: Arc<Kubernetes>,
-    cluster: Cluster,
-    sight: Sight,
+    member_objects: MemberObjects,
+    cache: ClusterCache,
     federation: FederationKey,
     /// The files of the members, in memory; the Secrets are the durable copy.
     folder: PathBuf,
@@ -69,7 +69,7 @@ pub(super) struct Shared {
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the Secrets, as last written.
     trusts: Mutex<Vec<SiteName>>,
-    /// See [`Front::written`].
+    /// See [`ClientAccess::written`].
     written: watch::Sender<Option<u64>>,
     users: Mutex<users::Published>,
     foreign: ForeignPeers,
@@ -90,8 +90,8 @@ impl KubernetesRuntime {
     pub(super) fn new(
         site: &Site,
         section: &Arc<Kubernetes>,
-        cluster: Cluster,
-        sight: Sight,
+        member_objects: MemberObjects,
+        cache: ClusterCache,
         federation: &FederationKey,
     ) -> Self {
         let folder = store::folder(&site.config.state_dir, federation);
@@ -99,8 +99,8 @@ impl KubernetesRuntime {
         let shared = Shared {
             site: site.clone(),
             section: Arc::clone(section),
-            cluster,
-            sight,
+            member_objects,
+            cache,
             federation: federation.clone(),
             folder,
             supervisors: Supervisors::new(federation.clone(), site.tls.clone()),
@@ -136,9 +136,9 @@ impl KubernetesRuntime {
     }
 
     /// Reads which Services exist. If that fails, they are applied again when needed, and keep their addresses.
-    pub(super) async fn know(&self) {
+    pub(super) async fn load_services(&self) {
         let shared = &self.shared;
-        let found = match shared.cluster.slots(&shared.federation).await {
+        let found = match shared.member_objects.slots(&shared.federation).await {
             Ok(found) => found,
             Err(error) => {
                 tracing::warn!(federation = %shared.federation, error = crate::chain(&error), "cannot list Services");
@@ -148,32 +148,32 @@ impl KubernetesRuntime {
         let remote = found.iter().filter_map(|(_, _, endpoint)| endpoint.clone()).collect();
         update(&shared.topology, |now| now.published = remote);
         shared.addresses.lock().extend(found.into_iter().map(|(slot, address, _)| (slot, address)));
-        shared.placed();
+        shared.publish_slots();
         if let Err(error) = shared.resume_adoption().await {
             tracing::warn!(federation = %shared.federation, %error, "cannot read the certificates of an adoption");
         }
     }
 
     /// Keeps the addresses of local members current at other sites, and those of remote members here, until dropped.
-    pub(super) fn reaching(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
+    pub(super) fn networking(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let shared = Arc::clone(&self.shared);
-        let reach = Reach {
+        let peer_routing = PeerRouting {
             config: Arc::clone(&shared.site.config),
             section: Arc::clone(&shared.section),
             federation: shared.federation.clone(),
-            cluster: shared.cluster.clone(),
-            sight: shared.sight.clone(),
+            member_objects: shared.member_objects.clone(),
+            cache: shared.cache.clone(),
             renewals: shared.renewals.subscribe(),
             topology: shared.topology.clone(),
         };
         let releases = watch::Sender::new(0);
-        let mut homecoming = releases.subscribe();
-        let front = Front {
+        let mut failbacks = releases.subscribe();
+        let client_access = ClientAccess {
             site: shared.site.clone(),
             section: Arc::clone(&shared.section),
             federation: shared.federation.clone(),
-            cluster: shared.cluster.clone(),
-            sight: shared.sight.clone(),
+            member_objects: shared.member_objects.clone(),
+            cache: shared.cache.clone(),
             folder: shared.folder.clone(),
             renewals: shared.renewals.subscribe(),
             topology: shared.topology.subscribe(),
@@ -181,7 +181,7 @@ impl KubernetesRuntime {
             written: shared.written.clone(),
         };
         let (mut topology, mut seen) =
-            (shared.topology.subscribe(), shared.sight.changes.of(&shared.federation));
+            (shared.topology.subscribe(), shared.cache.changes.of(&shared.federation));
         async move {
             let noticed = async {
                 let mut before = Vec::new();
@@ -193,7 +193,7 @@ impl KubernetesRuntime {
             let drained = async {
                 let mut before = (Vec::new(), Vec::new());
                 while seen.changed().await.is_ok() {
-                    shared.explain();
+                    shared.report_pod_problems();
                     let leaving = (shared.leaving(), shared.outdated());
                     if leaving != before {
                         before = leaving;
@@ -201,8 +201,8 @@ impl KubernetesRuntime {
                     }
                 }
             };
-            let sent_home = async {
-                while homecoming.changed().await.is_ok() {
+            let fail_back = async {
+                while failbacks.changed().await.is_ok() {
                     for slot in shared.own_slots() {
                         if let Err(error) = shared.supervisors.release(&slot).await {
                             tracing::debug!(federation = %shared.federation, %slot, %error, "clients not moved back");
@@ -210,8 +210,8 @@ impl KubernetesRuntime {
                     }
                 }
             };
-            let kept = futures::future::join(reach.keep(), Box::pin(front.keep()));
-            futures::future::join5(kept, noticed, drained, sent_home, shared.providing()).await;
+            let kept = futures::future::join(peer_routing.run(), Box::pin(client_access.run()));
+            futures::future::join5(kept, noticed, drained, fail_back, shared.watch_provided()).await;
         }
     }
 
@@ -227,7 +227,7 @@ impl KubernetesRuntime {
         shutdown.spawn_until(async move {
             let address = || shared.member_api(&wanted.slot);
             let reports = shared.supervisors.follow(&wanted, address);
-            futures::future::join(shared.renewing(&wanted, asked), reports).await;
+            futures::future::join(shared.reconcile_loop(&wanted, asked), reports).await;
         });
         Ok(())
     }
@@ -241,40 +241,40 @@ impl Shared {
 
     /// The local slots whose pods are about to stop for a while, for example because their node is drained.
     fn leaving(&self) -> Vec<Slot> {
-        self.own_slots().into_iter().filter(|slot| self.sight.leaves(&self.federation, slot)).collect()
+        self.own_slots().into_iter().filter(|slot| self.cache.leaves(&self.federation, slot)).collect()
     }
 
     /// The local slots whose pods have to be replaced to get their resources.
     fn outdated(&self) -> Vec<Slot> {
-        self.own_slots().into_iter().filter(|slot| self.sight.outdated(&self.federation, slot)).collect()
+        self.own_slots().into_iter().filter(|slot| self.cache.outdated(&self.federation, slot)).collect()
     }
 
     /// Reports why pods do not run, since their supervisors cannot.
-    fn explain(&self) {
+    fn report_pod_problems(&self) {
         for slot in self.own_slots() {
-            if let Some(trouble) = self.sight.trouble(&self.federation, &slot) {
+            if let Some(trouble) = self.cache.trouble(&self.federation, &slot) {
                 self.supervisors.hindered(&slot, Fault::new(trouble));
             }
         }
     }
 
     /// Applies a slot's Service and the NetworkPolicy, once after each start or renewal: they may have changed.
-    async fn served(&self, slot: &Slot) -> Result<(), Fault> {
+    async fn ensure_service(&self, slot: &Slot) -> Result<(), Fault> {
         if self.served.lock().contains(slot) {
             return Ok(());
         }
         if self.section.network_policy {
             // The policy has to exist before the first pod.
-            self.cluster.policy(&self.federation, &self.section, &self.site.config.peer_cidrs).await?;
+            self.member_objects.policy(&self.federation, &self.section, &self.site.config.peer_cidrs).await?;
         }
-        let address = self.cluster.service(&self.federation, slot).await?;
+        let address = self.member_objects.service(&self.federation, slot).await?;
         self.addresses.lock().insert(slot.clone(), address);
         self.served.lock().insert(slot.clone());
         Ok(())
     }
 
     /// Deletes the Services of unsupervised slots of a deleted federation, which earlier versions left behind.
-    fn tidy(&self) {
+    fn delete_stray_services(&self) {
         let stray: Vec<Slot> =
             self.own_slots().into_iter().filter(|slot| !self.supervisors.has(slot)).collect();
         if stray.is_empty() {
@@ -282,11 +282,11 @@ impl Shared {
         }
         self.addresses.lock().retain(|slot, _| !stray.contains(slot));
         self.served.lock().retain(|slot| !stray.contains(slot));
-        self.placed();
-        let (cluster, federation) = (self.cluster.clone(), self.federation.clone());
+        self.publish_slots();
+        let (member_objects, federation) = (self.member_objects.clone(), self.federation.clone());
         self.site.shutdown.spawn_until(async move {
             for slot in stray {
-                if let Err(error) = cluster.retire(&federation, &slot).await {
+                if let Err(error) = member_objects.retire(&federation, &slot).await {
                     tracing::warn!(%federation, %slot, %error, "cannot delete the objects of a removed member");
                 }
             }
@@ -294,7 +294,7 @@ impl Shared {
     }
 
     /// Publishes the local slots after a change.
-    fn placed(&self) {
+    fn publish_slots(&self) {
         let slots = self.own_slots();
         update(&self.topology, |now| now.slots = slots);
     }
@@ -392,10 +392,14 @@ impl Shared {
     }
 
     /// Applies everything that the pod of a slot needs, then its StatefulSet.
-    async fn prepared(self: &Arc<Self>, wanted: &Supervised, version: Option<&str>) -> Result<(), Fault> {
-        self.served(&wanted.slot).await?;
-        self.restored(&wanted.slot).await?;
-        let described = self.cluster.described(&self.federation).await?;
+    async fn reconcile_member(
+        self: &Arc<Self>,
+        wanted: &Supervised,
+        version: Option<&str>,
+    ) -> Result<(), Fault> {
+        self.ensure_service(&wanted.slot).await?;
+        self.load_files(&wanted.slot).await?;
+        let described = self.member_objects.described(&self.federation).await?;
         // Boxed, so that the futures that await this one stay small.
         let section = Box::new(described.section(&wanted.slot.site, &self.section));
         let further = section.client_service.names.clone().unwrap_or_default();
@@ -410,25 +414,25 @@ impl Shared {
             described: &described,
             section: &section,
         };
-        self.cluster.member(&workload, files, version).await?;
+        self.member_objects.member(&workload, files, version).await?;
         self.applied.lock().insert(wanted.slot.clone());
         Ok(())
     }
 
     /// After an agent restart the files of a member are read from its Secret, so that its keys stay the same.
-    async fn restored(&self, slot: &Slot) -> Result<(), Fault> {
+    async fn load_files(&self, slot: &Slot) -> Result<(), Fault> {
         let folder = self.volume(slot);
         if folder.join(options::FILE).exists() {
             return Ok(());
         }
-        match self.cluster.secret(&self.federation, &names::member(&self.slot_name(slot))).await? {
+        match self.member_objects.secret(&self.federation, &names::member(&self.slot_name(slot))).await? {
             Some(secret) => folder::write(&folder, &secret),
             None => Ok(()),
         }
     }
 
     /// Keeps the objects of a slot up to date and renews its certificates in time; never ends by itself.
-    async fn renewing(self: &Arc<Self>, wanted: &Supervised, mut asked: watch::Receiver<u64>) {
+    async fn reconcile_loop(self: &Arc<Self>, wanted: &Supervised, mut asked: watch::Receiver<u64>) {
         let failing = Failing::default();
         // The first reconcile of the federation determines the sites whose applications may connect.
         let _ =
@@ -443,8 +447,8 @@ impl Shared {
             }
             // Boxed: the task waits here for months, and would keep the memory for it all the time.
             let ordered = async || {
-                let _turn = self.sight.turn().await;
-                Box::pin(self.prepared(wanted, None)).await
+                let _permit = self.cache.permit().await;
+                Box::pin(self.reconcile_member(wanted, None)).await
             };
             while let Err(error) = ordered().await {
                 if failing.is_new(&error.to_string()) {
@@ -466,9 +470,9 @@ impl Runtime for KubernetesRuntime {
 
     async fn place(&self, slots: &[Slot]) -> Result<(), Fault> {
         for slot in slots {
-            self.shared.served(slot).await?;
+            self.shared.ensure_service(slot).await?;
         }
-        self.shared.placed();
+        self.shared.publish_slots();
         Ok(())
     }
 
@@ -493,12 +497,12 @@ impl Runtime for KubernetesRuntime {
         }
         self.place(std::slice::from_ref(&wanted.slot)).await?;
         let asked = self.shared.renewals.subscribe();
-        self.shared.prepared(wanted, None).await?;
+        self.shared.reconcile_member(wanted, None).await?;
         self.enter(wanted, asked)
     }
 
     async fn resume(&self) -> Result<(), Fault> {
-        let secrets = self.shared.cluster.members(&self.shared.federation).await;
+        let secrets = self.shared.member_objects.members(&self.shared.federation).await;
         let mut result = Ok(());
         for secret in secrets.map_err(|error| Fault::from_error(&error))? {
             result = self.resumed(&secret).await.and(result);
@@ -509,7 +513,7 @@ impl Runtime for KubernetesRuntime {
     async fn grant(&self, grant: &Grant) -> Result<(), Fault> {
         let wanted = Supervised { uid: grant.uid, slot: grant.slot.clone() };
         let shared = &self.shared;
-        shared.prepared(&wanted, Some(&grant.settings.version)).await?;
+        shared.reconcile_member(&wanted, Some(&grant.settings.version)).await?;
         let initial = Box::pin(shared.initial(grant)).await?;
         if grant.restore.is_some() || initial.is_some() {
             return Box::pin(shared.grant_restored(grant, initial)).await;
@@ -519,11 +523,11 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn inspect(&self, version: &str) -> Result<Version, Reason> {
-        let Shared { cluster, federation, site, section, checked, .. } = self.shared.as_ref();
+        let Shared { member_objects, federation, site, section, checked, .. } = self.shared.as_ref();
         if let Some((_, found)) = checked.lock().as_deref().filter(|(known, _)| known == version) {
             return found.clone();
         }
-        let found = cluster.check(federation, &site.config.site, section, version).await?;
+        let found = member_objects.check(federation, &site.config.site, section, version).await?;
         *checked.lock() = Some(Box::new((version.to_owned(), found.clone())));
         found
     }
@@ -538,19 +542,19 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn supplies_data(&self) -> bool {
-        let described = self.shared.cluster.described(&self.shared.federation).await;
+        let described = self.shared.member_objects.described(&self.shared.federation).await;
         described.is_ok_and(|described| described.initial.is_some_and(|initial| initial != names::SPENT))
     }
 
     /// Older supervisors move their clients to other members only when their pod ends. A single member has no other one.
     async fn replace_supervisor(&self, slot: &Slot) -> Result<bool, Fault> {
-        let Shared { cluster, federation, section, topology, .. } = self.shared.as_ref();
+        let Shared { member_objects, federation, section, topology, .. } = self.shared.as_ref();
         if topology.borrow().all.as_ref().is_some_and(|slots| slots.len() == 1) {
             return Ok(false);
         }
-        match cluster.pod(federation, &self.shared.slot_name(slot)).await? {
+        match member_objects.pod(federation, &self.shared.slot_name(slot)).await? {
             Some(pod) if has_other_supervisor(&pod, section) => {
-                cluster.replace(federation, &pod).await.map(|()| true)
+                member_objects.replace(federation, &pod).await.map(|()| true)
             }
             _ => Ok(false),
         }
@@ -559,7 +563,7 @@ impl Runtime for KubernetesRuntime {
     async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);
-        self.shared.cluster.suspend(&self.shared.federation, slot).await
+        self.shared.member_objects.suspend(&self.shared.federation, slot).await
     }
 
     async fn retire(&self, slot: &Slot) -> Result<(), Fault> {
@@ -567,9 +571,9 @@ impl Runtime for KubernetesRuntime {
         self.shared.supervisors.leave(slot);
         self.shared.applied.lock().remove(slot);
         self.shared.served.lock().remove(slot);
-        self.shared.cluster.retire(&self.shared.federation, slot).await?;
+        self.shared.member_objects.retire(&self.shared.federation, slot).await?;
         self.shared.addresses.lock().remove(slot);
-        self.shared.placed();
+        self.shared.publish_slots();
         Ok(())
     }
 
@@ -606,13 +610,13 @@ impl Runtime for KubernetesRuntime {
         let shared = &self.shared;
         let slots = shared.own_slots();
         if !slots.is_empty() {
-            shared.cluster.admit(&shared.federation, &slots, slot).await?;
+            shared.member_objects.admit(&shared.federation, &slots, slot).await?;
         }
-        let Some(slot) = slot.filter(|slot| shared.sight.outdated(&shared.federation, slot)) else {
+        let Some(slot) = slot.filter(|slot| shared.cache.outdated(&shared.federation, slot)) else {
             return Ok(());
         };
-        match shared.cluster.pod(&shared.federation, &shared.slot_name(slot)).await? {
-            Some(pod) => shared.cluster.replace(&shared.federation, &pod).await,
+        match shared.member_objects.pod(&shared.federation, &shared.slot_name(slot)).await? {
+            Some(pod) => shared.member_objects.replace(&shared.federation, &pod).await,
             None => Ok(()),
         }
     }
@@ -622,10 +626,10 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn nodes(&self) -> Vec<Placed> {
-        let Shared { sight, federation, .. } = self.shared.as_ref();
+        let Shared { cache, federation, .. } = self.shared.as_ref();
         let on = |slot: Slot| {
             let pod = names::pod(&slot.name(&federation.name));
-            let pod = sight.pods.get(federation.namespace.as_str(), &pod)?;
+            let pod = cache.pods.get(federation.namespace.as_str(), &pod)?;
             Some(Placed { slot, node: pod.spec.as_ref()?.node_name.clone()? })
         };
         self.shared.own_slots().into_iter().filter_map(on).collect()
@@ -633,7 +637,7 @@ impl Runtime for KubernetesRuntime {
 
     fn reach(&self, others: Others) {
         if others.slots.as_ref().is_some_and(Vec::is_empty) {
-            self.shared.tidy();
+            self.shared.delete_stray_services();
         }
         update(&self.shared.topology, |now| now.set_remote(others));
     }

@@ -10,7 +10,7 @@ use quorate_api::config::Storage;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
-use super::cluster::Cluster;
+use super::cluster::MemberObjects;
 use super::names;
 use crate::ports::Fault;
 
@@ -55,7 +55,7 @@ fn grows(now: &str, wanted: &str) -> bool {
     amount(now).zip(amount(wanted)).is_some_and(|(now, wanted)| wanted > now)
 }
 
-impl Cluster {
+impl MemberObjects {
     /// Expands the volume of a slot to the configured size. Its member needs no restart for that, and keeps running if
     /// the storage class does not permit it.
     pub(super) async fn grow(&self, federation: &FederationKey, slot: &str, size: &str) -> Result<(), Fault> {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::adoption::{self, ADOPT, Act, Old, REPLICAS};
 use super::etcd::Pass;
 use super::{OPERATION, Phase, Refusal, Stop, fence, report};
-use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::{folder, names, objects};
 use crate::ports::Fault;
 
@@ -223,7 +223,7 @@ impl Pass<'_> {
             return Ok(Adopted::Not);
         }
         self.fenced().await?;
-        self.keep(&names::adopt(&self.etcd.name_any()), survey.credentials).await?;
+        self.apply_secret(&names::adopt(&self.etcd.name_any()), survey.credentials).await?;
         survey.section["mode"] = json!(adoption::mode(phase, &old));
         let federation = self.adopting(None, survey.section, &survey.minor.into(), &[]).await?;
         Ok(Adopted::Partly(Box::new(federation), "the adoption begins".to_owned()))
@@ -253,7 +253,7 @@ impl Pass<'_> {
         let mark = json!({"metadata": {"annotations": {REPLACED: "true"}}});
         sets.patch(&name, &parameters, &Patch::Merge(mark)).await?;
         let services = self.api::<Service>();
-        let service = Cluster::client_service(&services, &name).await?;
+        let service = MemberObjects::client_service(&services, &name).await?;
         let theirs =
             |service: &Service| service.labels().get(names::MANAGED_BY).is_none_or(|by| by != names::QUORATE);
         if let Some((service, federation)) = service.filter(theirs).zip(name.parse().ok()) {

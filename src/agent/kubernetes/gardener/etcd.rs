@@ -160,7 +160,11 @@ impl Pass<'_> {
     }
 
     /// Applies a Secret that is deleted together with the `Etcd`.
-    pub(super) async fn keep(&self, name: &str, files: BTreeMap<String, ByteString>) -> kube::Result<()> {
+    pub(super) async fn apply_secret(
+        &self,
+        name: &str,
+        files: BTreeMap<String, ByteString>,
+    ) -> kube::Result<()> {
         let metadata = translate::metadata(self.etcd, name);
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": files});
         self.api::<Secret>()
@@ -189,7 +193,7 @@ impl Pass<'_> {
         if let Some((variables, _)) = bucket {
             let files =
                 variables.iter().map(|(name, value)| (name.clone(), ByteString(value.clone().into())));
-            self.keep(&translate::credentials(&name), files.collect()).await?;
+            self.apply_secret(&translate::credentials(&name), files.collect()).await?;
         }
         Ok(self
             .federations
@@ -216,7 +220,7 @@ impl Pass<'_> {
         }
         let Some((variables, bucket)) = bucket else { return Ok(None) };
         let entry = Entry::open(bucket, variables).map_err(|fault| self.unusable(bucket, &fault))?;
-        let Some(found) = self.patiently(bucket, entry.newest()).await? else { return Ok(None) };
+        let Some(found) = self.with_timeout(bucket, entry.newest()).await? else { return Ok(None) };
         // With its record a federation continues on its own volumes.
         if let Some(uid) = known {
             if uid.to_string() == found.backup.of {
@@ -233,7 +237,7 @@ impl Pass<'_> {
         // A backup that is refused anyway is not claimed.
         found.permit(false, confirmed)?;
         let uid = self.etcd.uid().unwrap_or_default();
-        found.permit(self.patiently(bucket, entry.claim(&found.backup, &uid)).await?, confirmed)?;
+        found.permit(self.with_timeout(bucket, entry.claim(&found.backup, &uid)).await?, confirmed)?;
         Ok(Some(json!(found.backup).to_string()))
     }
 
@@ -247,7 +251,7 @@ impl Pass<'_> {
         Ok(record.uid.filter(|_| record.seeded.is_some()))
     }
 
-    async fn patiently<T>(
+    async fn with_timeout<T>(
         &self,
         bucket: &Bucket,
         work: impl Future<Output = Result<T, Fault>>,

@@ -26,7 +26,8 @@ impl SecretRecords {
     /// Whether the Secret that this agent knows was deleted.
     pub(super) fn is_gone(&self, state: &State) -> bool {
         let (namespace, name) = (self.federation.namespace.as_str(), names::record(&self.federation.name));
-        state.gone || state.at.as_ref().is_some_and(|at| self.ledger.is_deleted(namespace, &name, &at.uid))
+        state.gone
+            || state.at.as_ref().is_some_and(|at| self.record_watch.is_deleted(namespace, &name, &at.uid))
     }
 
     /// Writes the record again if it is proven to be the latest (see the module); otherwise it counts as missing.
@@ -47,7 +48,7 @@ impl SecretRecords {
             // An operator with a copy, or another agent, has written a record first.
             Some(there) if !ours(Digest::of(&there)) => return Err(self.end()),
             Some(_) => true,
-            None => self.ledger.last(namespace, &name, &at.uid, PATIENCE).await.is_some_and(ours),
+            None => self.record_watch.last(namespace, &name, &at.uid, PATIENCE).await.is_some_and(ours),
         };
         if !newest {
             *state = State { at: Some(at), ..State::default() };

@@ -19,7 +19,7 @@ struct Inner {
     version: u64,
     secret: Option<Value>,
     /// The watches of the replicas.
-    watches: Vec<Ledger>,
+    watches: Vec<RecordWatch>,
     /// The namespace is being deleted.
     ends: bool,
     /// No member has a volume.
@@ -37,8 +37,8 @@ impl Inner {
         let old = self.secret.as_ref().map(|old| old["metadata"]["uid"].clone());
         metadata["uid"] = old.unwrap_or_else(|| json!(format!("uid-{}", self.version)));
         let object: Secret = serde_json::from_value(secret.clone()).unwrap();
-        for ledger in &self.watches {
-            ledger.applied(&object, false);
+        for record_watch in &self.watches {
+            record_watch.applied(&object, false);
         }
         self.secret = Some(secret.clone());
         (if made { 201 } else { 200 }, secret)
@@ -105,17 +105,17 @@ impl Server {
             }),
             "etcd",
         );
-        let (ledger, shutdown) = (Ledger::default(), Shutdown::new());
-        self.lock().watches.push(ledger.clone());
-        let cluster = Cluster::new(client.clone(), Healing::new());
-        (SecretRecords::new(&client, cluster, ledger, &key(), shutdown.clone()), shutdown)
+        let (record_watch, shutdown) = (RecordWatch::default(), Shutdown::new());
+        self.lock().watches.push(record_watch.clone());
+        let member_objects = MemberObjects::new(client.clone(), Healing::new());
+        (SecretRecords::new(&client, member_objects, record_watch, &key(), shutdown.clone()), shutdown)
     }
 
     fn delete(&self) {
         let mut inner = self.lock();
         let secret: Secret = serde_json::from_value(inner.secret.take().unwrap()).unwrap();
-        for ledger in &inner.watches {
-            ledger.deleted(&secret);
+        for record_watch in &inner.watches {
+            record_watch.deleted(&secret);
         }
     }
 

@@ -15,7 +15,7 @@ impl Shared {
         // The record may still adopt after `spec.adopt` was removed.
         if described.peer_ca.is_some() || (described.valid() && self.foreign.active()) {
             let name = names::adopt(self.federation.name.as_str());
-            let secret = self.cluster.secret(&self.federation, &name).await?;
+            let secret = self.member_objects.secret(&self.federation, &name).await?;
             return secret.map_or(Ok(()), |secret| folder::write(&place, &secret));
         }
         if (described.valid() || described.owner.is_none()) && place.exists() {
@@ -31,9 +31,11 @@ impl Shared {
         if slots.is_empty() {
             return Ok(());
         }
-        let Some(roots) = self.cluster.described(&self.federation).await?.peer_ca else { return Ok(()) };
+        let Some(roots) = self.member_objects.described(&self.federation).await?.peer_ca else {
+            return Ok(());
+        };
         for slot in &slots {
-            self.restored(slot).await?;
+            self.load_files(slot).await?;
             if Options::load(&self.volume(slot).join(options::FILE)).is_ok_and(|member| member.foreign_peers)
             {
                 self.foreign.trust(Some(&roots)).map_err(|error| Fault::from_error(&error))?;

@@ -12,14 +12,14 @@ use crate::kubernetes::objects::port;
 
 impl KubernetesRuntime {
     /// Serves at all local members, until dropped.
-    pub(in super::super) async fn answering(self: Arc<Self>, federation: Handle) {
+    pub(in super::super) async fn serve_backup_ports(self: Arc<Self>, federation: Handle) {
         let mut topology = self.shared.topology.subscribe();
         loop {
             let (slots, anonymous) = {
                 let now = topology.borrow_and_update();
                 (now.slots.clone(), now.anonymous)
             };
-            let all = slots.iter().map(|slot| self.answered(slot, anonymous, &federation));
+            let all = slots.iter().map(|slot| self.serve_backup_port(slot, anonymous, &federation));
             tokio::select! {
                 () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
                 // Never fails: `self` holds the sender.
@@ -29,7 +29,7 @@ impl KubernetesRuntime {
     }
 
     /// Serves at one member; never ends.
-    async fn answered(&self, slot: &Slot, anonymous: bool, federation: &Handle) {
+    async fn serve_backup_port(&self, slot: &Slot, anonymous: bool, federation: &Handle) {
         loop {
             let answer = |asked| snapshots::answer(federation.clone(), asked, self.shared.store().boxed());
             if let Err(error) =

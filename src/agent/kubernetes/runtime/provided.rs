@@ -39,7 +39,7 @@ fn judge(given: &[Digest], gone: &[Digest], held: &Held) -> Result<(), Code> {
 
 impl Shared {
     /// Reads the Secrets; the inner error is one of their content.
-    async fn given(&self, tls: &ProvidedTls) -> Result<Result<Provided, String>, Fault> {
+    async fn read_provided(&self, tls: &ProvidedTls) -> Result<Result<Provided, String>, Fault> {
         let own = SecretKey { secret_name: tls.secret_name.clone(), key: None };
         let roots = [Some(tls.server_ca.as_ref().unwrap_or(&own)), tls.client_ca.as_ref()];
         let roots =
@@ -50,7 +50,7 @@ impl Shared {
         for (name, key) in wanted {
             // Certificate and key are of one version of their Secret.
             if last.0 != Some(name) {
-                last = (Some(name), self.cluster.secret(&self.federation, name).await?);
+                last = (Some(name), self.member_objects.secret(&self.federation, name).await?);
             }
             let Some(secret) = &last.1 else { return Ok(Err(format!("there is no Secret {name}"))) };
             let Some(text) = folder::text(secret, key) else {
@@ -66,13 +66,13 @@ impl Shared {
     }
 
     /// The certificate that members have now.
-    async fn kept(&self) -> Result<Certificate, Fault> {
+    async fn current_certificate(&self) -> Result<Certificate, Fault> {
         let known = self.topology.borrow().certificate.clone();
         if known != Certificate::Unknown {
             return Ok(known);
         }
         let secrets =
-            self.cluster.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
+            self.member_objects.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
         let among = |secret| Provided::among(|name: &Path| folder::text(secret, name.to_str()?));
         Ok(secrets
             .iter()
@@ -88,11 +88,11 @@ impl Shared {
         service: &ClientService,
     ) -> Result<Option<String>, Fault> {
         let (next, problem) = match &service.tls {
-            _ if !described.valid() => (self.kept().await?, None),
+            _ if !described.valid() => (self.current_certificate().await?, None),
             None => (Certificate::Own, None),
-            Some(tls) => match self.given(tls).await? {
+            Some(tls) => match self.read_provided(tls).await? {
                 Ok(provided) => (Certificate::Provided(provided.into()), None),
-                Err(problem) => (self.kept().await?, Some(problem)),
+                Err(problem) => (self.current_certificate().await?, Some(problem)),
             },
         };
         let before = update(&self.topology, |now| now.certificate = next.clone()).certificate;
@@ -103,12 +103,12 @@ impl Shared {
     }
 
     /// Follows the settings of the client Service; never ends.
-    pub(super) async fn providing(&self) {
+    pub(super) async fn watch_provided(&self) {
         let mut asked = self.renewals.subscribe();
         loop {
             asked.mark_unchanged();
-            let turn = self.sight.turn().await;
-            let wait = Box::pin(self.followed(turn)).await.unwrap_or_else(|error| {
+            let permit = self.cache.permit().await;
+            let wait = Box::pin(self.check_provided(permit)).await.unwrap_or_else(|error| {
                 tracing::debug!(federation = %self.federation, %error, "cannot check provided certificates");
                 AGAIN
             });
@@ -128,12 +128,12 @@ impl Shared {
     }
 
     /// Returns the time until the next check.
-    async fn followed(&self, turn: Option<OwnedSemaphorePermit>) -> Result<Duration, Fault> {
-        let described = self.cluster.described(&self.federation).await?;
+    async fn check_provided(&self, permit: Option<OwnedSemaphorePermit>) -> Result<Duration, Fault> {
+        let described = self.member_objects.described(&self.federation).await?;
         let service = described.section(&self.site.config.site, &self.section).client_service;
         let problem = self.provide(&described, &service).await?;
         self.follow_credentials(&described).await?;
-        drop(turn);
+        drop(permit);
         if !described.valid() {
             // An object that is created again requests a renewal.
             return Ok(if described.owner.is_some() { LOOK } else { Duration::MAX });
@@ -157,7 +157,7 @@ impl Shared {
                 let problem = &status.message;
                 tracing::warn!(federation = %self.federation, problem, "provided certificates cannot be used");
             }
-            self.cluster.report_tls(&self.federation, status.as_ref()).await?;
+            self.member_objects.report_tls(&self.federation, status.as_ref()).await?;
         }
         Ok(if ready { LOOK } else { AGAIN })
     }

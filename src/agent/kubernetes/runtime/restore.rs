@@ -44,7 +44,7 @@ impl Shared {
         if grant.kind != GrantKind::Seed || grant.restore.is_some() {
             return Ok(None);
         }
-        let described = self.cluster.described(&self.federation).await?;
+        let described = self.member_objects.described(&self.federation).await?;
         if !described.valid() {
             return Err(Fault::new("without its FederatedEtcd it is unknown whether the etcd starts empty"));
         }
@@ -82,7 +82,7 @@ impl Shared {
             |_| Err(Fault::host(Reason::new(Code::RestoreRunning).site(&grant.slot.site).place(place)));
         let restored = tokio::time::timeout(CALL, result).await.unwrap_or_else(running)?;
         let (grant, uid) = restored.as_ref();
-        let pod = self.cluster.pod(&self.federation, &self.slot_name(&grant.slot)).await?;
+        let pod = self.member_objects.pod(&self.federation, &self.slot_name(&grant.slot)).await?;
         if pod.and_then(|pod| pod.uid()) != *uid {
             self.end_restore(&grant.slot);
             return Err(Fault::new(
@@ -112,7 +112,7 @@ impl Shared {
         if let Some(file) = file {
             grant.restore = Some(Origin::Backup(self.supervisors.send_backup(&grant.slot, file).await?));
         }
-        let pod = self.cluster.pod(federation, &slot).await?;
+        let pod = self.member_objects.pod(federation, &slot).await?;
         let pod = pod.ok_or_else(|| Fault::new(format!("{slot} has no pod")))?;
         let job = self.job(&grant, &pod).await?;
         let name = job.name_any();
@@ -121,9 +121,9 @@ impl Shared {
             Err(why) => tracing::warn!(%federation, job = name, why, "the member restores its data itself"),
         }
         // With SELinux the volume now has the labels of the Job's pod; only a new pod of the member gets it back.
-        self.cluster.replace(federation, &pod).await?;
+        self.member_objects.replace(federation, &pod).await?;
         loop {
-            let next = self.cluster.pod(federation, &slot).await?.and_then(|next| next.uid());
+            let next = self.member_objects.pod(federation, &slot).await?.and_then(|next| next.uid());
             if next.is_some() && next != pod.uid() {
                 return Ok(Arc::new((grant, next)));
             }
@@ -132,7 +132,7 @@ impl Shared {
     }
 
     async fn job(&self, grant: &Grant, member: &Pod) -> Result<Job, Fault> {
-        let described = self.cluster.described(&self.federation).await?;
+        let described = self.member_objects.described(&self.federation).await?;
         let owner = Owner { federation: &self.federation, reference: described.owner.as_ref() };
         let section = described.section(&grant.slot.site, &self.section);
         let image = image::found(&section, &grant.settings.version)?;
@@ -144,11 +144,14 @@ impl Shared {
 
     /// Runs a Job to its end, or returns why it has no result.
     async fn run(&self, job: &Job) -> Result<(), String> {
-        self.cluster.start(&self.federation, job).await.map_err(|error| refusal(&error).to_string())?;
+        self.member_objects
+            .start(&self.federation, job)
+            .await
+            .map_err(|error| refusal(&error).to_string())?;
         let mut ran = Clock::start();
         loop {
             // An API server that is away for a moment ends no restore.
-            let pod = self.cluster.pods_of(&self.federation, job).await.unwrap_or_default().pop();
+            let pod = self.member_objects.pods_of(&self.federation, job).await.unwrap_or_default().pop();
             match pod.as_ref().and_then(|pod| pod.status.as_ref()?.phase.as_deref()) {
                 Some("Succeeded") => return Ok(()),
                 Some("Failed") => return Err(pod.as_ref().and_then(failure).unwrap_or_default()),

@@ -22,8 +22,8 @@ impl Shared {
 
     /// The content of a Secret, as environment variables.
     async fn variables(&self, name: &str) -> Result<Variables, Fault> {
-        let Self { cluster, federation, .. } = self;
-        let secret = cluster.secret(federation, name).await?;
+        let Self { member_objects, federation, .. } = self;
+        let secret = member_objects.secret(federation, name).await?;
         let missing =
             || Fault::new(format!("there is no Secret {name} in the namespace {}", federation.namespace));
         let data = secret.ok_or_else(missing)?.data.unwrap_or_default();
@@ -49,7 +49,7 @@ impl Shared {
 
     /// The store of the federation, if it has one.
     pub(super) async fn store(&self) -> Result<Option<Place>, Fault> {
-        let backup = self.cluster.described(&self.federation).await?.backup.unwrap_or_default();
+        let backup = self.member_objects.described(&self.federation).await?.backup.unwrap_or_default();
         let Some(url) = backup.store else { return Ok(None) };
         let credentials = self.credentials(&url, backup.credentials.as_deref()).await?;
         Ok(Some((url, credentials)))
@@ -57,7 +57,7 @@ impl Shared {
 
     /// The federation's own credentials, for a store with the backups of another etcd.
     pub(super) async fn own_credentials(&self, url: &str) -> Result<Variables, Fault> {
-        let backup = self.cluster.described(&self.federation).await?.backup.unwrap_or_default();
+        let backup = self.member_objects.described(&self.federation).await?.backup.unwrap_or_default();
         let credentials = self.credentials(url, backup.credentials.as_deref()).await?;
         let why = "initial data are read only from a bucket, with spec.backup.credentials";
         let own = credentials.filter(|own| !access::is_shared(url, Some(own)));

@@ -26,14 +26,14 @@ impl KubernetesRuntime {
     /// Runs until dropped.
     pub(in super::super) async fn follow_users(self: Arc<Self>, handle: Handle) {
         let (shared, federation) = (&self.shared, &self.shared.federation);
-        let (mut snapshots, mut changes) = (handle.watch(), shared.sight.users.changes.of(federation));
+        let (mut snapshots, mut changes) = (handle.watch(), shared.cache.users.changes.of(federation));
         let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
         // Most of a thousand federations have no users, and need no memory for them.
         let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
         loop {
             changes.mark_unchanged();
             let (objects, snapshot) =
-                (shared.sight.users.of(federation), Arc::clone(&snapshots.borrow_and_update()));
+                (shared.cache.users.of(federation), Arc::clone(&snapshots.borrow_and_update()));
             let (requests, written) = (*renewals.borrow_and_update(), *secret.borrow_and_update());
             let desired = snapshot.effective.as_ref().and_then(|spec| spec.authentication());
             let has_leader = snapshot.status.leader.is_some();
@@ -43,7 +43,7 @@ impl KubernetesRuntime {
             match objects {
                 None => {
                     shared.users.lock().written =
-                        written.filter(|_| shared.sight.users.is_unserved(federation));
+                        written.filter(|_| shared.cache.users.is_unserved(federation));
                 }
                 Some(objects) if objects.is_empty() && desired.is_none() && reconciler.is_none() => {
                     self.publish_users(Published { roots: Some(String::new()), written });
@@ -51,7 +51,7 @@ impl KubernetesRuntime {
                 Some(_) if let Some(patience) = patience => pause = patience,
                 Some(objects) => {
                     // After a start all federations get here at the same moment.
-                    let _turn = if reconciler.is_none() { shared.sight.turn().await } else { None };
+                    let _permit = if reconciler.is_none() { shared.cache.permit().await } else { None };
                     let reconciler = reconciler.get_or_insert_default();
                     let work = async {
                         let situation = Situation {
@@ -70,9 +70,17 @@ impl KubernetesRuntime {
                         if situation.connection.is_none() && has_leader {
                             return Duration::MAX;
                         }
-                        let (site, cluster, view) = (&shared.site, &shared.cluster, snapshot.view.as_deref());
+                        let (site, member_objects, view) =
+                            (&shared.site, &shared.member_objects, snapshot.view.as_deref());
                         let pause = reconciler
-                            .run(&Pass { site, cluster, federation, objects: &objects, view, situation })
+                            .run(&Pass {
+                                site,
+                                member_objects,
+                                federation,
+                                objects: &objects,
+                                view,
+                                situation,
+                            })
                             .await;
                         let written = written.filter(|_| reconciler.is_current());
                         self.publish_users(Published { roots: reconciler.roots(), written });

@@ -18,7 +18,7 @@ use quorate_api::crd::user::EtcdUser;
 use quorate_core::id::FederationKey;
 
 use self::status::Problem;
-use super::declared::Declared;
+use super::declared::SpecWatcher;
 use super::index::{Changes, PAGE};
 use super::watch::{Namespaces, events_of};
 use crate::registry::Registry;
@@ -79,12 +79,12 @@ impl Users {
         client: &Client,
         section: &Kubernetes,
         registry: &Registry,
-        declared: &Declared,
+        spec_watcher: &SpecWatcher,
     ) {
         let watches = super::apis(client, section)
             .into_iter()
             .map(|(namespace, api)| future::join(self.probe(api.clone()), self.watch(namespace, api)));
-        future::join(future::join_all(watches), self.report_orphans(client, registry, declared)).await;
+        future::join(future::join_all(watches), self.report_orphans(client, registry, spec_watcher)).await;
     }
 
     /// Asks whether the objects are served, until the answer is definite. The watch logs the failures.
@@ -129,7 +129,7 @@ impl Users {
     }
 
     /// Writes the status of the users that no federation reconciles. Never ends.
-    async fn report_orphans(&self, client: &Client, registry: &Registry, declared: &Declared) {
+    async fn report_orphans(&self, client: &Client, registry: &Registry, spec_watcher: &SpecWatcher) {
         let runs = |(namespace, name): &(String, String)| {
             let key = namespace.parse().ok().zip(name.parse().ok());
             key.is_some_and(|(namespace, name)| {
@@ -150,7 +150,7 @@ impl Users {
             for object in orphans {
                 // An agent that is starting does not know all its federations yet.
                 let of = federation(&object);
-                if declared.has_listed(&of.0).await && !runs(&of) {
+                if spec_watcher.has_listed(&of.0).await && !runs(&of) {
                     let api = Api::namespaced(client.clone(), &of.0);
                     status::write(&api, &object, None, Some(&Problem::NoFederation)).await;
                 }

@@ -21,7 +21,7 @@ use quorate_link::tls::EtcdTls;
 use super::secrets::{Issued, Secrets};
 use super::status::{self, Problem};
 use crate::host::Site;
-use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::names;
 use crate::kubernetes::objects::port;
 use crate::ports::Fault;
@@ -81,7 +81,7 @@ type Etcd = Result<(EtcdClient, bool), Problem>;
 /// The inputs of one pass.
 pub(in super::super) struct Pass<'a> {
     pub(in super::super) site: &'a Site,
-    pub(in super::super) cluster: &'a Cluster,
+    pub(in super::super) member_objects: &'a MemberObjects,
     pub(in super::super) federation: &'a FederationKey,
     pub(in super::super) objects: &'a [Arc<EtcdUser>],
     pub(in super::super) view: Option<&'a View>,
@@ -215,7 +215,7 @@ impl Pass<'_> {
         let user = object.user(&self.site.config.site);
         let (layout, desired) =
             user.as_ref().map(|user| (user.layout, user.layout.secrets(&user.secret))).unwrap_or_default();
-        let secrets = Secrets::read(self.cluster, self.federation, object, &desired).await?;
+        let secrets = Secrets::read(self.member_objects, self.federation, object, &desired).await?;
         let present = secrets.credentials(layout);
         let own = self.names(object).iter().any(|name| name.to_string() == present.username);
         checked.root = Some(present.authority.clone().filter(|_| own).unwrap_or_default().cert);
@@ -271,7 +271,12 @@ impl Pass<'_> {
         let root = checked.root.as_deref().and_then(|root| pki::digests(root).pop());
         let distrusting = self.view.zip(root).and_then(|(view, root)| isolation::distrusting(view, root));
         let problem = checked.problem.clone().or_else(|| distrusting.cloned().map(Problem::RootsUnread));
-        status::write(&self.cluster.api(self.federation), object, checked.issued.as_ref(), problem.as_ref())
-            .await
+        status::write(
+            &self.member_objects.api(self.federation),
+            object,
+            checked.issued.as_ref(),
+            problem.as_ref(),
+        )
+        .await
     }
 }

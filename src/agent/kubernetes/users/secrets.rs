@@ -11,7 +11,7 @@ use quorate_core::users::layout::{Connection, Credentials, Files, Layout};
 use quorate_link::pki;
 
 use super::status::Problem;
-use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::objects::Owner;
 use crate::kubernetes::{folder, names};
 use crate::ports::Fault;
@@ -29,7 +29,7 @@ pub(super) struct Issued {
 
 /// The Secrets that an object has, or asks for.
 pub(super) struct Secrets<'a> {
-    cluster: &'a Cluster,
+    member_objects: &'a MemberObjects,
     federation: &'a FederationKey,
     object: &'a EtcdUser,
     /// Those that were written for it; the ones of its present spec are first.
@@ -41,7 +41,7 @@ pub(super) struct Secrets<'a> {
 impl<'a> Secrets<'a> {
     /// Reads those with the `desired` names, and those in the status.
     pub(super) async fn read(
-        cluster: &'a Cluster,
+        member_objects: &'a MemberObjects,
         federation: &'a FederationKey,
         object: &'a EtcdUser,
         desired: &[String],
@@ -51,7 +51,7 @@ impl<'a> Secrets<'a> {
             object.status.iter().flat_map(|status| &status.secrets).filter(|name| !desired.contains(name));
         let mut own = Vec::new();
         for name in desired.iter().chain(earlier).collect::<Vec<_>>() {
-            match cluster.secret(federation, name).await? {
+            match member_objects.secret(federation, name).await? {
                 Some(secret) if secret.annotations().get(names::USER) == object.metadata.name.as_ref() => {
                     own.push(secret);
                 }
@@ -59,7 +59,7 @@ impl<'a> Secrets<'a> {
                 _ => {}
             }
         }
-        Ok(Self { cluster, federation, object, own, taken })
+        Ok(Self { member_objects, federation, object, own, taken })
     }
 
     /// The credentials in them.
@@ -98,12 +98,12 @@ impl<'a> Secrets<'a> {
                     && old.owner_references() == next.owner_references()
             };
             if !self.own.iter().any(same) {
-                self.cluster.apply(self.federation, &next).await?;
+                self.member_objects.apply(self.federation, &next).await?;
             }
         }
         for old in &self.own {
             if !secrets.contains(&old.name_any()) {
-                self.cluster.delete::<Secret>(self.federation, &old.name_any()).await?;
+                self.member_objects.delete::<Secret>(self.federation, &old.name_any()).await?;
             }
         }
         Ok(Issued {
