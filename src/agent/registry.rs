@@ -18,7 +18,7 @@ use quorate_link::drain::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
-use crate::federation::{Handle, Input, Snapshot};
+use crate::federation::{Handle, Input, Published};
 use crate::host::{Host, Opened, Site};
 use crate::metrics::Metrics;
 use crate::peers::Mesh;
@@ -213,13 +213,13 @@ impl Registry {
     }
 
     /// The last snapshot of a federation.
-    pub fn snapshot(&self, key: &FederationKey) -> Option<Arc<Snapshot>> {
-        self.handle(key).map(|handle| handle.snapshot())
+    pub fn published(&self, key: &FederationKey) -> Option<Arc<Published>> {
+        self.handle(key).map(|handle| handle.published())
     }
 
     /// The last snapshots of all federations.
-    pub fn snapshots(&self) -> Vec<Arc<Snapshot>> {
-        self.running.lock().values().map(|running| running.handle.snapshot()).collect()
+    pub fn all_published(&self) -> Vec<Arc<Published>> {
+        self.running.lock().values().map(|running| running.handle.published()).collect()
     }
 
     /// The configuration of the site.

@@ -80,7 +80,7 @@ impl<T: Runtime> Members for Local<T> {
     }
 
     fn survey<'a>(&'a self, from: &'a SiteName, demand: &'a Demand) -> BoxFuture<'a, Vec<Reason>> {
-        let (status, supervisors) = (&self.handle.snapshot().status, self.runtime.supervisors());
+        let (status, supervisors) = (&self.handle.published().status, self.runtime.supervisors());
         let listed =
             status.members.iter().filter(|m| m.site == self.site.as_str() && m.state != "dead").count();
         let starting = status.conditions.is_empty() && self.clock.now_ms() < STARTING_MS;

@@ -82,7 +82,11 @@ pub fn current<'a>(record: &'a Record, slot: &Slot) -> Option<&'a Incarnation> {
 }
 
 /// The slots to fill here: none once the site is removed from the federation, whatever the local spec says.
-fn own_slots<'a>(record: &'a Record, layout: &'a Layout, me: &'a SiteName) -> impl Iterator<Item = &'a Slot> {
+fn local_slots<'a>(
+    record: &'a Record,
+    layout: &'a Layout,
+    me: &'a SiteName,
+) -> impl Iterator<Item = &'a Slot> {
     let part = record.retired.is_none();
     layout.slots.iter().filter(move |slot| part && slot.site == *me)
 }
@@ -93,13 +97,13 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
         // Nothing is archived, marked or planned: a federation that is declared again continues from this state.
         return l.reports.first().map(|report| LocalAction::Retire(report.slot.clone()));
     }
-    let own_slots = || own_slots(l.record, l.layout, l.me);
+    let local_slots = || local_slots(l.record, l.layout, l.me);
     for incarnation in &l.record.incarnations {
         if let Some(action) = observe(l, incarnation) {
             return Some(action);
         }
     }
-    for slot in own_slots() {
+    for slot in local_slots() {
         let report = l.reports.iter().find(|r| r.slot == *slot);
         if report.is_none() {
             return Some(LocalAction::Supervise(slot.clone()));
@@ -121,7 +125,7 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
     }
     // Supervisors of slots that are no longer needed are stopped once no member is left there.
     for report in l.reports {
-        let wanted = own_slots().chain(l.surviving).any(|slot| *slot == report.slot);
+        let wanted = local_slots().chain(l.surviving).any(|slot| *slot == report.slot);
         let left =
             |i: &Incarnation| i.slot == report.slot && i.state > IncarnationState::Planned && !i.archived;
         if !wanted && !l.record.incarnations.iter().any(left) {
@@ -364,7 +368,7 @@ pub fn offers(
     reports: &[MemberReport],
     urls: &[(Slot, PeerUrl)],
 ) -> Vec<SlotOffer> {
-    own_slots(record, layout, me)
+    local_slots(record, layout, me)
         .filter_map(|slot| {
             let incarnation =
                 current(record, slot).filter(|i| i.state == IncarnationState::Planned && !i.seed)?;

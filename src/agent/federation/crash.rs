@@ -3,7 +3,7 @@
 //! Each line of the file `<stateDir>/crash-point` names one; the first that is reached counts. It consists of the step,
 //! the number of the effect in its run, and the next effect, as in `Promote 7 Send`: all effects before it are done, it
 //! has not begun. Two moments lie within an effect: the local record is written, and no other agent knows
-//! (`ProposeOwn`, `ResolveLocal`).
+//! (`ProposeLocal`, `ResolveLocal`).
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -26,7 +26,7 @@ pub(crate) fn arm(state_dir: &Path) {
 fn name(moment: &Moment) -> &'static str {
     let effect = match moment {
         Moment::Before(effect) => effect.as_ref(),
-        Moment::ProposeOwn => return "ProposeOwn",
+        Moment::ProposeLocal => return "ProposeOwn",
         Moment::ResolveLocal => return "TellOwn",
     };
     match effect {

@@ -84,7 +84,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         if before.facts != self.seen.facts {
             // A sample that has arrived at the same time is taken by the next call.
             self.seen.samples = before.samples;
-            return Some(Input::Backups);
+            return Some(Input::Facts);
         }
         let sample_of = |slot: Slot| supervisors.sample(&slot).map(|(sample, age)| (slot, sample, age));
         let samples: Vec<_> =

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::backup::Work;
-use quorate_core::controller::{Input, Question, Reply, Snapshot};
+use quorate_core::controller::{Input, Published, Question, Reply};
 use quorate_core::id::SiteName;
 use quorate_core::report::SaveReport;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -32,17 +32,17 @@ pub(super) enum Message {
 #[derive(Debug, Clone)]
 pub struct Handle {
     inbox: mpsc::Sender<Message>,
-    snapshot: watch::Receiver<Arc<Snapshot>>,
+    published: watch::Receiver<Arc<Published>>,
     local_backups: Option<LocalBackups>,
 }
 
 impl Handle {
     pub(super) fn new(
         inbox: mpsc::Sender<Message>,
-        snapshot: watch::Receiver<Arc<Snapshot>>,
+        published: watch::Receiver<Arc<Published>>,
         local_backups: Option<LocalBackups>,
     ) -> Self {
-        Self { inbox, snapshot, local_backups }
+        Self { inbox, published, local_backups }
     }
 
     /// The local backup store; none if this site keeps no backups.
@@ -76,12 +76,12 @@ impl Handle {
     }
 
     /// The last snapshot.
-    pub fn snapshot(&self) -> Arc<Snapshot> {
-        Arc::clone(&self.snapshot.borrow())
+    pub fn published(&self) -> Arc<Published> {
+        Arc::clone(&self.published.borrow())
     }
 
     /// A receiver for all following snapshots.
-    pub fn watch(&self) -> watch::Receiver<Arc<Snapshot>> {
-        self.snapshot.clone()
+    pub fn watch(&self) -> watch::Receiver<Arc<Published>> {
+        self.published.clone()
     }
 }

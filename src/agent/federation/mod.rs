@@ -21,7 +21,7 @@ use futures::stream::FuturesUnordered;
 use quorate_core::backup::{Copies, Wanted, Work};
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, Write, Written};
-pub use quorate_core::controller::{Input, Names, Question, Reply, Snapshot};
+pub use quorate_core::controller::{Input, Names, Published, Question, Reply};
 use quorate_core::report::SaveReport;
 use quorate_link::clock::Clock;
 use quorate_link::drain::Shutdown;
@@ -84,7 +84,7 @@ pub struct Federation<T, R> {
     local_backups: Option<LocalBackups>,
     notes: notes::Notes,
     inbox: mpsc::Receiver<Message>,
-    snapshot: watch::Sender<Arc<Snapshot>>,
+    published: watch::Sender<Arc<Published>>,
     /// The commands in progress.
     work: FuturesUnordered<BoxFuture<'static, Option<Input>>>,
     /// The peers that wait for a reply.
@@ -106,7 +106,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     ) -> (Self, Handle) {
         let Settings { placement_after_ms, bootstrap_limit, local_backups, ids } = settings;
         let (sender, inbox) = mpsc::channel(INBOX);
-        let (snapshot, watch) = watch::channel(Arc::new(Snapshot::new(&names)));
+        let (published, watch) = watch::channel(Arc::new(Published::new(&names)));
         let handle = Handle::new(sender, watch, local_backups.clone());
         let backups = local_backups.as_ref().map(LocalBackups::path);
         let settings = quorate_core::controller::Settings { placement_after_ms, bootstrap_limit, backups };
@@ -125,7 +125,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             ports: Arc::new(ports),
             local_backups,
             inbox,
-            snapshot,
+            published,
             work: FuturesUnordered::new(),
             replies: BTreeMap::new(),
             requests: 0,
@@ -192,7 +192,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         for text in self.local_backups.iter().flat_map(LocalBackups::evictions) {
             self.notes.take(&self.names, Note::Event(EVICTED, text));
         }
-        Input::Backups
+        Input::Facts
     }
 
     async fn write(records: &R, write: Write) -> Written {
@@ -236,7 +236,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
     fn save(&self, how: Work, answer: oneshot::Sender<SaveReport>) {
         // A caller whose sender is dropped learns that this site keeps no backups.
         let Some(local_backups) = self.local_backups.clone() else { return };
-        let (slots, newest) = (self.controller.own_slots(), self.controller.newest_revision());
+        let (slots, newest) = (self.controller.local_slots(), self.controller.newest_revision());
         let (etcd, wanted) = (Arc::clone(&self.ports.etcd), self.controller.request_backup(newest, how));
         // The controller may not have seen the previous request yet.
         let request = wanted.request.max(local_backups.copies().wanted.request.saturating_add(1));

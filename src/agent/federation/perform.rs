@@ -157,9 +157,9 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::AuditBackups => self.local_backups.iter().for_each(LocalBackups::audit),
             Command::End => self.ended = true,
             Command::Show => {
-                let snapshot = self.controller.snapshot(self.notes.events.clone(), &self.ports.etcd.endpoints());
-                self.notes.metrics.federation(&snapshot.status);
-                self.snapshot.send_replace(Arc::new(snapshot));
+                let published = self.controller.published(self.notes.events.clone(), &self.ports.etcd.endpoints());
+                self.notes.metrics.federation(&published.status);
+                self.published.send_replace(Arc::new(published));
             }
             Command::Route => {
                 self.ports.runtime.share(self.controller.sender().uid, self.controller.sharing());
@@ -167,7 +167,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                     self.ports.runtime.renew();
                 }
                 self.ports.runtime.reach(self.controller.other_members());
-                self.ports.runtime.supervisors().listen(!self.controller.busy());
+                self.ports.runtime.supervisors().listen(!self.controller.is_active());
                 if let Some((local_backups, bytes)) = self.local_backups.as_ref().zip(self.controller.backup_room()) {
                     local_backups.limit(bytes);
                 }

@@ -13,7 +13,7 @@ use quorate_core::report::FederationReport;
 use serde::Serialize;
 
 use super::leftovers;
-use crate::federation::Snapshot;
+use crate::federation::Published;
 use crate::registry::Registry;
 
 /// See the module.
@@ -54,20 +54,20 @@ fn key(namespace: &str, name: &str) -> Result<FederationKey, Box<Response>> {
     }
 }
 
-fn find(registry: &Registry, key: &FederationKey) -> Result<Arc<Snapshot>, Box<Response>> {
+fn find(registry: &Registry, key: &FederationKey) -> Result<Arc<Published>, Box<Response>> {
     let missing = || Box::new(problem(StatusCode::NOT_FOUND, format!("no federation {key} at this site")));
-    registry.snapshot(key).ok_or_else(missing)
+    registry.published(key).ok_or_else(missing)
 }
 
 /// The answer about one federation, or why there is none.
 fn about(
     registry: &Registry,
     (namespace, name): &(String, String),
-    answer: impl FnOnce(&FederationKey, &Snapshot) -> Response,
+    answer: impl FnOnce(&FederationKey, &Published) -> Response,
 ) -> Response {
     let found = key(namespace, name).and_then(|key| Ok((find(registry, &key)?, key)));
     match found {
-        Ok((snapshot, key)) => answer(&key, &snapshot),
+        Ok((published, key)) => answer(&key, &published),
         Err(response) => *response,
     }
 }
@@ -109,18 +109,19 @@ async fn reach(State(registry): State<Arc<Registry>>, Path(address): Path<String
 }
 
 async fn list(State(registry): State<Arc<Registry>>) -> Response {
-    let all: Vec<_> = registry.snapshots().into_iter().map(|snapshot| snapshot.status.clone()).collect();
+    let all: Vec<_> =
+        registry.all_published().into_iter().map(|published| published.status.clone()).collect();
     axum::Json(all).into_response()
 }
 
 async fn one(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
-    about(&registry, &path, |_, snapshot| axum::Json(&snapshot.status).into_response())
+    about(&registry, &path, |_, published| axum::Json(&published.status).into_response())
 }
 
 async fn view(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
-    about(&registry, &path, |key, snapshot| {
-        let Snapshot { status, view, desired, effective, own, earlier, events: _, missing: _, gone: _ } =
-            snapshot.clone();
+    about(&registry, &path, |key, published| {
+        let Published { status, view, desired, effective, own, earlier, events: _, missing: _, gone: _ } =
+            published.clone();
         let (view, (own_digest, own)) = (view.map(Arc::unwrap_or_clone), own.unzip());
         let file = registry.file(key);
         axum::Json(FederationReport { status, view, desired, effective, own_digest, own, file, earlier })
@@ -136,8 +137,8 @@ async fn plan(State(registry): State<Arc<Registry>>, Path(path): Path<(String, S
         #[serde(rename = "plan")]
         steps: &'a [quorate_core::condition::PlanLine],
     }
-    about(&registry, &path, |_, snapshot| {
-        let status = &snapshot.status;
+    about(&registry, &path, |_, published| {
+        let status = &published.status;
         let plan = Plan { decision: &status.decision, reason: status.reason.as_ref(), steps: &status.plan };
         axum::Json(plan).into_response()
     })
@@ -181,8 +182,8 @@ async fn reclaim(
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     match key(&namespace, &name).and_then(|key| Ok((find(&registry, &key)?, key))) {
-        Ok((snapshot, key)) => {
-            let before = snapshot.events.list().pop().map_or(0, |event| event.number);
+        Ok((published, key)) => {
+            let before = published.events.list().pop().map_or(0, |event| event.number);
             registry.reclaim(&key).await;
             axum::Json(before).into_response()
         }
@@ -191,5 +192,5 @@ async fn reclaim(
 }
 
 async fn events(State(registry): State<Arc<Registry>>, Path(path): Path<(String, String)>) -> Response {
-    about(&registry, &path, |_, snapshot| axum::Json(snapshot.events.list()).into_response())
+    about(&registry, &path, |_, published| axum::Json(published.events.list()).into_response())
 }

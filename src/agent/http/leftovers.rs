@@ -16,14 +16,14 @@ use crate::registry::Registry;
 
 /// Whether a federation here has this uid, or is about to be restored from its backups.
 fn in_use(registry: &Registry, federation: &FederationKey, uid: Uid) -> bool {
-    registry.snapshot(federation).is_some_and(|snapshot| {
-        let restored = snapshot
+    registry.published(federation).is_some_and(|published| {
+        let restored = published
             .own
             .as_ref()
             .and_then(|(_, spec)| spec.restore.as_ref())
             .map(|restore| restore.confirm.uid);
-        let lives = snapshot.status.uid == Some(uid) && !(snapshot.gone && snapshot.own.is_none());
-        lives || (restored == Some(uid) && snapshot.status.uid.is_none())
+        let lives = published.status.uid == Some(uid) && !(published.gone && published.own.is_none());
+        lives || (restored == Some(uid) && published.status.uid.is_none())
     })
 }
 

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::backup::pack::final_key;
-use crate::federation::{Handle, Snapshot};
+use crate::federation::{Handle, Published};
 use crate::ports::{Fault, Variables};
 
 /// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
@@ -71,8 +71,8 @@ fn latest(copies: &Copies, is_final: bool) -> Latest<'_> {
 }
 
 /// Whether enough sites hold the requested backup.
-fn saved(snapshot: &Snapshot, how: Work, SaveReport { revision, request }: SaveReport) -> bool {
-    let Some(view) = snapshot.view.as_deref() else { return false };
+fn saved(published: &Published, how: Work, SaveReport { revision, request }: SaveReport) -> bool {
+    let Some(view) = published.view.as_deref() else { return false };
     let full = || backup::newest(view).is_some_and(|copies| copies.full >= revision);
     backup::fulfilled(view, request, revision).is_some() && (how == Work::Changes || full())
 }
@@ -81,12 +81,13 @@ fn saved(snapshot: &Snapshot, how: Work, SaveReport { revision, request }: SaveR
 async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> {
     let Some((url, credentials)) = store else { return Ok(()) };
     loop {
-        let snapshot = federation.snapshot();
-        let chain = snapshot.view.as_deref().and_then(backup::newest).and_then(|copies| copies.chain.clone());
-        let uid = snapshot.status.uid.map(|uid| uid.to_string()).unwrap_or_default();
+        let published = federation.published();
+        let chain =
+            published.view.as_deref().and_then(backup::newest).and_then(|copies| copies.chain.clone());
+        let uid = published.status.uid.map(|uid| uid.to_string()).unwrap_or_default();
         // A store without conditional writes has a folder for each site.
         let folders: Vec<_> =
-            snapshot.status.sites.iter().map(|site| format!("{url}/{}", site.name)).collect();
+            published.status.sites.iter().map(|site| format!("{url}/{}", site.name)).collect();
         for url in [&url].into_iter().chain(&folders) {
             let store = crate::backup::open(url, credentials.as_ref())?;
             let journal = Journal::read(&store, &uid).await.map_err(|error| Fault::from_error(&error))?;
@@ -132,20 +133,20 @@ pub(crate) async fn answer(
         "/snapshot/delta" => Some(Work::Changes),
         "/snapshot/latest" => None,
         "/metrics" => {
-            let snapshot = federation.snapshot();
-            let newest = snapshot.view.as_deref().and_then(backup::newest);
-            return (200, metrics(&snapshot.status, newest).into_bytes());
+            let published = federation.published();
+            let newest = published.view.as_deref().and_then(backup::newest);
+            return (200, metrics(&published.status, newest).into_bytes());
         }
         _ => return problem(404, "ask for /snapshot/full, /snapshot/delta or /snapshot/latest"),
     };
-    let mut snapshots = federation.watch();
+    let mut updates = federation.watch();
     if let Some(how) = how {
         let Some(wanted) = federation.save(how).await else {
             return problem(503, "no backups are kept here");
         };
-        let done = snapshots.wait_for(|snapshot| saved(snapshot, how, wanted));
+        let done = updates.wait_for(|published| saved(published, how, wanted));
         if !matches!(tokio::time::timeout(PATIENCE, done).await, Ok(Ok(_))) {
-            return problem(504, &trouble(&federation.snapshot()));
+            return problem(504, &trouble(&federation.published()));
         }
     }
     // The caller is about to delete the etcd.
@@ -154,12 +155,14 @@ pub(crate) async fn answer(
         match tokio::time::timeout(PATIENCE, stored).await {
             Ok(Ok(())) => {}
             Ok(Err(fault)) => return problem(502, &format!("the store cannot be used: {fault}")),
-            Err(_) => return problem(504, &format!("not in the store: {}", trouble(&federation.snapshot()))),
+            Err(_) => {
+                return problem(504, &format!("not in the store: {}", trouble(&federation.published())));
+            }
         }
     }
-    let snapshot = federation.snapshot();
-    let Some(copies) = snapshot.view.as_deref().and_then(backup::newest) else {
-        return problem(404, &trouble(&snapshot));
+    let published = federation.published();
+    let Some(copies) = published.view.as_deref().and_then(backup::newest) else {
+        return problem(404, &trouble(&published));
     };
     let Latest { full_snapshot, mut delta_snapshots } = latest(copies, is_final);
     json(
@@ -173,9 +176,9 @@ pub(crate) async fn answer(
 }
 
 /// What blocks backups, as the status describes it.
-fn trouble(snapshot: &Snapshot) -> String {
+fn trouble(published: &Published) -> String {
     let reported =
-        snapshot.status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
+        published.status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
     reported.map_or_else(|| "backup state unknown".to_owned(), |condition| condition.message.clone())
 }
 

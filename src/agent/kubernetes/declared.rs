@@ -205,7 +205,7 @@ impl SpecWatcher {
             Declaration::Go { orphan: false } => {
                 self.report(&key, object).await;
                 self.registry.deleted(&key).await;
-                let gone = self.registry.snapshot(&key).is_none_or(|snapshot| snapshot.gone);
+                let gone = self.registry.published(&key).is_none_or(|published| published.gone);
                 if gone {
                     self.hold(object, false).await;
                 }

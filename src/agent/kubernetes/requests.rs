@@ -92,12 +92,12 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
     let (mut wanted, mut reported) = (None, None);
     loop {
         // A request ends with its etcd, and with the agent.
-        let snapshot = registry.snapshot(&key);
-        let etcd = snapshot.as_ref().map(|snapshot| (snapshot.status.uid, snapshot.status.epoch));
+        let published = registry.published(&key);
+        let etcd = published.as_ref().map(|published| (published.status.uid, published.status.epoch));
         if wanted.is_none_or(|(of, _)| of != etcd) {
             wanted = registry.save(&key).await.map(|report| (etcd, report));
         }
-        let view = snapshot.as_ref().and_then(|snapshot| snapshot.view.as_deref());
+        let view = published.as_ref().and_then(|published| published.view.as_deref());
         let held = view
             .zip(wanted)
             .and_then(|(view, (_, report))| backup::fulfilled(view, report.request, report.revision));

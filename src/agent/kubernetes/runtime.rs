@@ -203,7 +203,7 @@ impl KubernetesRuntime {
             };
             let fail_back = async {
                 while failbacks.changed().await.is_ok() {
-                    for slot in shared.own_slots() {
+                    for slot in shared.local_slots() {
                         if let Err(error) = shared.supervisors.release(&slot).await {
                             tracing::debug!(federation = %shared.federation, %slot, %error, "clients not moved back");
                         }
@@ -235,23 +235,23 @@ impl KubernetesRuntime {
 
 impl Shared {
     /// The local slots that have a Service.
-    fn own_slots(&self) -> Vec<Slot> {
+    fn local_slots(&self) -> Vec<Slot> {
         self.addresses.lock().keys().cloned().collect()
     }
 
     /// The local slots whose pods are about to stop for a while, for example because their node is drained.
     fn leaving(&self) -> Vec<Slot> {
-        self.own_slots().into_iter().filter(|slot| self.cache.leaves(&self.federation, slot)).collect()
+        self.local_slots().into_iter().filter(|slot| self.cache.leaves(&self.federation, slot)).collect()
     }
 
     /// The local slots whose pods have to be replaced to get their resources.
     fn outdated(&self) -> Vec<Slot> {
-        self.own_slots().into_iter().filter(|slot| self.cache.outdated(&self.federation, slot)).collect()
+        self.local_slots().into_iter().filter(|slot| self.cache.outdated(&self.federation, slot)).collect()
     }
 
     /// Reports why pods do not run, since their supervisors cannot.
     fn report_pod_problems(&self) {
-        for slot in self.own_slots() {
+        for slot in self.local_slots() {
             if let Some(trouble) = self.cache.trouble(&self.federation, &slot) {
                 self.supervisors.hindered(&slot, Fault::new(trouble));
             }
@@ -276,7 +276,7 @@ impl Shared {
     /// Deletes the Services of unsupervised slots of a deleted federation, which earlier versions left behind.
     fn delete_stray_services(&self) {
         let stray: Vec<Slot> =
-            self.own_slots().into_iter().filter(|slot| !self.supervisors.has(slot)).collect();
+            self.local_slots().into_iter().filter(|slot| !self.supervisors.has(slot)).collect();
         if stray.is_empty() {
             return;
         }
@@ -295,7 +295,7 @@ impl Shared {
 
     /// Publishes the local slots after a change.
     fn publish_slots(&self) {
-        let slots = self.own_slots();
+        let slots = self.local_slots();
         update(&self.topology, |now| now.slots = slots);
     }
 
@@ -608,7 +608,7 @@ impl Runtime for KubernetesRuntime {
 
     async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         let shared = &self.shared;
-        let slots = shared.own_slots();
+        let slots = shared.local_slots();
         if !slots.is_empty() {
             shared.member_objects.admit(&shared.federation, &slots, slot).await?;
         }
@@ -632,7 +632,7 @@ impl Runtime for KubernetesRuntime {
             let pod = cache.pods.get(federation.namespace.as_str(), &pod)?;
             Some(Placed { slot, node: pod.spec.as_ref()?.node_name.clone()? })
         };
-        self.shared.own_slots().into_iter().filter_map(on).collect()
+        self.shared.local_slots().into_iter().filter_map(on).collect()
     }
 
     fn reach(&self, others: Others) {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::declared::finalizer;
 use super::events::{self, Events};
 use super::names;
-use crate::federation::{EVICTED, Snapshot};
+use crate::federation::{EVICTED, Published};
 
 /// Changes within this time are combined.
 const GATHER: Duration = Duration::from_millis(200);
@@ -29,24 +29,24 @@ pub(super) async fn write(
     api: &Api<DynamicObject>,
     key: &FederationKey,
     object: &mut watch::Receiver<Option<String>>,
-    mut snapshots: watch::Receiver<Arc<Snapshot>>,
+    mut updates: watch::Receiver<Arc<Published>>,
     events: &Events,
 ) {
     let mut written: Option<FederatedEtcdStatus> = None;
     let (mut gone, mut published) = (false, 0);
     loop {
         let begun = Clock::start();
-        let snapshot = Arc::clone(&snapshots.borrow_and_update());
+        let state = Arc::clone(&updates.borrow_and_update());
         // The finalizer depends on it, and the status does not show it.
-        if std::mem::replace(&mut gone, snapshot.gone) != gone {
+        if std::mem::replace(&mut gone, state.gone) != gone {
             written = None;
         }
-        Box::pin(evictions(api, events, key, &snapshot, &mut published)).await;
+        Box::pin(evictions(api, events, key, &state, &mut published)).await;
         // Boxed: the task waits most of the time, and there may be a thousand of them.
-        match Box::pin(pass(api, events, key, &snapshot, &mut written)).await {
+        match Box::pin(pass(api, events, key, &state, &mut written)).await {
             Ok(()) => {
                 let goes_on = tokio::select! {
-                    changed = snapshots.changed() => changed.is_ok(),
+                    changed = updates.changed() => changed.is_ok(),
                     changed = object.changed() => {
                         written = None;
                         changed.is_ok()
@@ -60,7 +60,7 @@ pub(super) async fn write(
             Err(error) => {
                 tracing::debug!(federation = %key, error = crate::chain(&error), "cannot write the status");
                 tokio::time::sleep(AGAIN).await;
-                if snapshots.has_changed().is_err() {
+                if updates.has_changed().is_err() {
                     return;
                 }
             }
@@ -73,10 +73,10 @@ async fn evictions(
     api: &Api<DynamicObject>,
     events: &Events,
     key: &FederationKey,
-    snapshot: &Snapshot,
+    state: &Published,
     published: &mut u64,
 ) {
-    let new = snapshot.events.since(*published);
+    let new = state.events.since(*published);
     *published = new.last().map_or(*published, |event| event.number);
     let evictions: Vec<_> = new.iter().filter(|event| event.kind == EVICTED).map(events::warning).collect();
     if !evictions.is_empty()
@@ -90,26 +90,26 @@ async fn pass(
     api: &Api<DynamicObject>,
     events: &Events,
     key: &FederationKey,
-    snapshot: &Snapshot,
+    published: &Published,
     written: &mut Option<FederatedEtcdStatus>,
 ) -> kube::Result<()> {
     let now = now();
     // Compare with the last written status first: in most cases nothing changed, and no request is necessary.
     if let Some(last) = written.as_ref() {
-        let next = FederatedEtcdStatus::new(&snapshot.status, last.observed_generation, Some(last), &now);
+        let next = FederatedEtcdStatus::new(&published.status, last.observed_generation, Some(last), &now);
         if next == *last {
             return Ok(());
         }
     }
     let Some(object) = api.get_opt(key.name.as_str()).await? else { return Ok(()) };
-    if object.metadata.deletion_timestamp.is_some() && snapshot.gone {
+    if object.metadata.deletion_timestamp.is_some() && published.gone {
         tracing::info!(federation = %key, "nothing left at this site; removing the finalizer of the FederatedEtcd");
         return finalizer(api, &object, false).await;
     }
     let previous: Option<FederatedEtcdStatus> =
         written.take().or_else(|| serde_json::from_value(object.data.get("status")?.clone()).ok());
     let generation = object.metadata.generation;
-    let status = FederatedEtcdStatus::new(&snapshot.status, generation, previous.as_ref(), &now);
+    let status = FederatedEtcdStatus::new(&published.status, generation, previous.as_ref(), &now);
     let patch = json!({
         "apiVersion": crd::API_VERSION, "kind": crd::KIND,
         "metadata": {"name": key.name, "namespace": key.namespace},
@@ -119,7 +119,7 @@ async fn pass(
     api.patch_status(key.name.as_str(), &parameters, &Patch::Apply(patch)).await?;
     *written = Some(status);
     let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
-    events.publish(&object, events::changes(&before, &snapshot.status.conditions)).await;
+    events.publish(&object, events::changes(&before, &published.status.conditions)).await;
     Ok(())
 }
 

@@ -132,7 +132,7 @@ impl Controller {
     }
 
     /// Why the local slots are not offered yet: a member must be able to reach the external ones before it is added.
-    pub(super) fn held_up(&self) -> Option<Reason> {
+    pub(super) fn blocked_by(&self) -> Option<Reason> {
         self.adopts()?;
         let about = |code: Code| Reason::new(code).site(&self.names.site);
         if self.uncertified() {
@@ -207,7 +207,7 @@ impl Controller {
     }
 
     /// All votes are there: once the external etcd is seen as declared, the record adopts it. Nothing is started.
-    pub(super) fn take_over(&mut self) {
+    pub(super) fn finish_adoption(&mut self) {
         let Some(adopt) = self.declares() else { return };
         let statuses: Vec<Status> = self.look.foreign().cloned().collect();
         let seen = Foreign { statuses: &statuses, list: self.look.foreign_list() };

@@ -56,7 +56,7 @@ impl Controller {
     }
 
     /// Handles requests until one needs a write, or has to wait for the local etcd.
-    pub(super) fn answer(&mut self) {
+    pub(super) fn answer_peers(&mut self) {
         while self.writing.is_none()
             && self.requests.ready()
             && let Some((site, request)) = self.requests.queue.pop_front()
@@ -186,7 +186,7 @@ impl Controller {
     }
 
     pub(super) fn witness(&self) -> Witness<'_> {
-        let own = self.own.as_ref();
+        let own = self.local_spec.as_ref();
         Witness {
             site: &self.names.site,
             record_missing: self.missing.is_some(),

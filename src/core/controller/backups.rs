@@ -28,7 +28,7 @@ pub(super) struct Assigned {
 impl Controller {
     /// The restore that the local spec requests.
     fn requested_restore(&self) -> Option<&RestoreSpec> {
-        recovery::wanted(&self.record, &self.own.as_ref()?.spec)
+        recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec)
     }
 
     /// The federation whose backups this site keeps, and the highest epoch of them. A site without a record takes part
@@ -78,7 +78,7 @@ impl Controller {
         let role = self.role(view);
         let (uid, epoch) = self.backups_of().unzip();
         let restore = self.requested_restore();
-        let own = self.own.as_ref().filter(|_| !self.at_rest());
+        let own = self.local_spec.as_ref().filter(|_| !self.at_rest());
         // After the loss of the quorum `quorate recover` shows what the store has.
         let lost = |i: &Incarnation| i.state == IncarnationState::Lost && i.epoch == self.record.epoch;
         let lost =

@@ -13,7 +13,7 @@ use crate::node;
 use crate::reason::{Code, Reason, Rule};
 use crate::recovery;
 
-use super::desired::OwnSpec;
+use super::desired::LocalSpec;
 use super::durable::Change;
 use super::rounds::{Purpose, Replies};
 use super::{Controller, Note, Question, Reply, births};
@@ -30,7 +30,7 @@ const NAMED_MS: u64 = 3_000;
 
 /// The pending requests of the coordinator.
 #[derive(Debug, Default)]
-pub(super) struct Asking {
+pub(super) struct Coordinator {
     again_at: u64,
     /// Local clock since which only a round-trip time is missing.
     measuring_since: Option<u64>,
@@ -59,7 +59,7 @@ fn waiting(next: &BallotMove) -> Option<Reason> {
     }
 }
 
-impl OwnSpec {
+impl LocalSpec {
     fn situation<'a>(
         &'a self,
         me: &'a SiteName,
@@ -86,7 +86,7 @@ impl Controller {
             self.event("NoRecord", why.clone());
             (self.missing, self.ending.unverified) = (Some(why), self.record.uid.is_none());
             self.start_over();
-        } else if let Some(own) = self.own.clone() {
+        } else if let Some(own) = self.local_spec.clone() {
             self.advance_bootstrap(&own);
         } else {
             (self.ballot.waits, self.ballot.may_seed) = (None, false);
@@ -107,7 +107,7 @@ impl Controller {
                 "site {site} has seen higher numbers from here than the record contains: it is an old copy"
             ));
         }
-        let slot = self.unknown_life()?;
+        let slot = self.unknown_incarnation()?;
         Some(format!("{slot} has a member that the record does not contain: the record is an old copy"))
     }
 
@@ -125,7 +125,7 @@ impl Controller {
     }
 
     /// Performs the next move of the ballot.
-    fn advance_bootstrap(&mut self, own: &OwnSpec) {
+    fn advance_bootstrap(&mut self, own: &LocalSpec) {
         let (now, record) = (self.now, self.record.shared());
         let (me, observations) = (self.names.site.clone(), self.tracker.observations(now));
         let patient = |since| now.saturating_sub(since) < ballot::MEASURING_MS;
@@ -159,7 +159,7 @@ impl Controller {
                 }
             }
             BallotMove::Seed(ballot) => self.seed(&ballot),
-            BallotMove::Adopt(_) => self.take_over(),
+            BallotMove::Adopt(_) => self.finish_adoption(),
             BallotMove::Fence => self.fence(),
             BallotMove::Learn(seeded) => {
                 let (next, cluster, member) = (ballot::learn(&record, seeded), seeded.cluster, seeded.member);
@@ -188,7 +188,7 @@ impl Controller {
 
     /// Whether the local CR requests a restore, and no site has seen this one vote for it: a lost record is obsolete.
     pub(super) fn given_up(&self) -> bool {
-        let wanted = self.own.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
+        let wanted = self.local_spec.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
         // Unknown data may be the most recent ones: their site has to report them, unless the spec names it as lost.
         let kept =
             |restore: &RestoreSpec| restore.mode == RestoreMode::Survivors && !self.facts.reports.is_empty();
@@ -217,7 +217,7 @@ impl Controller {
     }
 
     /// The slot of a started incarnation of this federation and epoch that the record does not contain.
-    fn unknown_life(&self) -> Option<Slot> {
+    fn unknown_incarnation(&self) -> Option<Slot> {
         self.record.uid?;
         let unknown = |i: &Incarnation| {
             i.epoch == self.record.epoch && i.state.may_have_run() && self.record.incarnation(i.id).is_none()
@@ -233,14 +233,14 @@ impl Controller {
     pub(super) fn vote(&self, ballot: &Arc<Ballot>) -> Result<Record, Reason> {
         let voter = Voter {
             site: &self.names.site,
-            digest: self.own.as_ref().map(|own| own.digest),
+            digest: self.local_spec.as_ref().map(|own| own.digest),
             record_missing: self.missing.is_some(),
             foreign_data: false,
             unarchived_seed: self.interrupted_seed().is_some(),
         };
         let next = ballot::vote(&self.record, ballot, voter)?;
         // The coordinator may be an older agent, or have an older report of this site.
-        if let Some(own) = self.own.as_ref().filter(|_| self.record.vote != next.vote) {
+        if let Some(own) = self.local_spec.as_ref().filter(|_| self.record.vote != next.vote) {
             let (me, observations) = (&self.names.site, self.tracker.observations(self.now));
             earlier::permits_empty(own.situation(me, &self.record, &observations), std::slice::from_ref(me))?;
         }

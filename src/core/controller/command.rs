@@ -291,7 +291,7 @@ pub enum Moment {
     /// All effects before this one are done, and it has not begun.
     Before(Box<Effect>),
     /// The intent is in the local record, and no other agent knows.
-    ProposeOwn,
+    ProposeLocal,
     /// The same for its result.
     ResolveLocal,
 }

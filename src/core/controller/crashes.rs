@@ -84,7 +84,7 @@ impl Controller {
     }
 
     /// Counts the starts and exits in the reports.
-    pub(super) fn note_starts(&mut self) {
+    pub(super) fn count_starts(&mut self) {
         let reports = &self.facts.reports;
         self.starts.retain(|starts| reports.iter().any(|report| report.slot == starts.slot));
         for report in reports {
@@ -144,7 +144,7 @@ impl Controller {
     }
 
     /// Stores the options that last served, and the number of voters while the spec does not tell it.
-    pub(super) fn keep_served(&mut self) {
+    pub(super) fn store_served_options(&mut self) {
         // One failed write is enough for a reconcile.
         if self.last.refused {
             return;

@@ -9,7 +9,7 @@ use super::Controller;
 use super::durable::{Change, Stored};
 
 impl Controller {
-    pub(super) fn heed_deletion(&mut self) {
+    pub(super) fn handle_deletion(&mut self) {
         // What is declared after the record of a deleted federation was removed is for the next task.
         let removed = self.record.deleted && self.facts.record_changed;
         if removed || !(self.deleted || self.record.deleted) {
@@ -17,7 +17,7 @@ impl Controller {
         }
         let (me, observations, parts) = (&self.names.site, self.tracker.observations(self.now), self.sites());
         let deletion = deletion::judge(me, self.deleted, &self.record, &parts, &observations);
-        let Some(next) = self.record.deleted_by(self.own.is_some(), &deletion) else { return };
+        let Some(next) = self.record.deleted_by(self.local_spec.is_some(), &deletion) else { return };
         let stopped = "deleted in every cluster: members are stopped, data and record stay".to_owned();
         if !next.deleted {
             let text = "declared again: members start on their data".to_owned();
@@ -44,8 +44,10 @@ impl Controller {
         let me = &self.names.site;
         let reports =
             |site| observations.iter().any(|(name, reported)| name == site && reported.age_ms < REACHABLE_MS);
-        let asked =
-            self.own.as_ref().is_some_and(|own| own.spec.sites().all(|site| site == me || reports(site)));
+        let asked = self
+            .local_spec
+            .as_ref()
+            .is_some_and(|own| own.spec.sites().all(|site| site == me || reports(site)));
         let code = if asked { ballot::missing(&observations, false) } else { Code::NoRecord };
         Reason::new(code).site(me)
     }

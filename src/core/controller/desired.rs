@@ -21,7 +21,7 @@ use crate::{adopt, node, recovery, restart, returned};
 
 /// The spec of the local CR.
 #[derive(Debug, Clone)]
-pub(super) struct OwnSpec {
+pub(super) struct LocalSpec {
     pub(super) spec: Arc<Spec>,
     pub(super) digest: Digest,
     pub(super) paused: bool,
@@ -30,10 +30,10 @@ pub(super) struct OwnSpec {
 }
 
 /// None if the spec has no valid layout.
-fn own(declared: Declared) -> Option<OwnSpec> {
+fn own(declared: Declared) -> Option<LocalSpec> {
     let Declared { spec, digest, paused } = declared;
     let (layout, lost_members) = (Arc::new(spec.layout().ok()?), spec.lost_members().collect());
-    Some(OwnSpec { spec, digest, paused, layout, lost_members })
+    Some(LocalSpec { spec, digest, paused, layout, lost_members })
 }
 
 /// The slots that other sites offer.
@@ -49,12 +49,12 @@ fn offered(view: &View) -> impl Iterator<Item = &Slot> {
 #[derive(Debug)]
 pub(super) struct Derived {
     layout: Option<Layout>,
-    own_slots: Vec<Slot>,
+    local_slots: Vec<Slot>,
     pub(super) sites: Vec<SiteName>,
 }
 
 /// The result of the last reconcile.
-pub(super) struct Last {
+pub(super) struct LastReconcile {
     pub(super) view: Option<Arc<View>>,
     pub(super) decision: Decision,
     /// Why no planned work may begin, if a maintenance window is closed.
@@ -74,7 +74,7 @@ pub(super) struct Last {
     pub(super) refused: bool,
 }
 
-impl Last {
+impl LastReconcile {
     pub(super) fn new(now: u64) -> Self {
         Self {
             view: None,
@@ -94,13 +94,13 @@ impl Last {
 
 impl Controller {
     /// Merges all observations and, if the local member is leader, starts the next step.
-    pub(super) fn decide(&mut self) {
+    pub(super) fn plan_next_change(&mut self) {
         self.note_distance();
         let rests = self.at_rest();
         if let Some(mut desired) = self.desired().filter(|_| !rests) {
             // The planner reads from the local observation whether this site has begun a hibernation.
             if self.hibernating.is_some() {
-                self.note_own();
+                self.update_local_observation();
             }
             let view = Arc::new(self.merge(&desired));
             if let Some(layout) = self.layout().filter(|_| desired.adopts.is_some()) {
@@ -142,7 +142,7 @@ impl Controller {
 
     /// The local CR has changed, is missing, or was deleted.
     pub(super) fn declare(&mut self, declared: Option<Declared>, deleted: bool) {
-        (self.own, self.deleted) = (declared.and_then(own), deleted);
+        (self.local_spec, self.deleted) = (declared.and_then(own), deleted);
         self.record.derived.take();
     }
 
@@ -154,13 +154,13 @@ impl Controller {
             let surviving = self.surviving();
             let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives).chain(&surviving);
             let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
-            Derived { own_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
+            Derived { local_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
         })
     }
 
     /// The local slots whose fenced members may have the most recent data, while a recovery from survivors is requested.
     pub(super) fn surviving(&self) -> Vec<Slot> {
-        let restore = self.own.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
+        let restore = self.local_spec.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
         let lives = self
             .record
             .incarnations
@@ -195,7 +195,7 @@ impl Controller {
     /// The desired state for the planner; none before the bootstrap.
     pub fn desired(&self) -> Option<Desired> {
         let (effective, layout) = (self.record.effective.as_ref()?, self.layout()?);
-        let own = self.own.as_ref();
+        let own = self.local_spec.as_ref();
         let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
         Some(Desired {
             generation: effective.generation,
@@ -240,7 +240,7 @@ impl Controller {
     fn retimed(&self) -> Option<Pending> {
         let (timing, effective) = (self.last.retimed?, self.record.effective.as_ref()?);
         let layout = self.layout()?;
-        self.own.as_ref().filter(|own| own.digest == effective.digest)?;
+        self.local_spec.as_ref().filter(|own| own.digest == effective.digest)?;
         Some(Pending {
             digest: effective.digest,
             sites: effective.spec.sites().cloned().collect(),
@@ -332,14 +332,14 @@ impl Controller {
     }
 
     /// The local slots: the desired ones, and those with an incarnation that is not archived.
-    pub fn own_slots(&self) -> Vec<Slot> {
-        self.derived().own_slots.clone()
+    pub fn local_slots(&self) -> Vec<Slot> {
+        self.derived().local_slots.clone()
     }
 
     /// The peer URLs of the local slots that have one.
     pub(super) fn urls(&self) -> Vec<(Slot, PeerUrl)> {
         let url = |slot: &Slot| Some((slot.clone(), self.facts.serving(slot)?.peer_url.clone()));
-        self.derived().own_slots.iter().filter_map(url).collect()
+        self.derived().local_slots.iter().filter_map(url).collect()
     }
 
     /// Whether the federation is active: every agent polls each second then.

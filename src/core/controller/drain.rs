@@ -11,7 +11,7 @@ use crate::membership::upgrade;
 use crate::reason::{Code, Reason};
 use crate::restart::{self, Cause, Restart};
 
-use super::local::Done;
+use super::local::OnSuccess;
 use super::rounds::{Purpose as Round, Replies};
 use super::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Stale};
 
@@ -36,7 +36,7 @@ pub(super) struct Restarts {
     pub(super) tokens: Tokens,
     /// The restarts that are due, as of the last view.
     pub(super) queue: Vec<Restart>,
-    asked: Option<Box<Asked>>,
+    asked: Option<Box<PendingToken>>,
     again_at: u64,
     /// A host that has not used its permission waits until then.
     unused_until: u64,
@@ -46,7 +46,7 @@ pub(super) struct Restarts {
     used: Option<u64>,
     /// Why the local member is not restarted yet.
     pub(super) refused: Option<Reason>,
-    host: Host,
+    host: Evictable,
     /// The change of what the host may evict that is in progress.
     changing: Option<Changing>,
     revoke_at: u64,
@@ -54,7 +54,7 @@ pub(super) struct Restarts {
 
 /// What the host may evict, as far as known.
 #[derive(Debug, Default, PartialEq, Eq)]
-enum Host {
+enum Evictable {
     /// A permission of an earlier agent may still be in force.
     #[default]
     Unsure,
@@ -76,18 +76,18 @@ enum Changing {
 
 impl Restarts {
     /// Whether nothing is requested, and nothing permitted that would have to be revoked within seconds.
-    pub(super) fn rest(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.asked.is_none()
             && self.changing.is_none()
             && self.refused.is_none()
             && self.unused_until == 0
-            && matches!(self.host, Host::Bound | Host::Spared(..))
+            && matches!(self.host, Evictable::Bound | Evictable::Spared(..))
     }
 
     /// The permission may have been changed outside quorate: it is revoked once more.
     pub(super) fn distrust(&mut self) {
-        if matches!(self.host, Host::Bound | Host::Spared(..)) {
-            self.host = Host::Unsure;
+        if matches!(self.host, Evictable::Bound | Evictable::Spared(..)) {
+            self.host = Evictable::Unsure;
         }
         if self.changing == Some(Changing::Revokes) {
             self.changing = Some(Changing::RevokesInVain);
@@ -105,8 +105,8 @@ impl Restarts {
     }
 
     /// Whether the host may evict the member of a slot because it has asked for it.
-    fn lets_go(&self, slot: &Slot) -> bool {
-        matches!(&self.host, Host::Admitted(admitted, _) if admitted == slot)
+    fn permits_eviction(&self, slot: &Slot) -> bool {
+        matches!(&self.host, Evictable::Admitted(admitted, _) if admitted == slot)
     }
 }
 
@@ -142,7 +142,7 @@ enum Purpose {
 
 /// A request for the token.
 #[derive(Debug)]
-struct Asked {
+struct PendingToken {
     due: Due,
     at: u64,
     answer: Option<Result<TokenGrant, Reason>>,
@@ -152,26 +152,26 @@ impl Controller {
     /// Whether the host may evict the member of a slot.
     pub(super) fn admits(&self, slot: &Slot) -> bool {
         match &self.restarts.host {
-            Host::Bound => false,
+            Evictable::Bound => false,
             // With turns it is likely that an earlier agent has left a permission.
-            Host::Unsure => self.facts.autoscaled,
-            Host::Admitted(admitted, _) | Host::Spared(admitted, _) => admitted == slot,
+            Evictable::Unsure => self.facts.autoscaled,
+            Evictable::Admitted(admitted, _) | Evictable::Spared(admitted, _) => admitted == slot,
         }
     }
 
     /// Whether it is the turn of a local member to be evicted. An agent that stops has to revoke that: nothing would end
     /// the turn if another member failed.
     pub const fn spares_member(&self) -> bool {
-        matches!(self.restarts.host, Host::Spared(..))
+        matches!(self.restarts.host, Evictable::Spared(..))
     }
 
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
-    pub(super) fn restart(&mut self) {
+    pub(super) fn restart_or_evict(&mut self) {
         if self.now >= self.restarts.unused_until {
             self.restarts.unused_until = 0;
         }
         if self.restarts.changing.is_none() {
-            self.bind_host();
+            self.revoke_eviction();
         }
         if self.restarts.changing.is_some() {
             return;
@@ -180,7 +180,7 @@ impl Controller {
             self.ask_for_token();
         }
         if let Some(asked) = self.restarts.asked.take_if(|asked| asked.answer.is_some())
-            && let Asked { due, at, answer: Some(answer) } = *asked
+            && let PendingToken { due, at, answer: Some(answer) } = *asked
         {
             self.token_answered(due, at, answer);
         }
@@ -201,7 +201,7 @@ impl Controller {
             }
             None => return self.refuse_restart(Code::ExecutorUnavailable.into()),
         };
-        self.restarts.asked = Some(Box::new(Asked { due, at: self.now, answer }));
+        self.restarts.asked = Some(Box::new(PendingToken { due, at: self.now, answer }));
     }
 
     /// The local member that is to be interrupted next.
@@ -225,7 +225,7 @@ impl Controller {
         let to = self.options_after(next, &i.slot, from)?;
         let (purpose, urgent) = match next.cause {
             Cause::Site if self.leaves(&i.slot) => (
-                Some(Purpose::Leave).filter(|_| !self.restarts.lets_go(&i.slot))?,
+                Some(Purpose::Leave).filter(|_| !self.restarts.permits_eviction(&i.slot))?,
                 self.facts.leaving.contains(&i.slot),
             ),
             Cause::Defragmentation => (Purpose::Defragment, next.urgent),
@@ -284,13 +284,13 @@ impl Controller {
 
     /// Whose turn it is to be evicted without a request, if an autoscaler needs that and the federation is idle.
     fn turn_of(&self) -> Option<Turn> {
-        let view = self.last.view.as_ref().filter(|_| self.facts.autoscaled && !self.busy())?;
+        let view = self.last.view.as_ref().filter(|_| self.facts.autoscaled && !self.is_active())?;
         spare::turn(view, &self.options()?, self.facts.unix_s)
     }
 
     /// The local member whose turn it is, unless it is leader.
     fn spare(&self) -> Option<Due> {
-        let idle = self.restarts.host == Host::Bound && self.now >= self.restarts.spare_at;
+        let idle = self.restarts.host == Evictable::Bound && self.now >= self.restarts.spare_at;
         let turn = self.turn_of().filter(|turn| idle && self.restarts.used != Some(turn.number))?;
         let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
         let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads);
@@ -323,15 +323,18 @@ impl Controller {
                         let Incarnation { slot, id, .. } = due.incarnation;
                         self.restarts.refused = None;
                         self.event("Restarting", format!("{slot}: it reads the current CA roots"));
-                        self.act(Done::Other("restart"), Action::Restart { slot, id, defragment: false });
+                        self.act(
+                            OnSuccess::Other("restart"),
+                            Action::Restart { slot, id, defragment: false },
+                        );
                     }
                     Purpose::Leave => {
                         let slot = due.incarnation.slot;
-                        self.let_go(Host::Admitted(slot.clone(), asked_at + begin_ms), slot);
+                        self.permit_eviction(Evictable::Admitted(slot.clone(), asked_at + begin_ms), slot);
                     }
                     Purpose::Spare(turn) => {
                         let slot = due.incarnation.slot;
-                        self.let_go(Host::Spared(slot.clone(), turn), slot);
+                        self.permit_eviction(Evictable::Spared(slot.clone(), turn), slot);
                     }
                 }
             }
@@ -356,7 +359,7 @@ impl Controller {
     }
 
     /// Permits the host to evict the member: in its turn, or as long as the token allows a restart to begin.
-    fn let_go(&mut self, host: Host, slot: Slot) {
+    fn permit_eviction(&mut self, host: Evictable, slot: Slot) {
         // Set before the command, so that other requests are refused meanwhile.
         self.restarts.host = host;
         self.restarts.changing = Some(Changing::Permits);
@@ -367,7 +370,7 @@ impl Controller {
         let Some(changing) = self.restarts.changing.take() else { return };
         if let Err(failure) = result {
             if changing == Changing::Permits {
-                self.restarts.host = Host::Unsure;
+                self.restarts.host = Evictable::Unsure;
                 self.restarts.spare_at = self.now + SPARE_AGAIN_MS;
             }
             self.restarts.revoke_at = self.now + REVOKE_AGAIN_MS;
@@ -377,32 +380,32 @@ impl Controller {
         match changing {
             Changing::Permits => {
                 self.restarts.refused = None;
-                if let Host::Admitted(slot, _) = &self.restarts.host {
+                if let Evictable::Admitted(slot, _) = &self.restarts.host {
                     self.event("MayLeave", format!("{slot}: its host may evict the member for a while"));
                 }
             }
-            Changing::Revokes => self.restarts.host = Host::Bound,
-            Changing::RevokesInVain => self.restarts.host = Host::Unsure,
+            Changing::Revokes => self.restarts.host = Evictable::Bound,
+            Changing::RevokesInVain => self.restarts.host = Evictable::Unsure,
         }
     }
 
     /// Revokes the permission once the member was evicted or its time is over; retried until it succeeds.
-    fn bind_host(&mut self) {
+    fn revoke_eviction(&mut self) {
         let (now, reports) = (self.now, &self.facts.reports);
         let runs = |slot: &Slot| reports.iter().any(|r| r.slot == *slot && r.process == Process::Running);
         let stays = match &self.restarts.host {
-            Host::Bound => true,
-            Host::Unsure => false,
-            Host::Admitted(slot, until) if now >= *until && runs(slot) => {
+            Evictable::Bound => true,
+            Evictable::Unsure => false,
+            Evictable::Admitted(slot, until) if now >= *until && runs(slot) => {
                 self.restarts.unused_until = now + UNUSED_AGAIN_MS;
                 false
             }
-            Host::Admitted(slot, _) => runs(slot),
-            Host::Spared(slot, turn) if !runs(slot) => {
+            Evictable::Admitted(slot, _) => runs(slot),
+            Evictable::Spared(slot, turn) if !runs(slot) => {
                 self.restarts.used = Some(turn.number);
                 false
             }
-            Host::Spared(_, turn) => {
+            Evictable::Spared(_, turn) => {
                 let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
                 !leads && self.turn_of() == Some(*turn)
             }
@@ -410,8 +413,8 @@ impl Controller {
         if !stays && now >= self.restarts.revoke_at {
             // The runtime knows only the slots that have an address: for others it is repeated.
             let unplaced =
-                !self.at_rest() && self.own_slots().iter().any(|slot| self.facts.address(slot).is_none());
-            let unsure = unplaced && self.restarts.host == Host::Unsure;
+                !self.at_rest() && self.local_slots().iter().any(|slot| self.facts.address(slot).is_none());
+            let unsure = unplaced && self.restarts.host == Evictable::Unsure;
             self.restarts.revoke_at = if unsure { now + REVOKE_AGAIN_MS } else { now };
             self.restarts.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
             self.commands.push(Command::Admit(None));

@@ -118,7 +118,7 @@ pub(super) enum After {
     /// A lost record is rebuilt.
     Recovery,
     /// An effect of the executor.
-    Effect(super::effects::Own),
+    Effect(super::effects::LocalWrite),
     /// A deleted record; whether it may stay deleted.
     Restore(bool),
 }
@@ -233,7 +233,7 @@ impl Controller {
             // Retried with the next samples.
             After::HighWater(ids) if !durable => self.look.marks.retain(|id, _| !ids.contains(id)),
             After::Recovery if durable => self.recovered(),
-            After::Effect(own) => self.own_written(own, durable),
+            After::Effect(own) => self.local_written(own, durable),
             _ => {}
         }
     }

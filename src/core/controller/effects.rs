@@ -17,7 +17,7 @@ const PATIENCE_MS: u64 = 4_000;
 
 /// The write of the local record with which an effect begins.
 #[derive(Debug)]
-pub(super) enum Own {
+pub(super) enum LocalWrite {
     /// An intent, the sites to ask afterwards, and the local `sent_by_me`.
     Ack(Arc<Intent>, Vec<SiteName>, bool),
     Sent,
@@ -51,7 +51,7 @@ impl Controller {
             }
             Effect::Propose(intent, sites) => self.propose(intent, sites),
             Effect::MarkSent(seq, sent) => match self.record.mark_sent(seq, sent) {
-                Some(next) => self.write(Change::record(next).after(After::Effect(Own::Sent))),
+                Some(next) => self.write(Change::record(next).after(After::Effect(LocalWrite::Sent))),
                 None => self.run.answer(Answer::Marked(false)),
             },
             Effect::Send { call, deadline_ms, not_after_ms } => {
@@ -68,7 +68,7 @@ impl Controller {
                     Recipients::These(sites)
                 };
                 let change = Change::record(self.record.resolve(&resolution));
-                self.write(change.after(After::Effect(Own::Result(resolution, recipients))));
+                self.write(change.after(After::Effect(LocalWrite::Result(resolution, recipients))));
             }
             Effect::Finish(outcome) => self.finished(outcome),
         }
@@ -79,21 +79,21 @@ impl Controller {
         match self.record.propose(&intent, self.witness()) {
             Ok(next) => {
                 let sent = next.intent.as_ref().is_some_and(|held| held.sent_by_me);
-                self.write(Change::record(next).after(After::Effect(Own::Ack(intent, sites, sent))));
+                self.write(Change::record(next).after(After::Effect(LocalWrite::Ack(intent, sites, sent))));
             }
             Err(reason) => self.run.answer(Answer::Acks(vec![(self.names.site.clone(), Err(reason))])),
         }
     }
 
-    pub(super) fn own_written(&mut self, own: Own, durable: bool) {
+    pub(super) fn local_written(&mut self, own: LocalWrite, durable: bool) {
         match own {
-            Own::Sent => self.run.answer(Answer::Marked(durable)),
+            LocalWrite::Sent => self.run.answer(Answer::Marked(durable)),
             // No other agent is asked for what the local one has not acknowledged.
-            Own::Ack(..) if !durable => {
+            LocalWrite::Ack(..) if !durable => {
                 self.run.answer(Answer::Acks(vec![(self.names.site.clone(), Err(self.no_record()))]));
             }
-            Own::Ack(intent, mut sites, sent) => {
-                self.reach_moment(Moment::ProposeOwn);
+            LocalWrite::Ack(intent, mut sites, sent) => {
+                self.reach_moment(Moment::ProposeLocal);
                 let mut awaited = self.reachable(|site| self.run.needs_attestation(site, &sites));
                 awaited.extend(self.target_site(&intent.kind));
                 sites.retain(|site| *site != self.names.site);
@@ -103,7 +103,7 @@ impl Controller {
                 self.hurry_after(enough);
             }
             // If it is not durable here, the intent stays pending and is judged again.
-            Own::Result(resolution, recipients) => {
+            LocalWrite::Result(resolution, recipients) => {
                 self.reach_moment(Moment::ResolveLocal);
                 let mut sites = match recipients {
                     Recipients::These(sites) => sites,

@@ -38,7 +38,7 @@ impl Controller {
         } else if unbound && self.ending.unverified && self.unknown_everywhere() {
             "no site has the earlier etcd of this name any more"
         } else if lingered.is_some_and(|ms| {
-            self.own.is_some() || ms >= LINGER_MAX_MS || (ms >= LINGER_MS && self.concluded())
+            self.local_spec.is_some() || ms >= LINGER_MAX_MS || (ms >= LINGER_MS && self.concluded())
         }) {
             "the deleted federation has no record here"
         } else {
@@ -74,6 +74,6 @@ impl Controller {
                 name == site && reported.age_ms < REACHABLE_MS && reported.observation.record.uid.is_none()
             })
         };
-        self.own.is_some() && self.others().iter().all(unbound)
+        self.local_spec.is_some() && self.others().iter().all(unbound)
     }
 }

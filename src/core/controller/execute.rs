@@ -135,7 +135,7 @@ impl Controller {
     /// Starts a run if this agent has something to execute.
     pub(super) fn execute(&mut self, view: &View, desired: &Desired) {
         let now = self.now;
-        self.note_loneliness(view, desired);
+        self.note_missing_peers(view, desired);
         self.step_aside(now);
         let wanted = matches!(self.last.decision, Decision::Step(_)) || view.open.is_some();
         if self.run.active() || now < self.run.again_at || !view.own_leads || !wanted {
@@ -153,7 +153,7 @@ impl Controller {
         let run =
             Run { machine, slot, before, waits, target: None, effects: 0, planned: None, moving: false };
         self.run.current = Some(Box::new(run));
-        self.continue_run();
+        self.drive_executor();
     }
 
     /// Explains why a pending intent cannot be resolved, instead of only that it is pending.
@@ -175,7 +175,7 @@ impl Controller {
     }
 
     /// Starts effects until one has to be awaited.
-    pub(super) fn continue_run(&mut self) {
+    pub(super) fn drive_executor(&mut self) {
         while self.writing.is_none()
             && self.run.ready(self.now)
             && let Some(run) = &mut self.run.current
@@ -215,7 +215,7 @@ impl Controller {
 
     /// Everything that the executor judges a step by; none if there is no desired state any more.
     fn fresh_look(&mut self) -> Option<Answer> {
-        self.note_own();
+        self.update_local_observation();
         let desired = self.desired()?;
         let view = self.merge(&desired);
         // The slot of a learner that may be dropped: afterwards no list contains it.
@@ -324,7 +324,7 @@ impl Controller {
     }
 
     /// Tracks whether this agent leads and wants a step but reaches too few agents, and who could lead instead.
-    fn note_loneliness(&mut self, view: &View, desired: &Desired) {
+    fn note_missing_peers(&mut self, view: &View, desired: &Desired) {
         if !view.own_leads {
             self.run.lonely_since = None;
             return;

@@ -146,7 +146,7 @@ impl Controller {
 
     /// The local slots, and those of all other incarnations that are still published.
     pub(super) fn needs(&self) -> Vec<(Slot, Option<PeerUrl>)> {
-        let mut slots = self.own_slots();
+        let mut slots = self.local_slots();
         for i in self.record.incarnations.iter().filter(|i| i.state != IncarnationState::Removed) {
             if !slots.contains(&i.slot) {
                 slots.push(i.slot.clone());

@@ -1,7 +1,7 @@
 //! Stops the local members for a hibernation as [`crate::membership::hibernation`] decides it, and lets them start again.
 
 use super::durable::Change;
-use super::local::Done;
+use super::local::OnSuccess;
 use super::{Action, Command, Controller, Supervised};
 use crate::backup::{Wanted, Work};
 use crate::federation::hibernation::{Hibernated, Hibernation, Seal};
@@ -57,7 +57,7 @@ impl Controller {
     /// The slot that is backed up although it does not lead. It stays afterwards: a store may still lack that backup.
     pub(super) fn sealing(&self) -> Option<Slot> {
         if let Some(hibernated) = &self.record.hibernated {
-            return hibernated.seal.and_then(|_| self.own_slots().pop());
+            return hibernated.seal.and_then(|_| self.local_slots().pop());
         }
         let state = self.hibernating.as_ref().filter(|state| state.seal.is_some())?;
         state.led.as_ref().map(|(slot, ..)| slot.clone())
@@ -70,7 +70,7 @@ impl Controller {
         let effective = self.record.effective.as_ref().is_some_and(|effective| effective.spec.hibernates());
         // Without a leader no spec is activated: the local one is enough to wake, and its absence changes nothing.
         let reported = self
-            .own
+            .local_spec
             .as_ref()
             .map(|own| own.spec.hibernates() && recovery::wanted(&self.record, &own.spec).is_none());
         let hibernated = self.record.hibernated.is_some();
@@ -154,7 +154,7 @@ impl Controller {
             |i: &&Incarnation| self.report(&i.slot).is_some_and(|report| report.process == Process::Stopped);
         let slot = self.started().find(stopped).map(|i| i.slot.clone());
         if let Some(slot) = slot.filter(|_| self.local.free(self.now)) {
-            self.act(Done::Other("hibernation"), Action::Suspend(slot));
+            self.act(OnSuccess::Other("hibernation"), Action::Suspend(slot));
         }
     }
 
@@ -222,8 +222,9 @@ impl Controller {
             self.started().filter(|i| state.ends.iter().all(|(slot, _)| *slot != i.slot)).collect();
         let action = |i: &&Incarnation| {
             let slot = i.slot.clone();
-            let other = |action| Some((Done::Other("hibernation"), action));
-            let suspend = |end| Some((Done::Suspended(slot.clone(), end), Action::Suspend(slot.clone())));
+            let other = |action| Some((OnSuccess::Other("hibernation"), action));
+            let suspend =
+                |end| Some((OnSuccess::Suspended(slot.clone(), end), Action::Suspend(slot.clone())));
             match self.report(&slot).map(|report| (&report.process, &report.dir)) {
                 Some((Process::Stopped, Some(DirFacts::Present { term, index, .. }))) => {
                     // The log of a member that was just removed proves nothing about the voters.
@@ -247,7 +248,7 @@ impl Controller {
             return;
         }
         if let Some(report) = self.facts.reports.first() {
-            return self.act(Done::Other("hibernation"), Action::Suspend(report.slot.clone()));
+            return self.act(OnSuccess::Other("hibernation"), Action::Suspend(report.slot.clone()));
         }
         let ends: Vec<Mark> = state.ends.iter().filter_map(|(_, end)| *end).collect();
         let end = |i: &Incarnation| Some((i.id, state.ends.iter().find(|(slot, _)| *slot == i.slot)?.1?));

@@ -65,7 +65,7 @@ pub enum Input {
     /// An operator asks for a compaction, a defragmentation of all voters, and the end of a NOSPACE alarm.
     Reclaim,
     /// The facts about the local backups have changed.
-    Backups,
+    Facts,
     /// The reports of the supervisors have changed.
     Reported,
     /// All supervisors that the controller [listens to](super::Controller::listens_to) have sent a sample.

@@ -124,7 +124,7 @@ impl Controller {
     }
 
     pub(super) fn probe(&mut self) {
-        let period = if self.busy() { BUSY_MS } else { CALM_MS };
+        let period = if self.is_active() { BUSY_MS } else { CALM_MS };
         let list = self.probed_list();
         self.look.links.listed.retain(|id, _| list.get(*id).is_some());
         for member in list.iter() {
@@ -204,7 +204,7 @@ impl Controller {
     /// The local links. In an idle federation no site needs the exact time of the last probe, and links that turn stale
     /// and recent with each probe would be news for every site. They count as stale then, which permits nothing.
     pub(super) fn links(&self) -> Vec<Link> {
-        let busy = self.busy();
+        let busy = self.is_active();
         let row = |m: &ListedMember| {
             let link = self.look.links.listed.get(&m.id)?.link(m.id, self.now);
             Some(Link { stale: link.stale || (!busy && link.misses == 0), ..link })

@@ -25,8 +25,8 @@ const RESUMES: u8 = 10;
 
 /// The one action in progress.
 #[derive(Debug, Default)]
-pub(super) struct Doing {
-    what: Option<Done>,
+pub(super) struct LocalWork {
+    what: Option<OnSuccess>,
     result: Option<Result<(), Failure>>,
     again_at: u64,
     /// Local clock at which supervisors accepted their last grant.
@@ -35,7 +35,7 @@ pub(super) struct Doing {
     resumes: BTreeMap<IncarnationId, u8>,
 }
 
-impl Doing {
+impl LocalWork {
     pub(super) const fn active(&self) -> bool {
         self.what.is_some()
     }
@@ -57,7 +57,7 @@ impl Doing {
 
 /// What the success of an action means.
 #[derive(Debug)]
-pub(super) enum Done {
+pub(super) enum OnSuccess {
     Granted(IncarnationId),
     /// An interrupted seed was stopped, and its directory archived.
     Unseeded(IncarnationId),
@@ -77,7 +77,7 @@ fn waits_for_mark(report: &MemberReport) -> bool {
 
 impl Controller {
     /// Performs one local action.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn reconcile_local_members(&mut self) {
         let Some(uid) = self.record.uid.filter(|_| self.local.free(self.now)) else { return };
         if self.hibernation().is_some() && !self.at_rest() {
             return;
@@ -85,7 +85,7 @@ impl Controller {
         if let Some(id) = self.unrecorded_grant() {
             return self.record_grant(id);
         }
-        let Some(action) = self.look_at_own(node::next).flatten() else { return };
+        let Some(action) = self.with_local_state(node::next).flatten() else { return };
         match action {
             LocalAction::Plan(slot) => {
                 let mut next = Record::clone(&self.record);
@@ -113,7 +113,7 @@ impl Controller {
             // It needs certificates of the external CA first.
             LocalAction::Supervise(_) if self.uncertified() => {}
             LocalAction::Supervise(slot) => {
-                self.act(Done::Other("supervise"), Action::Supervise(Supervised { uid, slot }));
+                self.act(OnSuccess::Other("supervise"), Action::Supervise(Supervised { uid, slot }));
             }
             LocalAction::Grant(mut grant) => {
                 grant.settings = self.first_options(&grant);
@@ -128,7 +128,7 @@ impl Controller {
                     self.write(Change::record(node::with(&self.record, id, |i| i.archived = true)));
                 }
             }
-            LocalAction::Retire(slot) => self.act(Done::Other("retire"), Action::Retire(slot)),
+            LocalAction::Retire(slot) => self.act(OnSuccess::Other("retire"), Action::Retire(slot)),
         }
     }
 
@@ -144,7 +144,7 @@ impl Controller {
     fn archive(&mut self, id: IncarnationId, reason: &'static str) {
         let Some(slot) = self.record.incarnation(id).map(|i| i.slot.clone()) else { return };
         self.event("Archiving", format!("incarnation {id} of {slot}: {reason}"));
-        self.act(Done::Other("archive"), Action::Archive(slot, id, reason));
+        self.act(OnSuccess::Other("archive"), Action::Archive(slot, id, reason));
     }
 
     /// Gives up the wait for the directory of a lost member, because a restore replaces its cluster.
@@ -188,28 +188,28 @@ impl Controller {
     }
 
     /// Allocates addresses for new slots before anything is published about them. An ended federation gets none.
-    pub(super) fn place(&mut self) {
+    pub(super) fn allocate_addresses(&mut self) {
         // An address that cannot be allocated must not hold up the recovery of a record.
         let resumes = self.missing.is_some() && !self.recovery.resumed;
         if self.at_rest() || resumes || !self.local.free(self.now) {
             return;
         }
-        let mut slots = self.own_slots();
+        let mut slots = self.local_slots();
         slots.retain(|slot| self.facts.address(slot).is_none());
         if !slots.is_empty() {
-            self.act(Done::Other("address"), Action::Place(slots));
+            self.act(OnSuccess::Other("address"), Action::Place(slots));
         }
     }
 
     /// A grant for a local member to resume with other settings.
     pub(super) fn resume_grant(&self, i: &Incarnation, settings: EtcdOptions) -> Option<Grant> {
         let url = &self.facts.serving(&i.slot)?.peer_url;
-        let grant = self.look_at_own(|local| node::grant(local, i, url, GrantKind::Resume))??;
+        let grant = self.with_local_state(|local| node::grant(local, i, url, GrantKind::Resume))??;
         Some(Grant { settings, ..grant })
     }
 
     /// Decides something from all that is known about the local members; none without a spec.
-    fn look_at_own<T>(&self, decide: impl FnOnce(Local<'_>) -> T) -> Option<T> {
+    fn with_local_state<T>(&self, decide: impl FnOnce(Local<'_>) -> T) -> Option<T> {
         let (spec, layout) = (self.record.agreed()?, self.layout()?);
         let mut reports = self.facts.reports.clone();
         for report in &mut reports {
@@ -245,7 +245,7 @@ impl Controller {
     }
 
     /// Writes a lost mark again for a supervisor that waits for it; the record contains the same.
-    pub(super) fn renew_marks(&mut self) {
+    pub(super) fn renew_lost_marks(&mut self) {
         let waiting = self.facts.reports.iter().filter(|report| waits_for_mark(report));
         let known = waiting.filter_map(|report| self.record.incarnation(report.incarnation.as_ref()?.id));
         if self.local.free(self.now) {
@@ -327,7 +327,7 @@ impl Controller {
         let first = grant.kind != GrantKind::Resume;
         let before = if first { IncarnationState::Added } else { i.state };
         self.expect_start(&grant.slot, &grant.settings);
-        self.local.what = Some(Done::Granted(i.id));
+        self.local.what = Some(OnSuccess::Granted(i.id));
         let change = Change::default().mark(&Incarnation { state: before, ..i });
         self.write(change.then(Command::Member(Action::Grant(Box::new(grant)))).after(After::Grant));
     }
@@ -340,45 +340,45 @@ impl Controller {
                 "Archiving",
                 format!("incarnation {id} of {slot}: interrupted seed of a lower ballot"),
             );
-            self.act(Done::Unseeded(id), Action::Archive(slot, id, "unseeded"));
+            self.act(OnSuccess::Unseeded(id), Action::Archive(slot, id, "unseeded"));
         }
     }
 
-    pub(super) fn act(&mut self, what: Done, action: Action) {
+    pub(super) fn act(&mut self, what: OnSuccess, action: Action) {
         self.local.what = Some(what);
         self.commands.push(Command::Member(action));
     }
 
     /// Records the result of the last action.
-    pub(super) fn local_done(&mut self) {
+    pub(super) fn finish_local_action(&mut self) {
         let Some(result) = self.local.result.take() else { return };
         let Some(done) = self.local.what.take() else { return };
         self.look.soon();
         let what = match done {
-            Done::Granted(_) => "grant",
-            Done::Unseeded(_) => "archive of an interrupted seed",
-            Done::Followed(..) => "peer URL",
-            Done::Suspended(..) => "hibernation",
-            Done::Resumed => "resume",
-            Done::Other(what) => what,
+            OnSuccess::Granted(_) => "grant",
+            OnSuccess::Unseeded(_) => "archive of an interrupted seed",
+            OnSuccess::Followed(..) => "peer URL",
+            OnSuccess::Suspended(..) => "hibernation",
+            OnSuccess::Resumed => "resume",
+            OnSuccess::Other(what) => what,
         };
         if let Err(failure) = result {
             return self.fail(what, failure);
         }
         self.succeeded(what);
         match done {
-            Done::Granted(id) => {
+            OnSuccess::Granted(id) => {
                 self.local.resumes.remove(&id);
                 self.local.granted.extend(self.record.incarnation(id).map(|i| (i.slot.clone(), self.now)));
                 self.record_grant(id);
             }
-            Done::Unseeded(id) => {
+            OnSuccess::Unseeded(id) => {
                 self.write(Change::record(node::with(&self.record, id, |i| i.archived = true)));
             }
-            Done::Followed(slot, listed) => self.followed(&slot, &listed),
-            Done::Suspended(slot, end) => self.suspended(slot, end),
-            Done::Resumed => self.recovery.resumed = true,
-            Done::Other(_) => {}
+            OnSuccess::Followed(slot, listed) => self.followed(&slot, &listed),
+            OnSuccess::Suspended(slot, end) => self.suspended(slot, end),
+            OnSuccess::Resumed => self.recovery.resumed = true,
+            OnSuccess::Other(_) => {}
         }
     }
 

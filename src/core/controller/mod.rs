@@ -62,7 +62,7 @@ pub use command::{
 };
 pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
-pub use publish::Snapshot;
+pub use publish::Published;
 pub use question::{Question, Reply, RequestId, RoundId, Sender};
 pub use routes::Others;
 
@@ -71,7 +71,7 @@ const BUSY_MS: u64 = 250;
 /// The same while the federation is idle; inputs are handled immediately anyway.
 const CALM_MS: u64 = 2_000;
 /// An idle federation without news is fully reconciled only this often: nothing but the age of its data changes.
-const DOZE_MS: u64 = 30_000;
+const RESYNC_MS: u64 = 30_000;
 /// How often one reconcile starts over. The limit only stops an endless loop after a bug.
 const RESTARTS: u8 = 16;
 
@@ -81,37 +81,37 @@ const STEPS: [Step; 34] = [
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
     Step::Always(Controller::end_rounds),
-    Step::Always(Controller::high_water),
-    Step::Always(Controller::local_done),
-    Step::Always(Controller::continue_run),
-    Step::Always(Controller::sort_out_strangers),
-    Step::Always(Controller::place),
-    Step::Always(Controller::relocate),
-    Step::Always(Controller::vouch),
-    Step::Always(Controller::heed_loss),
-    Step::Always(Controller::mark_again),
-    Step::Always(Controller::note_starts),
+    Step::Always(Controller::write_high_water_marks),
+    Step::Always(Controller::finish_local_action),
+    Step::Always(Controller::drive_executor),
+    Step::Always(Controller::update_participants),
+    Step::Always(Controller::allocate_addresses),
+    Step::Always(Controller::change_peer_urls),
+    Step::Always(Controller::vouch_for_directories),
+    Step::Always(Controller::restore_deleted_record),
+    Step::Always(Controller::restore_deleted_marks),
+    Step::Always(Controller::count_starts),
     Step::Always(Controller::read_roots),
     Step::Always(Controller::observe),
-    Step::Always(Controller::note_own),
-    Step::Always(Controller::recover),
+    Step::Always(Controller::update_local_observation),
+    Step::Always(Controller::rebuild_record),
     Step::Recorded(Controller::prepare_adoption),
     Step::Recorded(Controller::bootstrap),
-    Step::Recorded(Controller::catch_up),
-    Step::Recorded(Controller::stand),
-    Step::Recorded(Controller::heed_deletion),
-    Step::Recorded(Controller::renew_marks),
+    Step::Recorded(Controller::catch_up_with_peers),
+    Step::Recorded(Controller::record_participation),
+    Step::Recorded(Controller::handle_deletion),
+    Step::Recorded(Controller::renew_lost_marks),
     Step::Recorded(Controller::hibernate),
-    Step::Recorded(Controller::tend),
+    Step::Recorded(Controller::reconcile_local_members),
     Step::Always(Controller::fetch_specs),
-    Step::Always(Controller::decide),
-    Step::Recorded(Controller::keep_served),
+    Step::Always(Controller::plan_next_change),
+    Step::Recorded(Controller::store_served_options),
     Step::Recorded(Controller::follow_sponsor),
     Step::Recorded(Controller::set_authentication),
     Step::Always(Controller::assign_backups),
-    Step::Always(Controller::restart),
-    Step::Always(Controller::answer),
-    Step::Always(Controller::end),
+    Step::Always(Controller::restart_or_evict),
+    Step::Always(Controller::answer_peers),
+    Step::Always(Controller::publish_and_route),
 ];
 
 #[derive(Clone, Copy)]
@@ -184,7 +184,7 @@ pub struct Controller {
     failing: BTreeMap<&'static str, Option<Reason>>,
     tracker: Tracker,
     arrivals: parts::Arrivals,
-    own: Option<desired::OwnSpec>,
+    local_spec: Option<desired::LocalSpec>,
     /// The local CR was deleted. Otherwise it is unknown why there is none.
     deleted: bool,
     rounds: rounds::Rounds,
@@ -194,9 +194,9 @@ pub struct Controller {
     specs: specs::Specs,
     look: observe::Look,
     published: publish::LastPublished,
-    ballot: bootstrap::Asking,
+    ballot: bootstrap::Coordinator,
     adopting: adopt::Adopting,
-    local: local::Doing,
+    local: local::LocalWork,
     starts: Vec<crashes::Starts>,
     trusting: trust::Trusting,
     authenticating: Option<admission::Authenticating>,
@@ -210,7 +210,7 @@ pub struct Controller {
     backups: backups::Assigned,
     ending: ending::Ending,
     run: execute::Runs,
-    last: desired::Last,
+    last: desired::LastReconcile,
 }
 
 impl std::fmt::Debug for Controller {
@@ -240,7 +240,7 @@ impl Controller {
             missing,
             failing: BTreeMap::new(),
             arrivals: parts::Arrivals::default(),
-            own: None,
+            local_spec: None,
             deleted: false,
             rounds: rounds::Rounds::default(),
             requests: answer::Requests::default(),
@@ -249,9 +249,9 @@ impl Controller {
             specs: specs::Specs::default(),
             look: observe::Look::default(),
             published: publish::LastPublished::default(),
-            ballot: bootstrap::Asking::default(),
+            ballot: bootstrap::Coordinator::default(),
             adopting: adopt::Adopting::default(),
-            local: local::Doing::default(),
+            local: local::LocalWork::default(),
             starts: Vec::new(),
             trusting: trust::Trusting::default(),
             authenticating: None,
@@ -264,7 +264,7 @@ impl Controller {
             backups: backups::Assigned::default(),
             ending: ending::Ending::default(),
             run: execute::Runs::default(),
-            last: desired::Last::new(now),
+            last: desired::LastReconcile::new(now),
         }
     }
 
@@ -292,7 +292,7 @@ impl Controller {
             Input::Spec(declared) => self.declare(declared, false),
             Input::Deleted => self.declare(None, true),
             Input::Reconcile => self.reconcile(),
-            Input::Backups => {}
+            Input::Facts => {}
             Input::View { site, observation, age_ms, arrival } => {
                 self.receive_observation(&site, observation, age_ms, arrival);
             }
@@ -342,7 +342,7 @@ impl Controller {
             match std::mem::take(&mut self.due) {
                 Due::Nothing => return,
                 // The result of a poll is followed by a reconcile unless the federation is idle.
-                Due::Polls if (self.look.poll_due(self.now) && self.busy()) || self.idle(env) => {
+                Due::Polls if (self.look.poll_due(self.now) && self.is_active()) || self.is_idle(env) => {
                     return self.observe();
                 }
                 Due::Polls | Due::Reconcile => self.progress = Some(Progress::default()),
@@ -380,7 +380,7 @@ impl Controller {
         self.last.refused = false;
     }
 
-    fn end(&mut self) {
+    fn publish_and_route(&mut self) {
         self.publish_if_changed();
         self.commands.push(Command::Route);
         if self.run.ready(self.now) || self.requests.ready() || self.rounds.wait_ms(self.now) == Some(0) {
@@ -398,24 +398,24 @@ impl Controller {
 
     /// Whether nothing has changed since the last reconcile. Then only the polls that are due run: a thousand idle
     /// federations would otherwise keep a processor busy.
-    fn idle(&self, env: &impl Env) -> bool {
-        self.now.saturating_sub(self.last.looked_at) < DOZE_MS
+    fn is_idle(&self, env: &impl Env) -> bool {
+        self.now.saturating_sub(self.last.looked_at) < RESYNC_MS
             && self.last.view.is_some()
             && !self.last.refused
             && self.last.reachable == self.tracker.fresh(self.now)
             && self.troubles().next().is_none()
             && self.missing.is_none()
             && self.rounds.is_empty()
-            && self.restarts.rest()
+            && self.restarts.is_idle()
             && !self.specs.wanting()
             && !self.awaits_roots()
             && !self.vouching.waits()
-            && !self.busy()
+            && !self.is_active()
             && env.backups() == self.facts.backups
     }
 
     /// Whether the federation is active here or at another site: then this agent polls every second.
-    pub fn busy(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.last.attention || self.run.active() || self.local.active() || self.tracker.others_active()
     }
 

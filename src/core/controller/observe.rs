@@ -113,7 +113,7 @@ impl Controller {
     pub(super) fn observe(&mut self) {
         if self.look.poll_due(self.now) {
             self.look.sampling = true;
-            self.look.due = self.now + if self.busy() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
+            self.look.due = self.now + if self.is_active() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
             self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
         }
         self.probe();
@@ -126,7 +126,7 @@ impl Controller {
     /// The local slots whose supervisors' samples replace a poll now, once each has sent one. That is enough while the
     /// federation is idle, and costs a fraction of polling; an active federation polls the etcds.
     pub fn listens_to(&self) -> Option<Vec<Slot>> {
-        (!self.look.sampling && !self.busy() && self.adopts().is_none()).then(|| self.running())
+        (!self.look.sampling && !self.is_active() && self.adopts().is_none()).then(|| self.running())
     }
 
     pub(super) fn take_supervisor_sample(&mut self, sampled: Sampled) -> Due {
@@ -162,7 +162,7 @@ impl Controller {
         if !self.run.looked(true_at) || before != after {
             self.look.soon();
         }
-        if !same || before != after || self.busy() {
+        if !same || before != after || self.is_active() {
             return Due::Reconcile;
         }
         self.still_true();
@@ -170,7 +170,7 @@ impl Controller {
     }
 
     /// Updates the local observation in the tracker.
-    pub(super) fn note_own(&mut self) {
+    pub(super) fn update_local_observation(&mut self) {
         let observation = self.observation();
         let age = self.now.saturating_sub(self.look.true_at);
         if self.tracker.observation(&self.names.site).is_none_or(|old| **old != observation) {
@@ -181,17 +181,17 @@ impl Controller {
     }
 
     fn observation(&self) -> SiteObservation {
-        let held_up = self.held_up();
+        let blocked_by = self.blocked_by();
         let offers =
             |layout| node::offers(&self.record, layout, &self.names.site, &self.facts.reports, &self.urls());
         SiteObservation {
             site: self.names.site.clone(),
-            spec: self.own.as_ref().map(|own| own.digest),
+            spec: self.local_spec.as_ref().map(|own| own.digest),
             deleted: self.deleted,
-            paused: self.own.as_ref().is_some_and(|own| own.paused),
+            paused: self.local_spec.as_ref().is_some_and(|own| own.paused),
             record: self.summary(),
             members: self.local_members(),
-            offers: self.layout().filter(|_| held_up.is_none()).map(offers).unwrap_or_default(),
+            offers: self.layout().filter(|_| blocked_by.is_none()).map(offers).unwrap_or_default(),
             links: self.links(),
             peers: self.peer_links(),
             reached: self.look.links.reached(self.now),
@@ -201,7 +201,7 @@ impl Controller {
             maintenance: self.facts.maintenance || self.defragments(),
             has_data: self.missing.is_some() || !self.record.incarnations.is_empty(),
             seen: self.tracker.seen(),
-            held_up,
+            held_up: blocked_by,
             moved: self.tracker.moved(),
             handover: self.restarts.tokens.handover(),
             hindered: self.hindrances().collect(),
@@ -221,7 +221,7 @@ impl Controller {
 
     /// The data of local members, if a recovery from survivors is requested.
     fn left(&self) -> Option<Vec<Left>> {
-        let restore = recovery::wanted(&self.record, &self.own.as_ref()?.spec)?;
+        let restore = recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec)?;
         let survivors = restore.mode == RestoreMode::Survivors;
         let wanted = self.layout().map(|layout| layout.slots.as_slice()).unwrap_or_default();
         survivors.then(|| recovery::left(&self.record, wanted, &self.facts.reports)).flatten()

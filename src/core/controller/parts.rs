@@ -41,7 +41,7 @@ impl Controller {
         Parts {
             me: &self.names.site,
             record: &self.record,
-            own: self.own.as_ref().map(|own| own.spec.as_ref()),
+            own: self.local_spec.as_ref().map(|own| own.spec.as_ref()),
             hosts: list.map(site_of),
             led: list.is_some_and(|view| view.leader.is_some()),
         }
@@ -58,7 +58,7 @@ impl Controller {
         if self.missing.is_some() || self.record.uid.is_none() {
             // A federation may move here from sites that the CR does not name at all. They could bind this site with the
             // activation of that CR; if that has not arrived, their word that it is effective does the same.
-            if let Some(own) = self.own.as_ref().filter(|_| self.missing.is_none()) {
+            if let Some(own) = self.local_spec.as_ref().filter(|_| self.missing.is_none()) {
                 let reachable = self.tracker.known().filter_map(|site| self.tracker.observation(site));
                 let all =
                     reachable.chain(self.arrivals.strangers.values().map(|stranger| &stranger.observation));
@@ -90,7 +90,7 @@ impl Controller {
         // An activation that was given up has bound the site, but has not let it join.
         let outside =
             self.record.uid.is_none() || (self.record.effective.is_none() && self.record.vote.is_none());
-        if outside && self.own.is_some() {
+        if outside && self.local_spec.is_some() {
             sites.extend(self.arrivals.strangers.keys().cloned());
             sites.sort();
             sites.dedup();
@@ -151,7 +151,7 @@ impl Controller {
 
     /// Uses the stored observations of sites that participate now, and stores those of sites that no longer do: an
     /// observation is sent only once.
-    pub(super) fn sort_out_strangers(&mut self) {
+    pub(super) fn update_participants(&mut self) {
         let (now, sites) = (self.now, self.senders());
         let me = &self.names.site;
         let gone: Vec<SiteName> =
@@ -174,7 +174,7 @@ impl Controller {
     }
 
     /// Adopts what other sites recorded while this one was away: removals, activations and former participants.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn catch_up_with_peers(&mut self) {
         if self.record.seeded.is_none() {
             return;
         }
@@ -189,7 +189,7 @@ impl Controller {
         let removed =
             list.and_then(|list| others().find_map(|reported| self.record.catch_up_removed(reported, list)));
         let removed = removed.map(|next| self.undenied(next)).filter(|next| *next != *self.record);
-        let own = self.own.as_ref().map(|own| own.digest);
+        let own = self.local_spec.as_ref().map(|own| own.digest);
         // The spec may come from any source: the published digest identifies it.
         let activated = || {
             others().find_map(|reported| {
@@ -205,7 +205,7 @@ impl Controller {
     }
 
     /// Records whether the effective spec contains this site.
-    pub(super) fn stand(&mut self) {
+    pub(super) fn record_participation(&mut self) {
         let Some(next) = self.record.standing(&self.names.site) else { return };
         let (kind, text) = match next.retired {
             Some(generation) => (

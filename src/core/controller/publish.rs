@@ -35,7 +35,7 @@ pub(super) struct LastPublished {
 
 /// The state of a federation, for users.
 #[derive(Debug, Clone)]
-pub struct Snapshot {
+pub struct Published {
     /// The status.
     pub status: Status,
     /// The view that it was derived from, with ages and indices.
@@ -56,7 +56,7 @@ pub struct Snapshot {
     pub gone: bool,
 }
 
-impl Snapshot {
+impl Published {
     /// The snapshot before the first observation.
     pub fn new(names: &super::Names) -> Self {
         Self {
@@ -100,7 +100,7 @@ impl Controller {
 
     /// Publishes the local observation if it is new, and updates the status.
     pub(super) fn publish_if_changed(&mut self) {
-        self.note_own();
+        self.update_local_observation();
         let Some(observation) = self.tracker.observation(&self.names.site).cloned() else { return };
         let sites = self.audience();
         let changed = self.published.observation.as_ref() != Some(&observation);
@@ -139,7 +139,7 @@ impl Controller {
     }
 
     /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
-    pub fn snapshot(&self, events: Events, clients: &[(MemberId, String)]) -> Snapshot {
+    pub fn published(&self, events: Events, clients: &[(MemberId, String)]) -> Published {
         let desired = self.desired();
         let status = if self.record.departed() {
             status::retired(&self.names, &self.record)
@@ -148,7 +148,7 @@ impl Controller {
         } else if self.hibernation().is_some() {
             status::hibernating(&self.names, &self.record, self.view().zip(desired.as_ref()))
         } else if let Some((view, desired)) = self.last.view.as_ref().zip(desired.as_ref()) {
-            status::living(
+            status::bootstrapped_status(
                 &self.names,
                 &self.record,
                 view,
@@ -169,7 +169,7 @@ impl Controller {
             None => status,
         };
         let restores =
-            self.own.as_ref().is_some_and(|own| recovery::wanted(&self.record, &own.spec).is_some());
+            self.local_spec.as_ref().is_some_and(|own| recovery::wanted(&self.record, &own.spec).is_some());
         let status = match self.ballot.waits.as_ref().filter(|_| restores) {
             Some(reason) => status::unrestored(status, reason),
             None => status,
@@ -197,7 +197,7 @@ impl Controller {
         let running = self.view().filter(|_| !self.at_rest() && self.hibernation().is_none());
         let isolation = running.and_then(isolation::status).map(Box::new);
         let authentication = running.and_then(isolation::authentication);
-        Snapshot {
+        Published {
             status: Status {
                 endpoints,
                 isolation,
@@ -208,7 +208,7 @@ impl Controller {
             view: self.last.view.clone(),
             desired,
             effective: self.record.effective.as_ref().map(|effective| Arc::clone(&effective.spec)),
-            own: self.own.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
+            own: self.local_spec.as_ref().map(|own| (own.digest, Arc::clone(&own.spec))),
             earlier: self.restorable(),
             events,
             missing: self.missing.clone(),

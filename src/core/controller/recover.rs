@@ -10,7 +10,7 @@ use crate::membership::quorum::quorum;
 use crate::node;
 
 use super::durable::{After, Change, Stored};
-use super::local::Done;
+use super::local::OnSuccess;
 use super::rounds::{Purpose, Replies};
 use super::{Action, Controller, Question, Reply};
 use crate::federation::observed::{ListedMember, MemberList};
@@ -32,13 +32,13 @@ pub(super) struct Recovery {
 
 impl Controller {
     /// Requests the records, and rebuilds the local one once enough have been there for one request timeout.
-    pub(super) fn recover(&mut self) {
+    pub(super) fn rebuild_record(&mut self) {
         if self.missing.is_none() {
             return;
         }
         if !self.recovery.resumed {
             if self.local.free(self.now) {
-                self.act(Done::Resumed, Action::Resume);
+                self.act(OnSuccess::Resumed, Action::Resume);
             }
             return;
         }
@@ -56,7 +56,8 @@ impl Controller {
         let records = self.of_one_federation();
         // The record of a voter that the operator has declared lost never comes, and counts as if it had. Not so
         // the local one: that is the record in question.
-        let lost = |m: &ListedMember| self.own.as_ref().is_some_and(|own| own.lost_members.contains(&m.id));
+        let lost =
+            |m: &ListedMember| self.local_spec.as_ref().is_some_and(|own| own.lost_members.contains(&m.id));
         let came = self.voters(|m| {
             (lost(m) && !self.hosts(&self.names.site, m)) || records.keys().any(|site| self.hosts(site, m))
         });
@@ -132,7 +133,7 @@ impl Controller {
 
     fn hosts(&self, site: &SiteName, member: &ListedMember) -> bool {
         // Only the local CR shows which site speaks for external members.
-        let reports = self.own.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
+        let reports = self.local_spec.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
         member.peer_url.slot(&self.names.federation.name).map_or(reports, |(host, _)| host == *site)
     }
 

@@ -2,19 +2,19 @@
 //! every other voter's agent reaches it, the executor sends the update, and the old one is removed. The decisions are
 //! made in [`crate::membership::address`] and by the runtime; planned restarts change the listeners.
 
-use super::local::Done;
+use super::local::OnSuccess;
 use super::{Action, Controller};
 use crate::federation::member::IncarnationState;
 use crate::id::{PeerUrl, Slot};
 
 impl Controller {
     /// Serves local voters at the configured URL, and no longer at the old one.
-    pub(super) fn relocate(&mut self) {
+    pub(super) fn change_peer_urls(&mut self) {
         let mut strays = self.facts.addresses.iter().filter(|address| address.strays);
         let due =
             strays.find_map(|address| Some((address.slot.clone(), self.listed_url(&address.slot)?.clone())));
         if let Some((slot, listed)) = due.filter(|_| self.local.free(self.now)) {
-            self.act(Done::Followed(slot.clone(), listed.clone()), Action::Follow(slot, listed));
+            self.act(OnSuccess::Followed(slot.clone(), listed.clone()), Action::Follow(slot, listed));
         }
     }
 

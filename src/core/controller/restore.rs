@@ -29,13 +29,13 @@ impl Controller {
 
     /// Whether the federation has ended here, or was neither declared nor joined.
     fn has_ended(&self) -> bool {
-        self.at_rest() || (self.own.is_none() && self.record.uid.is_none())
+        self.at_rest() || (self.local_spec.is_none() && self.record.uid.is_none())
     }
 
     /// Restores a deleted record, or has it rebuilt from the other sites. Nothing is promised before that, because no
     /// write of it succeeds.
-    pub(super) fn heed_loss(&mut self) {
-        let wanted = self.own.is_some() || !self.has_ended();
+    pub(super) fn restore_deleted_record(&mut self) {
+        let wanted = self.local_spec.is_some() || !self.has_ended();
         // The task of a deleted federation ends with its record.
         if self.facts.record_gone && wanted && !self.record.deleted && self.now >= self.restoring.again_at {
             // The record of an ended federation may be deleted by the operator, unless other sites may have data of it.
@@ -77,7 +77,7 @@ impl Controller {
     }
 
     /// Writes the marks outside the volumes again, from the record.
-    pub(super) fn mark_again(&mut self) {
+    pub(super) fn restore_deleted_marks(&mut self) {
         // A grant writes its own marks, before and after it.
         if self.local.active() || !std::mem::take(&mut self.restoring.marks) {
             return;

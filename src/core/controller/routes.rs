@@ -48,7 +48,7 @@ impl Controller {
 
     /// The sites whose applications use this etcd: those of its specs, while it is desired here.
     pub fn sharing(&self) -> Vec<SiteName> {
-        let known = self.own.is_some() || self.record.effective.is_some();
+        let known = self.local_spec.is_some() || self.record.effective.is_some();
         if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
     }
 
@@ -66,7 +66,7 @@ impl Controller {
     fn all_slots(&self) -> Option<Vec<Slot>> {
         let view = self.last.view.as_ref().filter(|view| view.leader.is_some() && view.open.is_none())?;
         let members = view.members.iter().filter_map(|member| member.slot.clone());
-        let own = self.own.as_ref().map(|own| self.seated(&own.layout.slots));
+        let own = self.local_spec.as_ref().map(|own| self.seated(&own.layout.slots));
         let wanted = self.layout().map(|layout| layout.slots.clone());
         let mut all: Vec<Slot> = members.chain(own.into_iter().flatten()).chain(wanted?).collect();
         all.sort();

@@ -1,7 +1,7 @@
 //! Defragments local members as [`crate::membership::space`] decides it, and carries out an operator's request for
 //! space: compaction, a defragmentation of every voter, the end of the alarm. The restarts go through [`super::drain`].
 
-use super::local::Done;
+use super::local::OnSuccess;
 use super::{Action, Command, Controller};
 use crate::federation::member::{Incarnation, Process};
 use crate::federation::view::{MemberView, Space, View};
@@ -87,7 +87,7 @@ impl Controller {
         let (Incarnation { slot, id, .. }, Space { size, in_use, .. }) = (incarnation, before);
         self.event("Defragmenting", format!("{slot}: {in_use} of {size} bytes are in use"));
         self.space.running = Some(Box::new((slot.clone(), member, before)));
-        self.act(Done::Other("defragmentation"), Action::Restart { slot, id, defragment: true });
+        self.act(OnSuccess::Other("defragmentation"), Action::Restart { slot, id, defragment: true });
     }
 
     /// Takes the next step that is this site's.

@@ -39,7 +39,7 @@ impl Specs {
 impl Controller {
     /// The spec with this digest, if it is here: in the local CR, as the effective one, or requested.
     pub(super) fn spec_of(&self, digest: Digest) -> Option<Arc<Spec>> {
-        let own = self.own.as_ref().filter(|own| own.digest == digest).map(|own| &own.spec);
+        let own = self.local_spec.as_ref().filter(|own| own.digest == digest).map(|own| &own.spec);
         let effective = self.record.effective.as_ref().filter(|e| e.digest == digest).map(|e| &e.spec);
         own.or(effective).or_else(|| self.specs.known.get(&digest.0)).cloned()
     }
@@ -57,7 +57,7 @@ impl Controller {
         let view = self.view();
         let digest = match view.and_then(agreement::held_by_quorum) {
             Some(digest) => digest,
-            None => self.own.as_ref()?.digest,
+            None => self.local_spec.as_ref()?.digest,
         };
         let spec = self.spec_of(digest).filter(|_| digest != newest)?;
         let lost = |site: &&SiteName| {

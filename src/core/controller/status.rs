@@ -148,7 +148,7 @@ fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
 }
 
 /// A federation that is bootstrapped.
-pub(super) fn living(
+pub(super) fn bootstrapped_status(
     names: &Names,
     record: &Record,
     view: &View,
@@ -227,20 +227,20 @@ fn seen_by_the_executor(view: &View, desired: &Desired, decision: &Decision) -> 
 
 /// Adds that this site has no readable record.
 pub(super) fn without_record(status: Status, reason: &Reason, why: &str) -> Status {
-    held_up(status, reason, format!("{reason}: {why}"))
+    blocked_by(status, reason, format!("{reason}: {why}"))
 }
 
 /// Adds that the namespace is being deleted. Nothing can be created there; the operator decides what is deleted.
 pub(super) fn without_namespace(status: Status, reason: &Reason) -> Status {
-    held_up(status, reason, format!("{reason}; {}", reason.code.remedy()))
+    blocked_by(status, reason, format!("{reason}; {}", reason.code.remedy()))
 }
 
 /// Adds that a requested restore is blocked.
 pub(super) fn unrestored(status: Status, reason: &Reason) -> Status {
-    held_up(status, reason, reason.to_string())
+    blocked_by(status, reason, reason.to_string())
 }
 
-fn held_up(status: Status, reason: &Reason, message: String) -> Status {
+fn blocked_by(status: Status, reason: &Reason, message: String) -> Status {
     let status = failing(status, ConditionType::Ready, reason, message);
     Status { decision: reason.to_string(), reason: Some(reason.clone()), ..status }
 }

@@ -13,10 +13,10 @@ const PATIENCE_MS: u64 = 1_000;
 
 /// The requests of supervisors.
 #[derive(Debug, Default)]
-pub(super) struct Vouching(BTreeMap<Slot, Asked>);
+pub(super) struct Vouching(BTreeMap<Slot, PendingVouch>);
 
 #[derive(Debug)]
-struct Asked {
+struct PendingVouch {
     /// The number of the start that it is about.
     starts: u64,
     since: u64,
@@ -30,8 +30,8 @@ impl Vouching {
     }
 
     /// The request in a report, unless it was answered.
-    fn asked(&mut self, report: &MemberReport, now: u64) -> Option<&mut Asked> {
-        let fresh = || Asked { starts: report.starts, since: now, answered: false };
+    fn asked(&mut self, report: &MemberReport, now: u64) -> Option<&mut PendingVouch> {
+        let fresh = || PendingVouch { starts: report.starts, since: now, answered: false };
         let asked = self.0.entry(report.slot.clone()).or_insert_with(fresh);
         if asked.starts != report.starts {
             *asked = fresh();
@@ -42,7 +42,7 @@ impl Vouching {
 
 impl Controller {
     /// Answers the supervisors that ask, once every other site has sent an observation or timed out. Needs no record.
-    pub(super) fn vouch(&mut self) {
+    pub(super) fn vouch_for_directories(&mut self) {
         let now = self.now;
         let reports: Vec<_> = self.facts.reports.iter().filter(|report| report.asks).collect();
         self.vouching.0.retain(|slot, _| reports.iter().any(|report| report.slot == *slot));

@@ -8,7 +8,7 @@ use crate::intent::record::Record;
 
 impl Controller {
     /// Writes the high-water marks of the local incarnations, outside their volumes and in the record.
-    pub(super) fn high_water(&mut self) {
+    pub(super) fn write_high_water_marks(&mut self) {
         let (now, look) = (self.now, &mut self.look);
         let seen = |i: &Incarnation| {
             let status = look.statuses.get(&i.slot).filter(|s| Some(s.member) == i.member)?;

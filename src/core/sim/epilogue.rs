@@ -66,7 +66,7 @@ impl World {
         let outside =
             |site: &&Site| self.scenario.current.as_ref().is_some_and(|cr| !cr.spec.has_site(&site.name));
         let mut agents = self.sites.iter().filter(outside).flat_map(|site| &site.agents);
-        agents.any(|agent| !agent.controller.snapshot(Events::default(), &[]).gone)
+        agents.any(|agent| !agent.controller.published(Events::default(), &[]).gone)
     }
 
     pub(super) fn until(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) -> Played {
@@ -142,7 +142,7 @@ impl World {
         let gone = |w: &Self| {
             let mut agents = w.sites.iter().flat_map(|site| &site.agents);
             let stopped = w.clusters.iter().flat_map(|cluster| &cluster.nodes).all(|node| !node.running);
-            stopped && agents.all(|agent| agent.controller.snapshot(Events::default(), &[]).gone)
+            stopped && agents.all(|agent| agent.controller.published(Events::default(), &[]).gone)
         };
         self.until("the deletion", gone)?;
         for s in 0..self.sites.len() {

@@ -30,7 +30,7 @@ impl World {
         self.notes.resize(self.sites.len(), None);
         let mut acted = false;
         for s in 0..self.sites.len() {
-            let status = self.agent(s).map(|agent| agent.controller.snapshot(Events::default(), &[]).status);
+            let status = self.agent(s).map(|agent| agent.controller.published(Events::default(), &[]).status);
             // Numbers such as ages change while the reason stays.
             let reason =
                 status.as_ref().and_then(|status| status.reason.clone()).map(|reason| reason.numbers(0, 0));
@@ -59,7 +59,7 @@ impl World {
     /// What the statuses say now.
     pub(super) fn reasons(&self) -> String {
         let read = self.names.iter().enumerate().filter_map(|(s, site)| {
-            let status = self.agent(s)?.controller.snapshot(Events::default(), &[]).status;
+            let status = self.agent(s)?.controller.published(Events::default(), &[]).status;
             Some(format!("{site}: {}", status.reason?))
         });
         read.collect::<Vec<_>>().join("; ")

@@ -140,7 +140,7 @@ impl World {
             }
             Note::Failed(what, _) => self.note(|| format!("failed: {what}"), Some(s)),
             Note::Warning { message, cause, .. } => self.note(|| format!("{message}: {cause}"), Some(s)),
-            Note::Moment(.., Moment::ProposeOwn) | Note::Intent(..) | Note::Succeeded(_) => {}
+            Note::Moment(.., Moment::ProposeLocal) | Note::Intent(..) | Note::Succeeded(_) => {}
         }
     }
 }

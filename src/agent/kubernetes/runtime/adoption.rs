@@ -27,7 +27,7 @@ impl Shared {
     /// Continues an adoption before the federation is opened. Otherwise its members could get certificates of this
     /// site meanwhile, which the external ones reject.
     pub(super) async fn resume_adoption(&self) -> Result<(), Fault> {
-        let slots = self.own_slots();
+        let slots = self.local_slots();
         if slots.is_empty() {
             return Ok(());
         }

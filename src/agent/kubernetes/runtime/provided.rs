@@ -163,7 +163,7 @@ impl Shared {
     }
 
     fn unsupervised(&self) -> Option<Slot> {
-        self.own_slots().into_iter().find(|slot| !self.supervisors.has(slot))
+        self.local_slots().into_iter().find(|slot| !self.supervisors.has(slot))
     }
 
     /// Why a member does not admit exactly the given clients yet. Marks those that need a restart.

@@ -26,17 +26,17 @@ impl KubernetesRuntime {
     /// Runs until dropped.
     pub(in super::super) async fn follow_users(self: Arc<Self>, handle: Handle) {
         let (shared, federation) = (&self.shared, &self.shared.federation);
-        let (mut snapshots, mut changes) = (handle.watch(), shared.cache.users.changes.of(federation));
+        let (mut updates, mut changes) = (handle.watch(), shared.cache.users.changes.of(federation));
         let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
         // Most of a thousand federations have no users, and need no memory for them.
         let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
         loop {
             changes.mark_unchanged();
-            let (objects, snapshot) =
-                (shared.cache.users.of(federation), Arc::clone(&snapshots.borrow_and_update()));
+            let (objects, published) =
+                (shared.cache.users.of(federation), Arc::clone(&updates.borrow_and_update()));
             let (requests, written) = (*renewals.borrow_and_update(), *secret.borrow_and_update());
-            let desired = snapshot.effective.as_ref().and_then(|spec| spec.authentication());
-            let has_leader = snapshot.status.leader.is_some();
+            let desired = published.effective.as_ref().and_then(|spec| spec.authentication());
+            let has_leader = published.status.leader.is_some();
             leaderless = (!has_leader).then(|| leaderless.unwrap_or_else(Clock::start));
             let patience = leaderless.and_then(|since| LEADERLESS.checked_sub(since.elapsed()));
             let mut pause = Duration::MAX;
@@ -59,11 +59,11 @@ impl KubernetesRuntime {
                                 .topology
                                 .borrow()
                                 .scope
-                                .filter(|_| !snapshot.gone)
-                                .map(|scope| (scope, snapshot.status.epoch)),
+                                .filter(|_| !published.gone)
+                                .map(|scope| (scope, published.status.epoch)),
                             connection: clients::connection(&shared.folder),
                             has_leader,
-                            authentication: (desired, snapshot.status.authentication),
+                            authentication: (desired, published.status.authentication),
                             renewals: (requests, written),
                         };
                         // The Secret of the federation is about to be written.
@@ -71,7 +71,7 @@ impl KubernetesRuntime {
                             return Duration::MAX;
                         }
                         let (site, member_objects, view) =
-                            (&shared.site, &shared.member_objects, snapshot.view.as_deref());
+                            (&shared.site, &shared.member_objects, published.view.as_deref());
                         let pause = reconciler
                             .run(&Pass {
                                 site,
@@ -89,9 +89,9 @@ impl KubernetesRuntime {
                     pause = Box::pin(work).await;
                 }
             }
-            drop(snapshot);
+            drop(published);
             tokio::select! {
-                next = snapshots.changed() => if next.is_err() { return },
+                next = updates.changed() => if next.is_err() { return },
                 // None of these fails: `self` holds the senders.
                 _ = changes.changed() => {}
                 _ = renewals.changed() => {}

@@ -133,7 +133,7 @@ impl Users {
         let runs = |(namespace, name): &(String, String)| {
             let key = namespace.parse().ok().zip(name.parse().ok());
             key.is_some_and(|(namespace, name)| {
-                registry.snapshot(&FederationKey { namespace, name }).is_some()
+                registry.published(&FederationKey { namespace, name }).is_some()
             })
         };
         loop {

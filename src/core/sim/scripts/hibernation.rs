@@ -39,7 +39,7 @@ fn it_is_sealed_outlives_its_agents_and_wakes_without_one_site() {
         play.restart(name);
     }
     play.keeps(600, |p| running(p) == 0 && THREE.iter().all(|name| p.reason(name) == Some(Code::Hibernated)));
-    assert!(sealed(&play) && play.0.sites.iter().all(|site| !site.agents[0].controller.busy()));
+    assert!(sealed(&play) && play.0.sites.iter().all(|site| !site.agents[0].controller.is_active()));
     want(&mut play, &["north", "west"], false);
     play.until(10, |p| p.leader().is_some());
     play.until(30, |p| p.status("east").hibernated.is_none_or(|hibernated| !hibernated.sealed));

@@ -123,7 +123,7 @@ fn planned_work_waits_until_the_window_is_open_by_every_clock_that_matters() {
     play.keeps(100, untouched);
     let maintenance = play.status("west").maintenance.unwrap();
     assert_eq!((maintenance.due.len(), maintenance.next), (3, Some(opens.to_string())));
-    assert!(play.0.sites.iter().all(|site| !site.agents[0].controller.busy()));
+    assert!(play.0.sites.iter().all(|site| !site.agents[0].controller.is_active()));
     // The followers alone, then the executor alone.
     for ahead in [[0, 900, 900], [900, 0, 0]] {
         for (name, ahead_s) in THREE.into_iter().zip(ahead) {

@@ -23,7 +23,7 @@ use super::site::{Cr, Site, Volume};
 use super::world::{Event, Options, World};
 use crate::condition::{Condition, ConditionType, Status};
 use crate::controller::events::Events;
-use crate::controller::{Input, Question, Reply, RequestId, Snapshot};
+use crate::controller::{Input, Published, Question, Reply, RequestId};
 use crate::federation::member::Process;
 use crate::federation::observed::ListedMember;
 use crate::id::{FederationKey, ObjectName, SiteName};
@@ -231,16 +231,16 @@ impl Play {
             let Status { arithmetic, plan, .. } = self.status(name.as_str());
             (arithmetic.alive, arithmetic.voters) == (voters, voters) && plan.is_empty()
         };
-        let spec = self.snapshot(leader).effective;
+        let spec = self.published(leader).effective;
         self.listed().len() == voters && spec.is_some_and(|spec| spec.sites().all(done))
     }
 
-    fn snapshot(&self, name: &str) -> Snapshot {
-        self.at(name).agents[0].controller.snapshot(Events::default(), &[])
+    fn published(&self, name: &str) -> Published {
+        self.at(name).agents[0].controller.published(Events::default(), &[])
     }
 
     fn status(&self, name: &str) -> Status {
-        self.snapshot(name).status
+        self.published(name).status
     }
 
     fn reason(&self, name: &str) -> Option<Code> {

@@ -44,7 +44,7 @@ fn idle_sites_never_look_silent() {
     let mut play = Play::three(&THREE);
     play.wait(30);
     let reachable =
-        |p: &Play| p.snapshot("east").view.unwrap().sites.iter().all(|site| site.age_ms.unwrap() < 4_500);
+        |p: &Play| p.published("east").view.unwrap().sites.iter().all(|site| site.age_ms.unwrap() < 4_500);
     play.keeps(300, |p| reachable(p) && all_alive(p));
 }
 
@@ -64,7 +64,7 @@ fn strangers_are_neither_heard_nor_answered() {
     assert!(matches!(play.ask("east", "south", Question::Record), Reply::NotAMember));
     play.send("east", empty("south"));
     play.wait(3);
-    assert!(play.snapshot("east").view.unwrap().site(&site("south")).is_none());
+    assert!(play.published("east").view.unwrap().site(&site("south")).is_none());
     assert_eq!(play.log(Some("east"), "counts NotAMember").len(), 2);
 }
 
@@ -117,7 +117,7 @@ fn one_site_that_lies_ends_no_member_of_another() {
     play.send("west", notice);
 
     // North claims to be leader and the only member.
-    let view = play.snapshot("north").view.unwrap();
+    let view = play.published("north").view.unwrap();
     let mut observation = view.site(&site("north")).unwrap().observation.clone().unwrap();
     let (lie, own) = (Arc::make_mut(&mut observation), play.node("north").id);
     let list = MemberList::new(play.listed().into_iter().filter(|listed| listed.id == own).collect());

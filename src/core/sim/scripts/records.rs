@@ -117,7 +117,7 @@ fn a_single_site_restores_its_record_without_anybody_to_ask() {
     delete_record(&mut play, "east", Ok(false));
     play.send("east", Input::Reconcile);
     assert_eq!(play.record("east").cloned(), before);
-    assert!(play.volume("east").outside.is_some() && play.snapshot("east").missing.is_none());
+    assert!(play.volume("east").outside.is_some() && play.published("east").missing.is_none());
     assert_eq!(play.log(None, "RecordRestored").len(), 1);
 }
 
@@ -166,7 +166,8 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     play.until(5, named);
     // An agent of another version must be able to read the observation.
     play.until(5, |p| {
-        let west = p.snapshot("east").view.unwrap().site(&site("west")).unwrap().observation.clone().unwrap();
+        let west =
+            p.published("east").view.unwrap().site(&site("west")).unwrap().observation.clone().unwrap();
         west.hindered
             .iter()
             .map(|hindrance| json!(hindrance)["reason"]["code"].clone())
@@ -175,7 +176,7 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
 
     // Deleted at every site, it ends here without a record, and the FederatedEtcd can be removed.
     play.delete(&["east", "north"]);
-    play.until(30, |p| p.snapshot("west").gone);
+    play.until(30, |p| p.published("west").gone);
 
     // The namespace exists again; its volumes do not.
     play.0.lose_volume(play.number("west"), 0);
@@ -192,7 +193,7 @@ fn deleted_with_its_only_namespace_a_federation_begins_anew() {
     play.settle(1, 30);
     let before = play.status("east").uid;
     play.delete(&["east"]);
-    play.until(30, |p| p.snapshot("east").gone);
+    play.until(30, |p| p.published("east").gone);
     delete_record(&mut play, "east", Ok(false));
     // For the invariants the next etcd is the first one.
     play.set("east").volumes.clear();

@@ -73,7 +73,7 @@ fn nothing_is_restarted_before_every_check_has_passed() {
     assert_eq!(play.status("east").reason.unwrap().site, Some(site("west")));
     play.set("west").setup.lacks_etcd = false;
     waits(&mut play, Code::UpdatePaused);
-    play.until(60, |p| p.0.sites.iter().all(|site| !site.agents[0].controller.busy()));
+    play.until(60, |p| p.0.sites.iter().all(|site| !site.agents[0].controller.is_active()));
     let lines = play.status("north").plan;
     assert!(lines.len() == 3 && lines[2].step.contains("east") && lines[2].remarks.len() == 2, "{lines:?}");
     for (version, code) in [("3.7.3", Code::VersionUnsafe), ("3.5", Code::DowngradeNotAllowed)] {
