@@ -218,10 +218,10 @@ fn find(token: &str) -> impl Iterator<Item = Process> + use<> {
     let prefix = format!("{TOKEN}={token}.");
     let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter_map(move |pid| look_at(pid, &prefix))
+    pids.filter_map(move |pid| examine(pid, &prefix))
 }
 
-fn look_at(pid: i32, prefix: &str) -> Option<Process> {
+fn examine(pid: i32, prefix: &str) -> Option<Process> {
     let environment = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
     let mut variables = environment.split(|byte| *byte == 0).filter_map(|v| std::str::from_utf8(v).ok());
     let site = variables.find_map(|variable| variable.strip_prefix(prefix))?.to_owned();

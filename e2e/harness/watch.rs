@@ -66,8 +66,8 @@ impl Watch {
             shutdown: Shutdown::new(),
         };
         for site in &mesh.sites {
-            watch.shutdown.spawn_until(watch.clone().look(site.clone()));
-            watch.shutdown.spawn_until(watch.clone().look_at_etcd(site.clone()));
+            watch.shutdown.spawn_until(watch.clone().poll(site.clone()));
+            watch.shutdown.spawn_until(watch.clone().poll_etcd(site.clone()));
         }
         watch
     }
@@ -146,7 +146,7 @@ impl Watch {
         lines.join("\n")
     }
 
-    async fn look(self, site: Site) {
+    async fn poll(self, site: Site) {
         loop {
             let status = socket::status(&site.socket(), NAMESPACE, &self.federation).await;
             self.note(&site.name, status);
@@ -186,7 +186,7 @@ impl Watch {
         }
     }
 
-    async fn look_at_etcd(self, site: Site) {
+    async fn poll_etcd(self, site: Site) {
         let mut known = None;
         loop {
             // After a failure the client is made anew: the site may have other certificates by then.

@@ -260,15 +260,15 @@ impl Cluster {
     /// Diagnostics after a failure: pods, events, and the end of the agents' logs.
     pub(crate) async fn diagnostics(&self) -> String {
         let mut text = format!("-- {}\n", self.name);
-        let looks: [&[&str]; 5] = [
+        let queries: [&[&str]; 5] = [
             &["get", "pods,services,endpointslices,pvc", "-A", "-o", "wide"],
             &["get", "federatedetcds", "-n", namespace(), "-o", "yaml"],
             &["get", "events", "-n", namespace(), "--sort-by=.lastTimestamp"],
             &["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--prefix", "--tail=60"],
             &["logs", "-n", namespace(), "-l", "app.kubernetes.io/name=etcd", "--prefix", "--tail=40"],
         ];
-        for look in looks {
-            match self.kubectl(look).await {
+        for query in queries {
+            match self.kubectl(query).await {
                 Ok(output) => text.push_str(&output),
                 Err(error) => text.push_str(&error.to_string()),
             }
@@ -294,12 +294,12 @@ async fn run(mut command: Command, input: &str) -> Result<String> {
 pub(crate) async fn until<T>(
     what: &str,
     patience: Duration,
-    mut look: impl AsyncFnMut() -> Result<Option<T>>,
+    mut check: impl AsyncFnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let clock = Clock::start();
     let mut last = None;
     loop {
-        match look().await {
+        match check().await {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
             Err(error) => last = Some(error),

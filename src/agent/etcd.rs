@@ -28,11 +28,11 @@ use crate::ports::{DataHash, Fault, Target};
 const COMPACTION: Duration = Duration::from_mins(10);
 /// An idle connection to a local member is closed after this time if its supervisor reports the member's status. Not
 /// earlier: problems tend to repeat, and on a busy host new connections to all members would make them worse.
-const REST: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the list of a local voter takes precedence over those of others; it is read about once a second.
 const NEWER: Duration = Duration::from_secs(5);
 /// Limit for idle connections that stay open, over all federations: each takes 45 KB, and there may be a thousand.
-pub const RESTING: usize = 100;
+pub const IDLE_CONNECTIONS: usize = 100;
 
 /// The addresses of a local slot; none until they are allocated.
 pub type Listens = Arc<dyn Fn(&Slot) -> Option<Listen> + Send + Sync>;
@@ -73,8 +73,8 @@ pub struct EtcdPorts {
     /// The folder with the probe certificates of this federation.
     folder: PathBuf,
     listens: Listens,
-    own: Mutex<BTreeMap<Slot, Own>>,
-    resting: Arc<Semaphore>,
+    local: Mutex<BTreeMap<Slot, LocalClient>>,
+    idle_permits: Arc<Semaphore>,
     /// Clients of external members that have answered.
     foreign: Mutex<BTreeMap<Slot, EtcdClient>>,
     /// By URL, whether an external CA is trusted, and the sponsor of the member.
@@ -109,17 +109,17 @@ impl ClientUrls {
 }
 
 /// The client of a local member.
-struct Own {
+struct LocalClient {
     sampler: Arc<Sampler>,
     listen: Listen,
     /// Started with the last request.
     asked: Clock,
     /// The permit to stay open while idle, if it has one.
-    rest: Option<OwnedSemaphorePermit>,
+    idle_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl EtcdPorts {
-    /// Does not connect yet. All federations of an agent share `resting`, which has [`RESTING`] permits.
+    /// Does not connect yet. All federations of an agent share `idle_permits`, which has [`IDLE_CONNECTIONS`] permits.
     pub fn new(
         federation: FederationKey,
         pki: SitePki,
@@ -127,7 +127,7 @@ impl EtcdPorts {
         listens: Listens,
         abroad: Abroad,
         permits: Option<Permits>,
-        resting: Arc<Semaphore>,
+        idle_permits: Arc<Semaphore>,
     ) -> Self {
         Self {
             federation,
@@ -137,8 +137,8 @@ impl EtcdPorts {
             strangers: Mutex::default(),
             folder,
             listens,
-            own: Mutex::default(),
-            resting,
+            local: Mutex::default(),
+            idle_permits,
             foreign: Mutex::default(),
             peer_ports: Mutex::default(),
             sponsored: Mutex::default(),
@@ -157,7 +157,7 @@ impl EtcdPorts {
     async fn sampler(&self, slot: &Slot) -> Option<Arc<Sampler>> {
         let listen = (self.listens)(slot)?;
         // A recreated Service has another address.
-        if let Some(known) = self.own.lock().get_mut(slot)
+        if let Some(known) = self.local.lock().get_mut(slot)
             && known.listen == listen
         {
             known.asked = Clock::start();
@@ -182,9 +182,10 @@ impl EtcdPorts {
         match connected {
             Ok(client) => {
                 let sampler = Arc::new(Sampler::new(client, SocketAddr::new(address, metrics)));
-                let rest = Arc::clone(&self.resting).try_acquire_owned().ok();
-                let own = Own { sampler: Arc::clone(&sampler), listen, asked: Clock::start(), rest };
-                self.own.lock().insert(slot.clone(), own);
+                let idle_permit = Arc::clone(&self.idle_permits).try_acquire_owned().ok();
+                let own =
+                    LocalClient { sampler: Arc::clone(&sampler), listen, asked: Clock::start(), idle_permit };
+                self.local.lock().insert(slot.clone(), own);
                 Some(sampler)
             }
             Err(error) => {
@@ -285,7 +286,7 @@ impl EtcdPorts {
     }
 
     /// The status of an external member. Its health port is not polled: a member that returns its list counts as ready.
-    async fn look_abroad(client: &EtcdClient) -> Option<Status> {
+    async fn external_status(client: &EtcdClient) -> Option<Status> {
         let client = client.with_deadline(LOOK);
         let status = client.status().await.ok()?;
         let list = client.member_list(false).await.ok();
@@ -297,7 +298,7 @@ impl EtcdPorts {
     /// Status, local member list and readiness of a local member.
     pub async fn status(&self, slot: &Slot) -> Option<Status> {
         if slot.is_external() {
-            return Self::look_abroad(&self.client(slot).await?).await;
+            return Self::external_status(&self.client(slot).await?).await;
         }
         let (status, clients) = self.sampler(slot).await?.status().await?;
         self.endpoints.lock().learn(&clients, true);
@@ -319,8 +320,10 @@ impl EtcdPorts {
     /// The supervisor has sent a sample of a local member: for a while no request is needed, and no open connection.
     pub fn take_supervisor_sample(&self, slot: &Slot, sample: &Sample) {
         self.endpoints.lock().learn(&sample.clients, true);
-        let mut clients = self.own.lock();
-        clients.retain(|own, known| own != slot || known.rest.is_some() && known.asked.elapsed() < REST);
+        let mut clients = self.local.lock();
+        clients.retain(|own, known| {
+            own != slot || known.idle_permit.is_some() && known.asked.elapsed() < IDLE_TIMEOUT
+        });
         if clients.is_empty() {
             // An emptied map keeps its first node.
             clients.clear();
@@ -438,14 +441,14 @@ impl EtcdPorts {
 
     /// The statuses of the external members at these client URLs; from then on the other calls accept their slots.
     pub async fn foreign(&self, site: &SiteName, endpoints: &[String]) -> Vec<(Slot, Status)> {
-        let looks = endpoints.iter().map(|endpoint| async move {
+        let polls = endpoints.iter().map(|endpoint| async move {
             let client = self.stranger(endpoint).await?;
-            let status = Self::look_abroad(&client).await?;
+            let status = Self::external_status(&client).await?;
             let slot = Slot::external(site, status.member);
             self.foreign.lock().insert(slot.clone(), client);
             Some((slot, status))
         });
-        futures::future::join_all(looks).await.into_iter().flatten().collect()
+        futures::future::join_all(polls).await.into_iter().flatten().collect()
     }
 
     /// The client URLs of all members, as a local member listed them last.

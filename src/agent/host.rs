@@ -48,7 +48,7 @@ pub struct Site {
     /// The etcd clusters that are bootstrapping.
     pub bootstrap_limit: BootstrapLimit,
     /// Permits for idle connections to local etcds.
-    pub resting: Arc<Semaphore>,
+    pub idle_permits: Arc<Semaphore>,
     /// Stops the loops, not the members.
     pub shutdown: Shutdown,
 }
@@ -93,7 +93,7 @@ impl Site {
             metrics,
             clock,
             bootstrap_limit,
-            resting,
+            idle_permits,
             shutdown,
         } = self;
         let folder = store::folder(&config.state_dir, federation);
@@ -109,7 +109,7 @@ impl Site {
                 listens,
                 abroad,
                 permits,
-                Arc::clone(resting),
+                Arc::clone(idle_permits),
             )),
             runtime: Arc::clone(&runtime),
             sponsored: Sponsored::new(pki, federation, &folder, runtime.certificates()),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use quorate_api::manifest::{self, Manifest};
 use quorate_api::text;
-use quorate_core::deletion::{self, Doubt, FolderId, Look};
+use quorate_core::deletion::{self, Doubt, FolderId, FolderState};
 use quorate_core::id::{FederationKey, SiteName, ZoneName};
 use quorate_link::durable;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 /// Larger files are rejected.
 const LIMIT: u64 = 1024 * 1024;
 /// A file counts as deleted after this many reads without it: an editor may remove a file before it writes it again.
-const LOOKS: u32 = 3;
+const MISSING_SCANS: u32 = 3;
 /// The file name extension that deletes the federations that the file describes.
 const DELETED: &str = "deleted";
 const FORMAT: &str = "quorate.manifests/1";
@@ -151,7 +151,7 @@ impl Folder {
     }
 
     /// Reads the folder.
-    pub fn look(&mut self) -> Changes {
+    pub fn scan(&mut self) -> Changes {
         let (folder, entries, files) = match read(&self.path) {
             Ok(read) => (Some(read.folder), read.entries, read.files),
             Err(error) => {
@@ -169,9 +169,9 @@ impl Folder {
             problems.insert(self.path.clone(), "no *.yaml file in it; nothing is changed".to_owned());
         }
         let unclear = !self.found.problems.is_empty();
-        let look = Look { folder, entries, described, unclear };
+        let state = FolderState { folder, entries, described, unclear };
         let mut changes = Changes { changed: self.changed(folder), deleted: Vec::new() };
-        self.judge(look, &mut problems);
+        self.judge(state, &mut problems);
         changes.deleted.extend(self.deleted.difference(&self.reported).cloned());
         self.reported.clone_from(&self.deleted);
         if folder.is_some() {
@@ -198,8 +198,8 @@ impl Folder {
     }
 
     /// The federations that are missing from the folder: deleted or, in doubt, left unchanged.
-    fn judge(&mut self, look: Look, problems: &mut BTreeMap<PathBuf, String>) {
-        let there = |key: &FederationKey| look.folder.is_some() && self.found.federations.contains_key(key);
+    fn judge(&mut self, state: FolderState, problems: &mut BTreeMap<PathBuf, String>) {
+        let there = |key: &FederationKey| state.folder.is_some() && self.found.federations.contains_key(key);
         let absent: Vec<(FederationKey, Place)> = self
             .places
             .iter()
@@ -207,11 +207,11 @@ impl Folder {
             .map(|(key, place)| (key.clone(), place.clone()))
             .collect();
         for (key, place) in &absent {
-            let logged = look.folder.is_some() && self.found.deleted.contains(key);
+            let logged = state.folder.is_some() && self.found.deleted.contains(key);
             let verdict = if place.together {
                 Err(Doubt::AllAtOnce)
             } else {
-                deletion::vanished(place.folder, absent.len(), look)
+                deletion::vanished(place.folder, absent.len(), state)
             };
             if let (Err(doubt), false) = (verdict, logged) {
                 if let Some(place) = self.places.get_mut(key) {
@@ -228,9 +228,9 @@ impl Folder {
                 });
                 continue;
             }
-            let looks = self.absent.entry(key.clone()).or_default();
-            *looks += 1;
-            if logged || *looks >= LOOKS {
+            let scans = self.absent.entry(key.clone()).or_default();
+            *scans += 1;
+            if logged || *scans >= MISSING_SCANS {
                 self.absent.remove(key);
                 self.places.remove(key);
                 self.known.remove(key);
@@ -363,33 +363,33 @@ mod tests {
     fn a_mistake_stops_one_file_and_emptiness_deletes_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let write = |file: &str, text: &str| fs::write(folder.path().join(file), text).unwrap();
-        let mut look = Folder::new(folder.path().to_owned());
-        assert_eq!(look.look(), Changes::default());
-        assert_eq!(look.problems().len(), 1, "an empty folder is told");
+        let mut scanner = Folder::new(folder.path().to_owned());
+        assert_eq!(scanner.scan(), Changes::default());
+        assert_eq!(scanner.problems().len(), 1, "an empty folder is told");
         write("a.yaml", &GOOD.replace("NAME", "a"));
         write("b.yaml", "kind: [");
-        let changes = look.look();
+        let changes = scanner.scan();
         assert_eq!(changes.changed.len(), 1);
-        assert!(look.problems().keys().next().unwrap().ends_with("b.yaml"));
-        assert_eq!(look.look(), Changes::default());
+        assert!(scanner.problems().keys().next().unwrap().ends_with("b.yaml"));
+        assert_eq!(scanner.scan(), Changes::default());
         write("b.yaml", &GOOD.replace("NAME", "b"));
-        assert_eq!(look.look().changed.len(), 1);
-        assert!(look.problems().is_empty());
+        assert_eq!(scanner.scan().changed.len(), 1);
+        assert!(scanner.problems().is_empty());
         // An unreadable file is no deletion, a removed one is.
         write("a.yaml", "kind: [");
-        assert_eq!(settled(&mut look), Changes::default());
+        assert_eq!(settled(&mut scanner), Changes::default());
         fs::remove_file(folder.path().join("a.yaml")).unwrap();
-        assert_eq!(look.look(), Changes::default(), "one look may be between a removal and a writing");
-        assert_eq!(deleted(&mut look), ["etcd/a"]);
+        assert_eq!(scanner.scan(), Changes::default(), "one look may be between a removal and a writing");
+        assert_eq!(deleted(&mut scanner), ["etcd/a"]);
         fs::remove_file(folder.path().join("b.yaml")).unwrap();
-        assert_eq!(settled(&mut look), Changes::default(), "an empty folder is never a deletion");
-        let problem = &look.problems()[&folder.path().join("b.yaml")];
+        assert_eq!(settled(&mut scanner), Changes::default(), "an empty folder is never a deletion");
+        let problem = &scanner.problems()[&folder.path().join("b.yaml")];
         assert!(problem.contains("etcd/b") && problem.contains("empty"), "{problem}");
         // It is a deletion as soon as the folder contains something else: then it is no bare mount point.
         write("readme.txt", "hello");
-        assert_eq!(deleted(&mut look), ["etcd/b"]);
+        assert_eq!(deleted(&mut scanner), ["etcd/b"]);
         write("b.yaml", &GOOD.replace("NAME", "b"));
-        assert_eq!(look.look().changed.len(), 1, "declared again, with the same text");
+        assert_eq!(scanner.scan().changed.len(), 1, "declared again, with the same text");
     }
 
     #[test]
@@ -398,40 +398,40 @@ mod tests {
         let write = |file: &str, text: &str| fs::write(folder.path().join(file), text).unwrap();
         let old = GOOD.replace("NAME", "main");
         let new = old.clone() + "  backup: {changesIntervalSeconds: 10}\n";
-        let mut look = Folder::new(folder.path().to_owned());
+        let mut scanner = Folder::new(folder.path().to_owned());
         write("main.yaml", &old);
-        assert_eq!(look.look().changed.len(), 1);
+        assert_eq!(scanner.scan().changed.len(), 1);
         // "-" sorts before ".".
         write("main-old.yaml", &old);
-        assert_eq!(settled(&mut look), Changes::default());
-        assert!(look.problems()[&folder.path().join("main-old.yaml")].contains("main.yaml already"));
+        assert_eq!(settled(&mut scanner), Changes::default());
+        assert!(scanner.problems()[&folder.path().join("main-old.yaml")].contains("main.yaml already"));
         write("main.yaml", &new);
-        let changed = look.look().changed;
+        let changed = scanner.scan().changed;
         assert_eq!(
             (changed.len(), changed[0].spec.backup.as_ref().unwrap().changes_interval_seconds),
             (1, Some(10))
         );
         write("main.yaml", "kind: [");
-        assert_eq!(settled(&mut look), Changes::default());
-        assert!(look.problems()[&folder.path().join("main-old.yaml")].contains("has a mistake"));
+        assert_eq!(settled(&mut scanner), Changes::default());
+        assert!(scanner.problems()[&folder.path().join("main-old.yaml")].contains("has a mistake"));
         // Only once the original is removed does the copy count as the same file under a new name.
         fs::remove_file(folder.path().join("main.yaml")).unwrap();
-        assert_eq!(settled(&mut look).changed.len(), 1);
+        assert_eq!(settled(&mut scanner).changed.len(), 1);
     }
 
     /// Reads often enough to detect a deletion; returns all changes.
-    fn settled(look: &mut Folder) -> Changes {
+    fn settled(scanner: &mut Folder) -> Changes {
         let mut all = Changes::default();
-        for _ in 0..=LOOKS {
-            let Changes { changed, deleted } = look.look();
+        for _ in 0..=MISSING_SCANS {
+            let Changes { changed, deleted } = scanner.scan();
             all.changed.extend(changed);
             all.deleted.extend(deleted);
         }
         all
     }
 
-    fn deleted(look: &mut Folder) -> Vec<String> {
-        settled(look).deleted.iter().map(ToString::to_string).collect()
+    fn deleted(scanner: &mut Folder) -> Vec<String> {
+        settled(scanner).deleted.iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -445,33 +445,33 @@ mod tests {
             write(&format!("{name}.yaml"), &GOOD.replace("NAME", name));
         }
         write("readme.txt", "hello");
-        let mut look = open();
-        assert_eq!(look.look().changed.len(), 2);
+        let mut scanner = open();
+        assert_eq!(scanner.scan().changed.len(), 2);
         // The folder is moved away and replaced by another one, as when a file system is not mounted.
         let aside = root.path().join("aside");
         fs::rename(&folder, &aside).unwrap();
-        assert_eq!(deleted(&mut look), Vec::<String>::new());
+        assert_eq!(deleted(&mut scanner), Vec::<String>::new());
         fs::create_dir(&folder).unwrap();
         write("readme.txt", "hello");
-        assert_eq!(deleted(&mut look), Vec::<String>::new());
-        let reports = |look: &Folder, words: &str| {
-            ["a.yaml", "b.yaml"].iter().all(|file| look.problems()[&folder.join(file)].contains(words))
+        assert_eq!(deleted(&mut scanner), Vec::<String>::new());
+        let reports = |scanner: &Folder, words: &str| {
+            ["a.yaml", "b.yaml"].iter().all(|file| scanner.problems()[&folder.join(file)].contains(words))
         };
-        assert!(reports(&look, "another one than before"), "{:?}", look.problems());
+        assert!(reports(&scanner, "another one than before"), "{:?}", scanner.problems());
         assert_eq!(deleted(&mut open()), Vec::<String>::new(), "nor for an agent that starts now");
         fs::remove_dir_all(&folder).unwrap();
         fs::rename(&aside, &folder).unwrap();
-        assert_eq!(settled(&mut look), Changes::default());
+        assert_eq!(settled(&mut scanner), Changes::default());
         // Both vanish at once.
         for name in ["a", "b"] {
             fs::rename(folder.join(format!("{name}.yaml")), root.path().join(name)).unwrap();
         }
-        assert_eq!(deleted(&mut look), Vec::<String>::new());
-        assert!(reports(&look, "at once"), "{:?}", look.problems());
+        assert_eq!(deleted(&mut scanner), Vec::<String>::new());
+        assert!(reports(&scanner, "at once"), "{:?}", scanner.problems());
         // One of them is explicitly deleted.
         fs::rename(root.path().join("a"), folder.join("a.yaml.deleted")).unwrap();
-        assert_eq!(deleted(&mut look), ["etcd/a"]);
-        assert_eq!(deleted(&mut look), Vec::<String>::new(), "told once");
+        assert_eq!(deleted(&mut scanner), ["etcd/a"]);
+        assert_eq!(deleted(&mut scanner), Vec::<String>::new(), "told once");
         assert_eq!(deleted(&mut open()), ["etcd/a"], "and again by an agent that starts");
     }
 
@@ -484,10 +484,10 @@ mod tests {
             fs::write(folder.join(format!("{name}.yaml")), GOOD.replace("NAME", name)).unwrap();
         }
         let open = || Folder::new(folder.clone()).remembering(memory.clone());
-        assert_eq!(open().look().changed.len(), 2);
+        assert_eq!(open().scan().changed.len(), 2);
         fs::remove_file(folder.join("a.yaml")).unwrap();
-        let mut look = open();
-        let found = settled(&mut look);
+        let mut scanner = open();
+        let found = settled(&mut scanner);
         assert_eq!((found.changed.len(), found.deleted.len()), (1, 1));
         assert_eq!(deleted(&mut open()), ["etcd/a"]);
         fs::write(folder.join("a.yaml"), GOOD.replace("NAME", "a")).unwrap();
@@ -499,16 +499,16 @@ mod tests {
     fn a_zone_that_the_own_site_has_not_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let zones = ["a", "b"].map(|zone| ZoneName::new(zone).unwrap()).to_vec();
-        let mut look = Folder::new(folder.path().to_owned()).at(SiteName::new("west").unwrap(), zones);
+        let mut scanner = Folder::new(folder.path().to_owned()).at(SiteName::new("west").unwrap(), zones);
         let file = folder.path().join("main.yaml");
         let text = GOOD.replace("NAME", "main");
         // The zones of another site are not checked here.
         let other = text.replace("{name: east}", "{name: east, zones: [z9]}");
         fs::write(&file, &other).unwrap();
-        assert_eq!(look.look().changed.len(), 1, "{:?}", look.problems());
+        assert_eq!(scanner.scan().changed.len(), 1, "{:?}", scanner.problems());
         fs::write(&file, text.replace("{name: west}", "{name: west, zones: [a, z9]}")).unwrap();
-        assert_eq!(look.look(), Changes::default());
-        let problem = &look.problems()[&file];
+        assert_eq!(scanner.scan(), Changes::default());
+        let problem = &scanner.problems()[&file];
         assert!(
             problem.starts_with("etcd/main: spec.clusters[1].zones: site west has no zone z9, it has a, b"),
             "{problem}"

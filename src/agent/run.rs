@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::backup::keeper::StandbyBackups;
 use crate::backup::{leftovers, vault};
-use crate::etcd::RESTING;
+use crate::etcd::IDLE_CONNECTIONS;
 use crate::host::{self, Host, Site};
 use crate::http;
 use crate::kubernetes::Active;
@@ -146,7 +146,7 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
         metrics: Arc::clone(&metrics),
         clock,
         bootstrap_limit: BootstrapLimit::default(),
-        resting: Arc::new(Semaphore::new(RESTING)),
+        idle_permits: Arc::new(Semaphore::new(IDLE_CONNECTIONS)),
         shutdown: shutdown.clone(),
     };
     let host: Arc<dyn Host> = if let Some(active) = &active {
@@ -322,11 +322,11 @@ async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
     let mut tick = tokio::time::interval(LOOK);
     loop {
         tick.tick().await;
-        let looked = tokio::task::spawn_blocking(move || {
-            let changes = folder.look();
+        let scanned = tokio::task::spawn_blocking(move || {
+            let changes = folder.scan();
             (folder, changes)
         });
-        let Ok((back, changes)) = looked.await else { return };
+        let Ok((back, changes)) = scanned.await else { return };
         folder = back;
         for manifest in changes.changed {
             tracing::info!(federation = %manifest.key, digest = %manifest.digest.short(), "manifest read");

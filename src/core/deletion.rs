@@ -14,7 +14,7 @@ use crate::intent::record::Record;
 
 /// The state of the manifest folder, as far as it distinguishes a deletion from an accident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct FolderState {
     /// The folder that was read; none if it is missing or cannot be read.
     pub folder: Option<FolderId>,
     /// Entries of any kind in it.
@@ -64,7 +64,7 @@ impl fmt::Display for Doubt {
 
 /// Whether a federation whose file was last seen in `seen_in`, and is missing now, was deleted. `vanished` is the
 /// number of federations that are missing like this one, itself included.
-pub fn vanished(seen_in: FolderId, vanished: usize, now: Look) -> Result<(), Doubt> {
+pub fn vanished(seen_in: FolderId, vanished: usize, now: FolderState) -> Result<(), Doubt> {
     let Some(folder) = now.folder else { return Err(Doubt::NoFolder) };
     if folder != seen_in {
         return Err(Doubt::OtherFolder);
@@ -150,20 +150,20 @@ mod tests {
 
     #[test]
     fn a_file_that_is_gone_is_a_deletion_only_if_nothing_else_explains_it() {
-        let look = Look { folder: Some(FOLDER), entries: 2, described: 1, unclear: false };
-        assert_eq!(vanished(FOLDER, 1, look), Ok(()));
-        assert_eq!(vanished(FOLDER, 2, look), Ok(()), "others are still there");
+        let state = FolderState { folder: Some(FOLDER), entries: 2, described: 1, unclear: false };
+        assert_eq!(vanished(FOLDER, 1, state), Ok(()));
+        assert_eq!(vanished(FOLDER, 2, state), Ok(()), "others are still there");
         assert_eq!(
-            vanished(FOLDER, 1, Look { described: 0, ..look }),
+            vanished(FOLDER, 1, FolderState { described: 0, ..state }),
             Ok(()),
             "the only one, not the only file"
         );
-        assert_eq!(vanished(FOLDER, 2, Look { described: 0, ..look }), Err(Doubt::AllAtOnce));
-        assert_eq!(vanished(FOLDER, 1, Look { entries: 0, described: 0, ..look }), Err(Doubt::Empty));
-        assert_eq!(vanished(FOLDER, 1, Look { folder: None, ..look }), Err(Doubt::NoFolder));
-        assert_eq!(vanished(FOLDER, 1, Look { unclear: true, ..look }), Err(Doubt::Unclear));
+        assert_eq!(vanished(FOLDER, 2, FolderState { described: 0, ..state }), Err(Doubt::AllAtOnce));
+        assert_eq!(vanished(FOLDER, 1, FolderState { entries: 0, described: 0, ..state }), Err(Doubt::Empty));
+        assert_eq!(vanished(FOLDER, 1, FolderState { folder: None, ..state }), Err(Doubt::NoFolder));
+        assert_eq!(vanished(FOLDER, 1, FolderState { unclear: true, ..state }), Err(Doubt::Unclear));
         for other in [FolderId { device: 9, ..FOLDER }, FolderId { inode: 9, ..FOLDER }] {
-            assert_eq!(vanished(other, 1, look), Err(Doubt::OtherFolder));
+            assert_eq!(vanished(other, 1, state), Err(Doubt::OtherFolder));
         }
     }
 

@@ -17,7 +17,7 @@ pub const OPENS_MS: u64 = 1_000;
 
 /// The observed state of a joiner whose client port was not open yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Look {
+pub struct JoinerState {
     /// The client port is open.
     pub open: bool,
     /// Database snapshots that were received completely.
@@ -47,12 +47,12 @@ pub struct Joiner {
 
 impl Joiner {
     /// Evaluates the state at `now_ms`, milliseconds of a monotonic clock.
-    pub fn look(&mut self, look: Look, now_ms: u64) -> Verdict {
-        if look.open {
+    pub fn evaluate(&mut self, state: JoinerState, now_ms: u64) -> Verdict {
+        if state.open {
             return Verdict::Open;
         }
         // Without a snapshot every entry is sent, including the joiner's own proposal.
-        if look.received == 0 || look.receiving > 0 || look.applied == 0 {
+        if state.received == 0 || state.receiving > 0 || state.applied == 0 {
             self.complete_since = None;
             return Verdict::Wait;
         }
@@ -65,42 +65,42 @@ impl Joiner {
 mod tests {
     use super::*;
 
-    const COMPLETE: Look = Look { open: false, received: 1, receiving: 0, applied: 2_000 };
+    const COMPLETE: JoinerState = JoinerState { open: false, received: 1, receiving: 0, applied: 2_000 };
 
     #[test]
     fn with_its_snapshot_and_without_an_open_port_it_is_started_again() {
         let mut joiner = Joiner::default();
-        assert_eq!(joiner.look(COMPLETE, 5_000), Verdict::Wait);
-        assert_eq!(joiner.look(Look { applied: 2_100, ..COMPLETE }, 5_999), Verdict::Wait);
-        assert_eq!(joiner.look(COMPLETE, 6_000), Verdict::Restart);
+        assert_eq!(joiner.evaluate(COMPLETE, 5_000), Verdict::Wait);
+        assert_eq!(joiner.evaluate(JoinerState { applied: 2_100, ..COMPLETE }, 5_999), Verdict::Wait);
+        assert_eq!(joiner.evaluate(COMPLETE, 6_000), Verdict::Restart);
     }
 
     #[test]
     fn an_open_port_ends_it() {
-        assert_eq!(Joiner::default().look(Look { open: true, ..COMPLETE }, 0), Verdict::Open);
+        assert_eq!(Joiner::default().evaluate(JoinerState { open: true, ..COMPLETE }, 0), Verdict::Open);
         let mut joiner = Joiner::default();
-        joiner.look(COMPLETE, 0);
-        assert_eq!(joiner.look(Look { open: true, ..COMPLETE }, 9_000), Verdict::Open);
+        joiner.evaluate(COMPLETE, 0);
+        assert_eq!(joiner.evaluate(JoinerState { open: true, ..COMPLETE }, 9_000), Verdict::Open);
     }
 
     /// A large database takes long; a restart would start the transfer again.
     #[test]
     fn a_snapshot_that_is_missing_coming_in_or_not_applied_is_waited_for() {
         for incomplete in [
-            Look { received: 0, ..COMPLETE },
-            Look { receiving: 1, ..COMPLETE },
-            Look { applied: 0, ..COMPLETE },
-            Look::default(),
+            JoinerState { received: 0, ..COMPLETE },
+            JoinerState { receiving: 1, ..COMPLETE },
+            JoinerState { applied: 0, ..COMPLETE },
+            JoinerState::default(),
         ] {
             let mut joiner = Joiner::default();
             for now in [0, 10_000, 1_000_000] {
-                assert_eq!(joiner.look(incomplete, now), Verdict::Wait, "{incomplete:?}");
+                assert_eq!(joiner.evaluate(incomplete, now), Verdict::Wait, "{incomplete:?}");
             }
             // A second one, because the first was too old: counted from its end.
-            assert_eq!(joiner.look(COMPLETE, 1_000_000), Verdict::Wait);
-            assert_eq!(joiner.look(incomplete, 1_000_500), Verdict::Wait);
-            assert_eq!(joiner.look(COMPLETE, 1_001_000), Verdict::Wait);
-            assert_eq!(joiner.look(COMPLETE, 1_002_000), Verdict::Restart);
+            assert_eq!(joiner.evaluate(COMPLETE, 1_000_000), Verdict::Wait);
+            assert_eq!(joiner.evaluate(incomplete, 1_000_500), Verdict::Wait);
+            assert_eq!(joiner.evaluate(COMPLETE, 1_001_000), Verdict::Wait);
+            assert_eq!(joiner.evaluate(COMPLETE, 1_002_000), Verdict::Restart);
         }
     }
 }

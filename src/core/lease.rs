@@ -76,12 +76,12 @@ mod tests {
     fn a_claim_is_taken_only_when_free_or_not_renewed_for_its_life() {
         let mut watcher = Watcher::default();
         assert_eq!(watcher.judge(None, "a", 0), Move::Take, "nobody made it");
-        let mut look = |holder, version, now| judge(&mut watcher, holder, version, now);
-        assert_eq!(look(Some("b"), 1, 100), Move::Wait, "just seen, however old it says it is");
-        assert_eq!(look(Some("b"), 1, 100 + LIFE_MS - 1), Move::Wait);
-        assert_eq!(look(Some("b"), 2, 100 + LIFE_MS), Move::Wait, "renewed");
-        assert_eq!(look(Some("b"), 2, 100 + 2 * LIFE_MS), Move::Take);
-        assert_eq!(look(None, 3, 200 + 2 * LIFE_MS), Move::Take, "given back");
-        assert_eq!(look(Some("a"), 4, 300 + 2 * LIFE_MS), Move::Take, "one's own");
+        let mut judge = |holder, version, now| judge(&mut watcher, holder, version, now);
+        assert_eq!(judge(Some("b"), 1, 100), Move::Wait, "just seen, however old it says it is");
+        assert_eq!(judge(Some("b"), 1, 100 + LIFE_MS - 1), Move::Wait);
+        assert_eq!(judge(Some("b"), 2, 100 + LIFE_MS), Move::Wait, "renewed");
+        assert_eq!(judge(Some("b"), 2, 100 + 2 * LIFE_MS), Move::Take);
+        assert_eq!(judge(None, 3, 200 + 2 * LIFE_MS), Move::Take, "given back");
+        assert_eq!(judge(Some("a"), 4, 300 + 2 * LIFE_MS), Move::Take, "one's own");
     }
 }

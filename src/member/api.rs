@@ -80,7 +80,7 @@ fn status(refusal: &Refusal) -> Status {
         | Refusal::Seeded(_) => Status::failed_precondition(text),
         Refusal::NotStarted(_) => Status::unavailable(text),
         Refusal::Archive(crate::archive::Error::Reason(_)) => Status::invalid_argument(text),
-        Refusal::Archive(_) | Refusal::Look(_) | Refusal::Document(_) => Status::internal(text),
+        Refusal::Archive(_) | Refusal::Inspect(_) | Refusal::Document(_) => Status::internal(text),
     }
 }
 

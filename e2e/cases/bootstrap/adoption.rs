@@ -88,7 +88,7 @@ async fn taken_over(federation: &TestFederation, external: &ExternalEtcd, at: &s
 /// One member, after a dry run that changes nothing.
 fn one(minor: Minor) -> Result<Outcome> {
     beside(minor, 1, |federation, external| async move {
-        looks(&federation, &external).await?;
+        dry_run(&federation, &external).await?;
         taken_over(&federation, &external, "west").await?;
         federation.end(&THREE, 0..=0).await
     })
@@ -117,7 +117,7 @@ fn given_back(minor: Minor) -> Result<Outcome> {
 }
 
 /// A dry run reports what is missing, or what would be done, and changes nothing. So does a refused run.
-async fn looks(federation: &TestFederation, external: &ExternalEtcd) -> Result<()> {
+async fn dry_run(federation: &TestFederation, external: &ExternalEtcd) -> Result<()> {
     let (site, ca) = (federation.site("west")?, external.ca());
     let stranger = SitePki::init(&federation.folder().join("stranger"), "x", "x.test")?;
     let wrong = Pair::at(stranger.folder(), "peer-ca");
@@ -130,9 +130,9 @@ async fn looks(federation: &TestFederation, external: &ExternalEtcd) -> Result<(
     ensure!(missing.len() == 1 && missing[0]["what"] == "peer ports", "not the peer ports: {missing:?}");
 
     let key = ca.key.display().to_string();
-    let look = external.adopt(site, &ca.cert, &["--peer-ca-key", &key]).await?;
-    let reported = report(&look)?;
-    ensure!(look.status.success(), "a dry run found something missing: {reported:#}");
+    let dry_run_output = external.adopt(site, &ca.cert, &["--peer-ca-key", &key]).await?;
+    let reported = report(&dry_run_output)?;
+    ensure!(dry_run_output.status.success(), "a dry run found something missing: {reported:#}");
     ensure!(
         reported["clusterId"].as_str() == Some(&external.cluster_id().await?),
         "another cluster: {reported:#}"

@@ -107,7 +107,7 @@ impl Peer {
             publications.push((FederationPeers::new(Arc::clone(&mesh), key), publication));
         }
         mesh.start(shutdown);
-        shutdown.spawn_until(look(site, Arc::clone(fleet), clock, publications));
+        shutdown.spawn_until(poll(site, Arc::clone(fleet), clock, publications));
         Ok(Self { mesh })
     }
 
@@ -118,7 +118,7 @@ impl Peer {
 }
 
 /// Checks the members regularly, like an agent, and publishes the state of each federation, until dropped.
-async fn look(
+async fn poll(
     site: usize,
     fleet: Arc<Vec<Federation>>,
     clock: Clock,

@@ -90,13 +90,13 @@ impl Timeline {
         let (timeline, watch, writer) = (self.clone(), watch.clone(), writer.clone());
         shutdown.spawn_until(async move {
             loop {
-                timeline.look(&watch, &writer);
+                timeline.poll(&watch, &writer);
                 tokio::time::sleep(EVERY).await;
             }
         });
     }
 
-    fn look(&self, watch: &Watch, writer: &Writer) {
+    fn poll(&self, watch: &Watch, writer: &Writer) {
         let statuses = watch.statuses();
         let executing = statuses.values().find(|s| s.executor.as_deref() == Some(s.observed_from.as_str()));
         let sites = |role: &str| {

@@ -143,9 +143,9 @@ impl LocalBackups {
         let most = (self.size_limit() / 2) >> 20;
         let verified = self.prune(&self.path(), uid, &["--max-size", &most.to_string()], None).await;
         // A bad file is found and replaced; that is no failure of the whole set.
-        let looked = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
+        let scanned = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
         match verified {
-            Ok(()) if looked.is_ok() => drop(self.tidy().await),
+            Ok(()) if scanned.is_ok() => drop(self.tidy().await),
             Err(fault) if self.read_state(|local| local.unverified()) == Some(set) => {
                 tracing::warn!(%fault, "backups not verified; nothing was deleted");
                 self.edit_state(|local| local.reject(set, fault.to_string()));

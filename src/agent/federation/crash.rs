@@ -32,7 +32,7 @@ fn name(moment: &Moment) -> &'static str {
     match effect {
         Effect::ProveRole => "ProveRole",
         Effect::Collect(_) => "Collect",
-        Effect::Look => "Look",
+        Effect::Observe => "Look",
         Effect::Propose(..) => "Propose",
         Effect::MarkSent(..) => "MarkSent",
         Effect::Send { .. } => "Send",

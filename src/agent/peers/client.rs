@@ -128,7 +128,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
                 if changed.is_err() {
                     return Ok(());
                 }
-                again = Some(again.unwrap_or(0).max(sent.looked_at + GATHER_MS));
+                again = Some(again.unwrap_or(0).max(sent.checked_at + GATHER_MS));
             }
             () = tokio::time::sleep(pause.unwrap_or(ALL)), if again.is_some() => {
                 let (messages, next) = sent.changed(mesh, peer);
@@ -153,7 +153,7 @@ async fn send(outgoing: &mpsc::Sender<SyncMessage>, message: Message) -> Result<
 /// The versions that were sent on this stream, and when.
 #[derive(Default)]
 struct Sent {
-    looked_at: u64,
+    checked_at: u64,
     /// All changes up to this one were sent.
     through: u64,
     versions: BTreeMap<FederationKey, (u64, Sender, u64)>,
@@ -165,7 +165,7 @@ impl Sent {
         let now = mesh.clock.now_ms();
         let (mut messages, mut next) = (Vec::new(), None::<u64>);
         let (before, mut through) = (self.through, u64::MAX);
-        self.looked_at = now;
+        self.checked_at = now;
         let published = mesh.published.lock();
         let newest = mesh.changes.load(Ordering::Relaxed);
         for (key, published) in published

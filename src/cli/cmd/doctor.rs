@@ -81,7 +81,7 @@ pub(super) async fn gather(
             federations.extend(client.view(&status.namespace, &status.name).await?);
         }
     }
-    let host = host::look(config, state_dir, &federations).await;
+    let host = host::collect(config, state_dir, &federations).await;
     let agent = agent.map_err(|failure| failure.to_string().replace("error: ", "").replace("\nhint: ", "; "));
     Ok(Facts { now: Clock::unix_seconds(), agent, host, federations })
 }

@@ -105,8 +105,8 @@ fn describe(code: Code) -> String {
     for (name, content) in paragraphs(code) {
         let _ = writeln!(text, "  {name:<11}{}", wrap(&content, INDENT, 110).trim_start());
     }
-    let widest = code.look().iter().map(|(command, _)| command.len()).max().unwrap_or(0);
-    for (i, (command, shows)) in code.look().iter().enumerate() {
+    let widest = code.diagnostic_commands().iter().map(|(command, _)| command.len()).max().unwrap_or(0);
+    for (i, (command, shows)) in code.diagnostic_commands().iter().enumerate() {
         let name = if i == 0 { "see also" } else { "" };
         let _ = writeln!(text, "  {name:<11}{command:<widest$}   {shows}");
     }
@@ -125,7 +125,7 @@ fn plain(code: Code) -> Value {
         "meanwhile": code.meanwhile(),
         "remedy": placeholders(code.remedy()),
         "remedies": remedy::of(&Reason::new(code), &Status::default()),
-        "look": code.look().iter().map(|(command, shows)| json!({"command": command, "shows": shows})).collect::<Vec<_>>(),
+        "look": code.diagnostic_commands().iter().map(|(command, shows)| json!({"command": command, "shows": shows})).collect::<Vec<_>>(),
         "runbook": code.runbook().map(|page| format!("docs/runbooks/{page}.md")),
     })
 }
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn the_commands_to_look_further_exist() {
         use clap::CommandFactory as _;
-        for (command, _) in Code::ALL.iter().flat_map(|code| code.look()) {
+        for (command, _) in Code::ALL.iter().flat_map(|code| code.diagnostic_commands()) {
             let typed = command.replace("NAME", "west");
             let parsed = crate::cmd::Cli::command().try_get_matches_from(typed.split_whitespace());
             assert!(parsed.is_ok(), "{command}: {parsed:?}");

@@ -51,7 +51,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let client = target.client()?;
     let mut last = None;
     loop {
-        let looked = match federations(&client, federation.as_deref()).await {
+        let observed = match federations(&client, federation.as_deref()).await {
             Ok(all) => {
                 let site = client.site().await.unwrap_or_default();
                 render(&all, federation.is_some(), output)? + &site_problems(&site, output)
@@ -60,11 +60,11 @@ pub(super) async fn run(args: Args) -> Outcome {
             Err(failure) if watch && last.is_some() => format!("{failure}\n"),
             Err(failure) => return Err(failure),
         };
-        if last.as_ref() != Some(&looked) {
+        if last.as_ref() != Some(&observed) {
             let clear = if watch && std::io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
             let gap = if last.is_some() && clear.is_empty() { "\n" } else { "" };
-            print(&format!("{clear}{gap}{looked}"));
-            last = Some(looked);
+            print(&format!("{clear}{gap}{observed}"));
+            last = Some(observed);
         }
         if !watch {
             return Ok(ExitCode::SUCCESS);

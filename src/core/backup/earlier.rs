@@ -26,10 +26,10 @@ fn found(s: Situation<'_>) -> impl Iterator<Item = (&SiteName, &Earlier)> {
 
 /// Waits until these sites have looked. One that keeps no backups, or has an older agent, does not look.
 pub(crate) fn surveyed(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reason> {
-    let looks = |site: &&SiteName| {
+    let surveying = |site: &&SiteName| {
         s.observation(site).and_then(|o| o.backup.as_ref()).is_some_and(|c| c.audited.is_some())
     };
-    for site in sites.iter().filter(looks) {
+    for site in sites.iter().filter(surveying) {
         let reason = match surveys(s).find(|(name, _)| *name == site).map(|(_, survey)| survey) {
             Some(Survey { complete: true, .. }) => continue,
             Some(Survey { unreadable: Some(why), .. }) => {

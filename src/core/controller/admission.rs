@@ -72,7 +72,7 @@ impl Controller {
             return;
         }
         let desired = self.record.effective.as_ref().and_then(|effective| effective.spec.authentication());
-        let leading = self.look.leading().filter(|_| self.adopts().is_none()).cloned();
+        let leading = self.observer.leading().filter(|_| self.adopts().is_none()).cloned();
         let Some((enabled, slot)) = desired.zip(leading) else {
             self.authenticating = None;
             return self.succeeded(AUTHENTICATION);

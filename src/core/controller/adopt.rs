@@ -139,7 +139,8 @@ impl Controller {
             let missing = self.adopting.missing.unwrap_or(0);
             return Some(about(Code::AdoptCertificateMissing).numbers(missing as u64, 0));
         }
-        let silent = self.listed().find(|m| self.foreign(m) && !self.look.links.reaches(m.id, self.now))?;
+        let silent =
+            self.listed().find(|m| self.foreign(m) && !self.observer.links.reaches(m.id, self.now))?;
         Some(about(Code::AdoptPeerUnreachable).member(silent.id))
     }
 
@@ -184,7 +185,7 @@ impl Controller {
         let Some(adopt) = self.declares() else { return Vec::new() };
         let report = |m: &ListedMember| {
             let slot = Slot::external(&adopt.cluster, m.id);
-            let status = self.look.status(&slot).filter(|s| s.member == m.id).cloned();
+            let status = self.observer.status(&slot).filter(|s| s.member == m.id).cloned();
             LocalMember {
                 slot,
                 // It has no incarnation; the id of the member is as unique.
@@ -209,8 +210,8 @@ impl Controller {
     /// All votes are there: once the external etcd is seen as declared, the record adopts it. Nothing is started.
     pub(super) fn finish_adoption(&mut self) {
         let Some(adopt) = self.declares() else { return };
-        let statuses: Vec<Status> = self.look.foreign().cloned().collect();
-        let seen = Foreign { statuses: &statuses, list: self.look.foreign_list() };
+        let statuses: Vec<Status> = self.observer.foreign().cloned().collect();
+        let seen = Foreign { statuses: &statuses, list: self.observer.foreign_list() };
         match adopt::taken(adopt, self.record.epoch, &self.names.federation.name, seen) {
             Ok(seeded) => {
                 let (cluster, members) = (seeded.cluster, self.listed().count());

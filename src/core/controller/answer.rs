@@ -167,7 +167,7 @@ impl Controller {
         {
             return self.refuse(id, &site, Reply::Resolved(Ok(false)));
         }
-        self.look.soon();
+        self.observer.poll_soon();
         let change = Change::record(self.record.resolve(resolution));
         let no = After::Refusal(id, site, Reply::Resolved(Ok(false)));
         self.write(change.then(Command::Reply(id, Reply::Resolved(Ok(true)))).after(no));

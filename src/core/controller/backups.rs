@@ -106,7 +106,7 @@ impl Controller {
         if self.record.deleted {
             return Role::Deleted;
         }
-        let leading = self.look.leading().filter(|_| view.is_some_and(|view| view.own_leads));
+        let leading = self.observer.leading().filter(|_| view.is_some_and(|view| view.own_leads));
         // The epoch of a requested restore does not exist yet.
         let same_epoch = self.backups_of().is_some_and(|(_, epoch)| epoch == self.record.epoch);
         match (self.sealing().or_else(|| leading.cloned()), &mut self.backups.led) {
@@ -126,9 +126,13 @@ impl Controller {
     fn backed_up(&self, role: &Role, view: Option<&View>) -> Option<Leader> {
         let Role::Save(slot) = role else { return None };
         let sealing = self.sealing().is_some();
-        let status = self.look.status(slot).filter(|_| sealing || self.look.leading() == Some(slot))?;
+        let status =
+            self.observer.status(slot).filter(|_| sealing || self.observer.leading() == Some(slot))?;
         let alone = view.is_some_and(|view| view.voters().count() == 1);
-        if !(sealing || alone || self.look.comparisons.trust_leader((status.member, status.term), self.now)) {
+        if !(sealing
+            || alone
+            || self.observer.comparisons.trust_leader((status.member, status.term), self.now))
+        {
             return None;
         }
         let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;

@@ -65,13 +65,13 @@ impl Controller {
     /// Compares each learner and each alive voter with the local leader when that is due: once per leadership, when a
     /// member comes back, and every hour.
     pub(super) fn compare(&mut self) {
-        let (now, all) = (self.now, &mut self.look.comparisons);
+        let (now, all) = (self.now, &mut self.observer.comparisons);
         let reported = self.last.view.iter().flat_map(|view| &view.checks);
         all.equal_once.extend(reported.filter(|c| c.as_voter && (c.equal || c.was_equal)).map(|c| c.member));
         if all.underway.is_some() || now < all.due {
             return;
         }
-        let Some((slot, leader, term, list)) = &self.look.claim else {
+        let Some((slot, leader, term, list)) = &self.observer.claim else {
             all.checks.clear();
             return;
         };
@@ -91,8 +91,8 @@ impl Controller {
         all.checks.retain(|(id, as_voter), check| {
             list.get(*id).is_some() && (!as_voter || !check.equal || alive(*id))
         });
-        let all = &self.look.comparisons;
-        let Some((revision, size)) = self.look.statuses.get(slot).map(|s| (s.revision, s.db_size)) else {
+        let all = &self.observer.comparisons;
+        let Some((revision, size)) = self.observer.statuses.get(slot).map(|s| (s.revision, s.db_size)) else {
             return;
         };
         // An alarm that names no member is resolved by comparing all members with each other. That needs one revision:
@@ -122,8 +122,8 @@ impl Controller {
         let instead = list.iter().find(stands_in).filter(|_| way == Way::Large).and_then(|m| self.target(m));
         let (compared, slot, limit_ms) =
             ((member.id, !member.learner), slot.clone(), comparison::limit_ms(size));
-        self.look.comparisons.underway = Some((compared, way, now));
-        self.look.comparisons.due = now + PACE_MS;
+        self.observer.comparisons.underway = Some((compared, way, now));
+        self.observer.comparisons.due = now + PACE_MS;
         self.commands.push(Command::Compare(Box::new(Comparison {
             way,
             slot,
@@ -135,7 +135,7 @@ impl Controller {
     }
 
     pub(super) fn compared(&mut self, hashes: Option<Hashes>) {
-        let (now, all) = (self.now, &mut self.look.comparisons);
+        let (now, all) = (self.now, &mut self.observer.comparisons);
         let Some(((member, as_voter), way, begun)) = all.underway.take() else { return };
         // Hashes with different compacted revisions are not comparable: retried.
         let comparable = hashes.filter(|hashes| hashes.ours.compacted == hashes.theirs.compacted);

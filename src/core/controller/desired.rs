@@ -67,7 +67,7 @@ pub(super) struct LastReconcile {
     leader: Option<MemberId>,
     pub(super) attention: bool,
     /// Local clock at its start.
-    pub(super) looked_at: u64,
+    pub(super) reconciled_at: u64,
     /// How many sites were reachable then.
     pub(super) reachable: usize,
     /// An operation has failed since and is retried.
@@ -85,7 +85,7 @@ impl LastReconcile {
             patience: Patience::default(),
             leader: None,
             attention: true,
-            looked_at: now,
+            reconciled_at: now,
             reachable: 0,
             refused: false,
         }
@@ -187,7 +187,7 @@ impl Controller {
             removed: &self.record.removed,
             desired: Some(desired),
             expected: &expected,
-            settle_ms: self.look.links.settle_ms(),
+            settle_ms: self.observer.links.settle_ms(),
         };
         self.tracker.view(frame)
     }
@@ -285,7 +285,7 @@ impl Controller {
     pub(super) fn deadline_ms(&self) -> u64 {
         let election =
             self.record.agreed().map_or(1_000, |spec| timing::timers(spec, self.record.timing()).1);
-        timing::deadline_ms(election, self.look.links.rtt_ms())
+        timing::deadline_ms(election, self.observer.links.rtt_ms())
     }
 
     /// The timers for the round-trip times between these sites and those with a listed member; none while a pair is not
@@ -360,7 +360,7 @@ impl Controller {
             || self.updating.active()
             || self.space.active()
             || self.hibernating.is_some()
-            || self.look.links.cut_off()
+            || self.observer.links.cut_off()
             || !decided
     }
 }

@@ -228,10 +228,10 @@ impl Controller {
     fn continue_after(&mut self, after: After, durable: bool) {
         match after {
             After::Refusal(id, site, reply) if !durable => self.refuse(id, &site, reply),
-            After::Poll if durable => self.look.soon(),
+            After::Poll if durable => self.observer.poll_soon(),
             After::Grant if !durable => self.local.cancel(),
             // Retried with the next samples.
-            After::HighWater(ids) if !durable => self.look.marks.retain(|id, _| !ids.contains(id)),
+            After::HighWater(ids) if !durable => self.observer.marks.retain(|id, _| !ids.contains(id)),
             After::Recovery if durable => self.recovered(),
             After::Effect(own) => self.local_written(own, durable),
             _ => {}

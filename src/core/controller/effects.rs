@@ -45,9 +45,9 @@ impl Controller {
                 let pending = self.view().is_some_and(|view| view.open.is_some());
                 self.hurry_after(self.majority(self.reachable(|_| pending)));
             }
-            Effect::Look => {
-                self.run.look(self.now);
-                self.look.soon();
+            Effect::Observe => {
+                self.run.await_sample(self.now);
+                self.observer.poll_soon();
             }
             Effect::Propose(intent, sites) => self.propose(intent, sites),
             Effect::MarkSent(seq, sent) => match self.record.mark_sent(seq, sent) {

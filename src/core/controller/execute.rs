@@ -1,7 +1,7 @@
 //! Runs [`crate::executor`] (docs/design/agreement.md), one run at a time.
 
 use super::{Command, Controller, Moment, Note};
-use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Look, Outcome};
+use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Observed, Outcome};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::view::{Desired, Life, View};
 use crate::id::{MemberId, OpId, SiteName, Slot};
@@ -80,7 +80,7 @@ impl Runs {
         self.wait(Waits::Answered(answer));
     }
 
-    pub(super) fn look(&mut self, now: u64) {
+    pub(super) fn await_sample(&mut self, now: u64) {
         self.wait(Waits::Sample(now));
     }
 
@@ -89,7 +89,7 @@ impl Runs {
     }
 
     /// Takes the time of a new sample; false if the run needs a newer one.
-    pub(super) fn looked(&mut self, true_at: u64) -> bool {
+    pub(super) fn take_sample(&mut self, true_at: u64) -> bool {
         let Some(Waits::Sample(after)) = self.current.as_ref().map(|run| &run.waits) else { return true };
         let recent = true_at >= *after;
         if recent {
@@ -141,7 +141,7 @@ impl Controller {
         if self.run.active() || now < self.run.again_at || !view.own_leads || !wanted {
             return;
         }
-        let (Some(uid), Some(slot)) = (self.record.uid, self.look.leading().cloned()) else { return };
+        let (Some(uid), Some(slot)) = (self.record.uid, self.observer.leading().cloned()) else { return };
         let id = Identity {
             me: self.names.site.clone(),
             uid,
@@ -183,7 +183,7 @@ impl Controller {
             let answer = match std::mem::replace(&mut run.waits, Waits::Result) {
                 Waits::Answered(answer) => Some(answer),
                 Waits::Until(_) => Some(Answer::Waited),
-                Waits::Sampled => self.fresh_look(),
+                Waits::Sampled => self.fresh_observation(),
                 Waits::Result | Waits::Sample(_) => None,
             };
             let Some((run, answer)) = self.run.current.as_mut().zip(answer) else {
@@ -214,7 +214,7 @@ impl Controller {
     }
 
     /// Everything that the executor judges a step by; none if there is no desired state any more.
-    fn fresh_look(&mut self) -> Option<Answer> {
+    fn fresh_observation(&mut self) -> Option<Answer> {
         self.update_local_observation();
         let desired = self.desired()?;
         let view = self.merge(&desired);
@@ -223,7 +223,7 @@ impl Controller {
         if let Some(run) = &mut self.run.current {
             run.target = learner;
         }
-        let look = Look {
+        let observed = Observed {
             raw: self.tracker.observations(self.now),
             spec: desired
                 .pending
@@ -235,13 +235,13 @@ impl Controller {
             view,
             desired,
         };
-        Some(Answer::Looked(Box::new(look)))
+        Some(Answer::Observed(Box::new(observed)))
     }
 
     pub(super) fn finished(&mut self, outcome: Outcome) {
         let now = self.now;
         let Some(run) = self.run.current.take() else { return };
-        self.look.soon();
+        self.observer.poll_soon();
         self.run.again_at = now + AGAIN_MS;
         self.run.stuck = None;
         match outcome {
@@ -356,7 +356,7 @@ impl Controller {
         if waited < 3 * self.deadline_ms() || !rested || self.run.active() {
             return;
         }
-        let (Some(to), Some(slot)) = (self.run.successor, self.look.leading().cloned()) else { return };
+        let (Some(to), Some(slot)) = (self.run.successor, self.observer.leading().cloned()) else { return };
         self.run.stepped_aside = Some(now);
         self.note_move(to);
         self.event(

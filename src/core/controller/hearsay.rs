@@ -27,7 +27,7 @@ pub(super) enum Lead {
 impl Controller {
     /// Asks the local voters for their leader, unless they have answered; returns whether the request has to wait.
     pub(super) fn finds_leader(&mut self) -> bool {
-        let slots: Vec<Slot> = self.look.voters().cloned().collect();
+        let slots: Vec<Slot> = self.observer.voters().cloned().collect();
         let asks = self.requests.lead == Lead::Unknown && !slots.is_empty();
         if asks {
             self.requests.lead = Lead::Asked;
@@ -71,7 +71,7 @@ impl Controller {
     /// The record without removals that the local etcd contradicts, or cannot be asked about before a wake.
     pub(super) fn undenied(&self, mut next: Record) -> Record {
         let removed = &self.record.removed;
-        let denied = |id| self.hibernation().is_some() || self.look.denies_removal(id, self.now);
+        let denied = |id| self.hibernation().is_some() || self.observer.denies_removal(id, self.now);
         next.removed.retain(|id| removed.contains(id) || !denied(*id));
         next
     }

@@ -160,7 +160,7 @@ impl Controller {
 
     fn follow_leader(&self, state: &mut Hibernating, view: &View) {
         let starts = |slot: &Slot| self.report(slot).map(|report| report.starts);
-        if let Some((slot, _, term, _)) = &self.look.claim {
+        if let Some((slot, _, term, _)) = &self.observer.claim {
             state.led = starts(slot).map(|starts| (slot.clone(), *term, starts));
         }
         // After a restart it may not know all that it has committed.
@@ -186,7 +186,7 @@ impl Controller {
             }
             format!("a backup has revision {}; the followers are stopped first", wanted.any)
         };
-        let size = self.look.statuses.values().map(|status| status.db_size).max().unwrap_or(0);
+        let size = self.observer.statuses.values().map(|status| status.db_size).max().unwrap_or(0);
         state.until = Some(self.now + PATIENCE_MS + size / SPEED);
         self.event("Hibernating", text);
     }
@@ -194,8 +194,8 @@ impl Controller {
     /// Has the last leader backed up once it can commit nothing more.
     fn back_up_last(&mut self, state: &mut Hibernating, view: &View, desired: &Desired) {
         let Some((slot, term, _)) = &state.led else { return };
-        let Some(status) = self.look.status(slot) else { return };
-        let (seal, at) = (hibernation::seal(status, *term, desired.slots.len()), self.look.true_at);
+        let Some(status) = self.observer.status(slot) else { return };
+        let (seal, at) = (hibernation::seal(status, *term, desired.slots.len()), self.observer.true_at);
         state.seal = seal.map(|seal| state.seal.filter(|(before, _)| *before == seal).unwrap_or((seal, at)));
         let Some((seal, _)) = state.seal.filter(|(_, since)| at >= since + STEADY_MS) else { return };
         state.last.take_if(|(before, _)| *before != seal);

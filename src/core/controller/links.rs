@@ -126,10 +126,10 @@ impl Controller {
     pub(super) fn probe(&mut self) {
         let period = if self.is_active() { BUSY_MS } else { CALM_MS };
         let list = self.probed_list();
-        self.look.links.listed.retain(|id, _| list.get(*id).is_some());
+        self.observer.links.listed.retain(|id, _| list.get(*id).is_some());
         for member in list.iter() {
             let Some(target) = self.target(member) else { continue };
-            let row = self.look.links.listed.entry(member.id).or_default();
+            let row = self.observer.links.listed.entry(member.id).or_default();
             // After a miss the next probe does not wait for a quarter of a minute.
             if row.begin(self.now, if row.misses > 0 { BUSY_MS } else { period }) {
                 let limit_ms = self.probe_limit_ms(&target.site);
@@ -139,7 +139,7 @@ impl Controller {
     }
 
     pub(super) fn probed(&mut self, member: MemberId, rtt_us: Option<u32>) -> Due {
-        let Some(row) = self.look.links.listed.get_mut(&member) else { return Due::Polls };
+        let Some(row) = self.observer.links.listed.get_mut(&member) else { return Due::Polls };
         let before = row.link(member, self.now);
         row.end(self.now, rtt_us);
         let same = Link { stale: before.stale, ..row.link(member, self.now) } == before;
@@ -152,11 +152,18 @@ impl Controller {
         let voters = self.last.view.iter().flat_map(|view| view.voters());
         let moves: Vec<(MemberId, PeerUrl, SiteName)> =
             voters.filter_map(|m| Some((m.id, m.moves_to.clone()?, m.site()?.clone()))).collect();
-        let rows = &mut self.look.links.moves;
+        let rows = &mut self.observer.links.moves;
         rows.retain(|(member, url), _| moves.iter().any(|(id, to, _)| id == member && to == url));
         let Some((uid, seeded)) = self.record.uid.zip(self.record.seeded) else { return };
         for (member, peer_url, site) in moves {
-            if self.look.links.moves.entry((member, peer_url.clone())).or_default().begin(self.now, BUSY_MS) {
+            if self
+                .observer
+                .links
+                .moves
+                .entry((member, peer_url.clone()))
+                .or_default()
+                .begin(self.now, BUSY_MS)
+            {
                 let limit_ms = self.probe_limit_ms(&site);
                 let target = Target {
                     uid,
@@ -172,7 +179,7 @@ impl Controller {
     }
 
     pub(super) fn reached(&mut self, member: MemberId, peer_url: PeerUrl, rtt_us: Option<u32>) {
-        if let Some(row) = self.look.links.moves.get_mut(&(member, peer_url)) {
+        if let Some(row) = self.observer.links.moves.get_mut(&(member, peer_url)) {
             row.end(self.now, rtt_us);
         }
     }
@@ -206,7 +213,7 @@ impl Controller {
     pub(super) fn links(&self) -> Vec<Link> {
         let busy = self.is_active();
         let row = |m: &ListedMember| {
-            let link = self.look.links.listed.get(&m.id)?.link(m.id, self.now);
+            let link = self.observer.links.listed.get(&m.id)?.link(m.id, self.now);
             Some(Link { stale: link.stale || (!busy && link.misses == 0), ..link })
         };
         self.probed_list().iter().filter_map(row).collect()

@@ -184,7 +184,7 @@ impl Controller {
     /// Whether the local etcd contradicts the removal of a member.
     fn denies_removal(&self, id: IncarnationId) -> bool {
         let member = self.record.incarnation(id).and_then(|i| i.member);
-        member.is_some_and(|member| self.look.denies_removal(member, self.now))
+        member.is_some_and(|member| self.observer.denies_removal(member, self.now))
     }
 
     /// Allocates addresses for new slots before anything is published about them. An ended federation gets none.
@@ -353,7 +353,7 @@ impl Controller {
     pub(super) fn finish_local_action(&mut self) {
         let Some(result) = self.local.result.take() else { return };
         let Some(done) = self.local.what.take() else { return };
-        self.look.soon();
+        self.observer.poll_soon();
         let what = match done {
             OnSuccess::Granted(_) => "grant",
             OnSuccess::Unseeded(_) => "archive of an interrupted seed",

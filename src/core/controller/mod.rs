@@ -192,7 +192,7 @@ pub struct Controller {
     restoring: restore::Restoring,
     recovery: recover::Recovery,
     specs: specs::Specs,
-    look: observe::Look,
+    observer: observe::Observer,
     published: publish::LastPublished,
     ballot: bootstrap::Coordinator,
     adopting: adopt::Adopting,
@@ -247,7 +247,7 @@ impl Controller {
             restoring: restore::Restoring::default(),
             recovery: recover::Recovery::default(),
             specs: specs::Specs::default(),
-            look: observe::Look::default(),
+            observer: observe::Observer::default(),
             published: publish::LastPublished::default(),
             ballot: bootstrap::Coordinator::default(),
             adopting: adopt::Adopting::default(),
@@ -298,7 +298,7 @@ impl Controller {
             }
             Input::Retired { site, notice } => self.requests.notice(site, notice),
             Input::Request { id, site, question } => self.requests.question(id, site, question),
-            Input::Reported | Input::Vouched => self.look.soon(),
+            Input::Reported | Input::Vouched => self.observer.poll_soon(),
             Input::Reached { member, peer_url, rtt_us } => self.reached(member, peer_url, rtt_us),
             Input::Compared(hashes) => self.compared(hashes),
             Input::Compacted(revision, done) => self.compacted(revision, done),
@@ -342,7 +342,7 @@ impl Controller {
             match std::mem::take(&mut self.due) {
                 Due::Nothing => return,
                 // The result of a poll is followed by a reconcile unless the federation is idle.
-                Due::Polls if (self.look.poll_due(self.now) && self.is_active()) || self.is_idle(env) => {
+                Due::Polls if (self.observer.poll_due(self.now) && self.is_active()) || self.is_idle(env) => {
                     return self.observe();
                 }
                 Due::Polls | Due::Reconcile => self.progress = Some(Progress::default()),
@@ -376,7 +376,7 @@ impl Controller {
     }
 
     fn begin(&mut self) {
-        (self.last.looked_at, self.last.reachable) = (self.now, self.tracker.fresh(self.now));
+        (self.last.reconciled_at, self.last.reachable) = (self.now, self.tracker.fresh(self.now));
         self.last.refused = false;
     }
 
@@ -392,14 +392,14 @@ impl Controller {
     pub fn pause_ms(&self, now: u64) -> u64 {
         let busy = self.last.attention || self.run.active() || self.local.active() || self.vouching.waits();
         // The poll of the local members must not wait for the next interval: other sites judge them by its age.
-        let timers = [self.look.wait_ms(now), self.run.wait_ms(now), self.rounds.wait_ms(now)];
+        let timers = [self.observer.wait_ms(now), self.run.wait_ms(now), self.rounds.wait_ms(now)];
         timers.into_iter().flatten().fold(if busy { BUSY_MS } else { CALM_MS }, u64::min)
     }
 
     /// Whether nothing has changed since the last reconcile. Then only the polls that are due run: a thousand idle
     /// federations would otherwise keep a processor busy.
     fn is_idle(&self, env: &impl Env) -> bool {
-        self.now.saturating_sub(self.last.looked_at) < RESYNC_MS
+        self.now.saturating_sub(self.last.reconciled_at) < RESYNC_MS
             && self.last.view.is_some()
             && !self.last.refused
             && self.last.reachable == self.tracker.fresh(self.now)

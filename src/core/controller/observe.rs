@@ -26,7 +26,7 @@ const SAMPLE_OVERDUE_MS: u64 = 2_500;
 
 /// The results of the last polls and probes.
 #[derive(Debug, Default)]
-pub(super) struct Look {
+pub(super) struct Observer {
     pub(super) statuses: BTreeMap<Slot, Status>,
     pub(super) claim: Option<(Slot, MemberId, Term, MemberList)>,
     /// Local clock at which `statuses` and `claim` were true.
@@ -40,9 +40,9 @@ pub(super) struct Look {
     pub(super) marks: BTreeMap<IncarnationId, Watermark>,
 }
 
-impl Look {
+impl Observer {
     /// Makes the next poll of the local members due immediately.
-    pub(super) fn soon(&mut self) {
+    pub(super) fn poll_soon(&mut self) {
         self.due = 0;
     }
 
@@ -111,9 +111,9 @@ fn lost(i: &Incarnation, listed: &PeerUrl) -> LocalMember {
 impl Controller {
     /// Starts the polls and probes that are due.
     pub(super) fn observe(&mut self) {
-        if self.look.poll_due(self.now) {
-            self.look.sampling = true;
-            self.look.due = self.now + if self.is_active() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
+        if self.observer.poll_due(self.now) {
+            self.observer.sampling = true;
+            self.observer.due = self.now + if self.is_active() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
             self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
         }
         self.probe();
@@ -126,14 +126,14 @@ impl Controller {
     /// The local slots whose supervisors' samples replace a poll now, once each has sent one. That is enough while the
     /// federation is idle, and costs a fraction of polling; an active federation polls the etcds.
     pub fn listens_to(&self) -> Option<Vec<Slot>> {
-        (!self.look.sampling && !self.is_active() && self.adopts().is_none()).then(|| self.running())
+        (!self.observer.sampling && !self.is_active() && self.adopts().is_none()).then(|| self.running())
     }
 
     pub(super) fn take_supervisor_sample(&mut self, sampled: Sampled) -> Due {
-        if self.look.sampling || sampled.true_at <= self.look.true_at {
+        if self.observer.sampling || sampled.true_at <= self.observer.true_at {
             return Due::Nothing;
         }
-        self.look.due = self.now + SAMPLE_OVERDUE_MS;
+        self.observer.due = self.now + SAMPLE_OVERDUE_MS;
         self.sampled(sampled)
     }
 
@@ -146,21 +146,23 @@ impl Controller {
 
     pub(super) fn sampled(&mut self, sampled: Sampled) -> Due {
         let Sampled { true_at, statuses, leading } = sampled;
-        self.look.sampling = false;
-        self.look.true_at = true_at;
+        self.observer.sampling = false;
+        self.observer.true_at = true_at;
         let statuses = statuses.into_iter().collect();
-        let same = self.look.statuses == statuses;
-        self.look.statuses = statuses;
-        let before = self.look.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
-        self.look.claim = leading.and_then(|(slot, list, term)| {
+        let same = self.observer.statuses == statuses;
+        self.observer.statuses = statuses;
+        let before =
+            self.observer.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
+        self.observer.claim = leading.and_then(|(slot, list, term)| {
             // A list of another term is that of another leadership.
-            let status = self.look.statuses.get(&slot).filter(|status| status.term == term)?;
+            let status = self.observer.statuses.get(&slot).filter(|status| status.term == term)?;
             Some((slot, status.member, term, list))
         });
-        let after = self.look.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
+        let after =
+            self.observer.claim.as_ref().map(|(_, member, term, list)| (*member, *term, list.digest()));
         // A new list is probed, and its followers have to apply it.
-        if !self.run.looked(true_at) || before != after {
-            self.look.soon();
+        if !self.run.take_sample(true_at) || before != after {
+            self.observer.poll_soon();
         }
         if !same || before != after || self.is_active() {
             return Due::Reconcile;
@@ -172,7 +174,7 @@ impl Controller {
     /// Updates the local observation in the tracker.
     pub(super) fn update_local_observation(&mut self) {
         let observation = self.observation();
-        let age = self.now.saturating_sub(self.look.true_at);
+        let age = self.now.saturating_sub(self.observer.true_at);
         if self.tracker.observation(&self.names.site).is_none_or(|old| **old != observation) {
             self.tracker.receive(Arc::new(observation), age, self.now);
         } else {
@@ -194,7 +196,7 @@ impl Controller {
             offers: self.layout().filter(|_| blocked_by.is_none()).map(offers).unwrap_or_default(),
             links: self.links(),
             peers: self.peer_links(),
-            reached: self.look.links.reached(self.now),
+            reached: self.observer.links.reached(self.now),
             leader: self.claim(),
             attention: self.last.attention && self.record.seeded.is_some(),
             backup_age_s: self.facts.backup_age_s,
@@ -275,7 +277,7 @@ impl Controller {
                     || self.stale(&i.slot).is_some(),
                 admitted: self.admits(&i.slot),
                 volume: here.and_then(|r| r.volume),
-                status: self.look.statuses.get(&i.slot).filter(shown).cloned(),
+                status: self.observer.statuses.get(&i.slot).filter(shown).cloned(),
                 certificates_good: *certificates_good,
             })
         };
@@ -283,10 +285,10 @@ impl Controller {
     }
 
     fn claim(&self) -> Option<LeaderClaim> {
-        let (slot, member, term, list) = self.look.claim.as_ref()?;
-        let commit = self.look.statuses.get(slot)?.index;
+        let (slot, member, term, list) = self.observer.claim.as_ref()?;
+        let commit = self.observer.statuses.get(slot)?.index;
         let checks = self
-            .look
+            .observer
             .comparisons
             .checks
             .values()
@@ -302,7 +304,7 @@ impl Controller {
 
     /// The newest member list that is known here.
     pub(super) fn list(&self) -> Option<&MemberList> {
-        let own = self.look.claim.as_ref().map(|(.., list)| list);
+        let own = self.observer.claim.as_ref().map(|(.., list)| list);
         own.or_else(|| self.view()?.list.as_ref())
     }
 

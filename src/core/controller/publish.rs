@@ -76,7 +76,7 @@ impl Published {
 impl Controller {
     /// The local members were polled again without a change: only the age of the published observation is new.
     pub(super) fn still_true(&mut self) {
-        let (now, true_at) = (self.now, self.look.true_at);
+        let (now, true_at) = (self.now, self.observer.true_at);
         self.tracker.renew(&self.names.site, now.saturating_sub(true_at), now);
         if let Some(observation) = self.published.observation.clone() {
             self.published.true_at = true_at;
@@ -107,8 +107,8 @@ impl Controller {
         if changed {
             self.published.version += 1;
         }
-        if changed || self.published.true_at != self.look.true_at || self.published.sites != sites {
-            self.published.true_at = self.look.true_at;
+        if changed || self.published.true_at != self.observer.true_at || self.published.sites != sites {
+            self.published.true_at = self.observer.true_at;
             self.published.observation = Some(Arc::clone(&observation));
             self.published.sites = sites;
             self.publish(observation);

@@ -69,7 +69,7 @@ impl Reclaiming {
 
 impl Controller {
     pub(super) fn reclaim_requested(&mut self) {
-        self.look.soon();
+        self.observer.poll_soon();
         self.space.request.get_or_insert_with(|| Box::new((Stage::Asked(self.now + RETURN_MS), self.now)));
     }
 
@@ -134,10 +134,10 @@ impl Controller {
 
     /// The next stage; none when the request is fulfilled.
     fn advance_request(&mut self, view: &View, stage: Stage, since: u64) -> Result<Option<Stage>, Reason> {
-        let local = self.look.voters().next().cloned();
+        let local = self.observer.voters().next().cloned();
         let mark = |m: &MemberView| (m.id, m.space.defragmented_s());
         Ok(Some(match stage {
-            Stage::Asked(until) if self.look.true_at >= since => {
+            Stage::Asked(until) if self.observer.true_at >= since => {
                 let starting = view.voters().any(|m| disruption::starts(view, m));
                 let until = if starting { self.now + RETURN_MS } else { until };
                 match possible(view) {

@@ -138,7 +138,7 @@ impl Controller {
             Move::CancelDowngrade => None,
         };
         let due = view.own_leads && self.now >= self.updating.downgrade_at;
-        if let Some(slot) = self.look.leading().filter(|_| due).cloned() {
+        if let Some(slot) = self.observer.leading().filter(|_| due).cloned() {
             self.updating.downgrade_at = self.now + DOWNGRADE_MS;
             self.commands.push(Command::Downgrade(slot, down));
         }
@@ -155,7 +155,7 @@ impl Controller {
     }
 
     pub(super) fn downgraded(&mut self, minor: Option<u16>, result: Result<(), String>) {
-        self.look.soon();
+        self.observer.poll_soon();
         let (kind, text) = match (result, minor) {
             (Ok(()), Some(minor)) => ("DowngradeEnabled", format!("etcd lowers its data to 3.{minor}")),
             (Ok(()), None) => ("DowngradeCancelled", "etcd keeps its minor for now".to_owned()),

@@ -13,22 +13,22 @@ const PACE_MS: u64 = 5_000;
 impl Controller {
     /// Disarms such an alarm at the local member, if that is leader.
     pub(super) fn disarm(&mut self) {
-        if self.now < self.look.disarm_due {
+        if self.now < self.observer.disarm_due {
             return;
         }
         let Some(over) = self.view().and_then(alarm::outlived) else { return };
-        let Some((slot, _, _, list)) = self.look.claim.clone() else { return };
+        let Some((slot, _, _, list)) = self.observer.claim.clone() else { return };
         // The view may be older than the alarm.
-        if over.kind == AlarmKind::Corrupt && !self.look.comparisons.proven_since_alarm(&list) {
+        if over.kind == AlarmKind::Corrupt && !self.observer.comparisons.proven_since_alarm(&list) {
             return;
         }
-        self.look.disarm_due = self.now + PACE_MS;
+        self.observer.disarm_due = self.now + PACE_MS;
         self.commands.push(Command::Disarm(slot, over));
     }
 
     pub(super) fn disarmed(&mut self, alarm: Alarm, done: bool) {
         if done {
-            self.look.soon();
+            self.observer.poll_soon();
             let (member, kind) = (alarm.member, alarm.kind);
             let whose = match member.0 {
                 _ if self.listed().any(|m| m.id == member) => format!("of member {member}, on request"),
@@ -41,16 +41,18 @@ impl Controller {
 
     /// Tracks the revisions of the local member, so that the next leader knows their age, and compacts if it is leader.
     pub(super) fn compact(&mut self) {
-        let mut own = self.look.statuses.iter().filter(|(slot, _)| !slot.is_external());
+        let mut own = self.observer.statuses.iter().filter(|(slot, _)| !slot.is_external());
         let Some((slot, status)) = own.next() else { return };
-        self.look.history.note(self.now, status.revision);
-        let Some(spec) = self.record.agreed().filter(|_| self.look.leading() == Some(slot)) else { return };
+        self.observer.history.note(self.now, status.revision);
+        let Some(spec) = self.record.agreed().filter(|_| self.observer.leading() == Some(slot)) else {
+            return;
+        };
         // The operator has configured the compaction.
         if spec.etcd.as_ref().is_some_and(|etcd| etcd.auto_compaction_mode.is_some()) {
             return;
         }
         let Some(options) = self.options() else { return };
-        if let Some(revision) = self.look.history.due(self.now, status.db_size, options.quota_bytes) {
+        if let Some(revision) = self.observer.history.due(self.now, status.db_size, options.quota_bytes) {
             self.commands.push(Command::Compact(slot.clone(), revision));
         }
     }

@@ -9,16 +9,16 @@ use crate::intent::record::Record;
 impl Controller {
     /// Writes the high-water marks of the local incarnations, outside their volumes and in the record.
     pub(super) fn write_high_water_marks(&mut self) {
-        let (now, look) = (self.now, &mut self.look);
+        let (now, observed) = (self.now, &mut self.observer);
         let seen = |i: &Incarnation| {
-            let status = look.statuses.get(&i.slot).filter(|s| Some(s.member) == i.member)?;
+            let status = observed.statuses.get(&i.slot).filter(|s| Some(s.member) == i.member)?;
             Some(Mark { term: status.term, index: status.index })
         };
-        look.marks.retain(|id, _| self.record.incarnation(*id).and_then(seen).is_some());
+        observed.marks.retain(|id, _| self.record.incarnation(*id).and_then(seen).is_some());
         let mut due = Vec::new();
         for i in &self.record.incarnations {
             let Some(seen) = seen(i) else { continue };
-            let watermark = look.marks.entry(i.id).or_insert_with(|| Watermark::new(i.mark, now));
+            let watermark = observed.marks.entry(i.id).or_insert_with(|| Watermark::new(i.mark, now));
             due.extend(watermark.observe(seen, now).map(|mark| Incarnation { mark, ..i.clone() }));
         }
         if due.is_empty() {

@@ -28,18 +28,18 @@ enum State {
     Idle,
     Proving,
     Collecting,
-    Looking,
+    Observing,
     /// Waiting one request timeout before inherited intents are judged.
-    Resting,
+    Settling,
     ReadingAfterRest,
-    LookingAfterRest,
+    ObservingAfterSettle,
     Proposing,
     Marking,
     Fencing,
     Sending,
     /// With etcd's refusal, if there was one.
     Confirming(Option<Reason>),
-    RestingUnknown,
+    SettlingUnknown,
     ReadingUnknown,
     Unmarking(Reason),
     SendingResolution(Outcome),
@@ -61,9 +61,9 @@ pub struct Executor {
     over: Vec<OpId>,
     /// Every number under which a pending op is held at any site, and every number that those ops close.
     open_seqs: Vec<Seq>,
-    look: Option<Box<Look>>,
+    observed: Option<Box<Observed>>,
     /// Local clock of the observation on which the step is judged.
-    looked_at: u64,
+    observed_at: u64,
     intent: Option<Arc<Intent>>,
     /// Pending intents that the proposal closes.
     closing: Vec<Arc<Intent>>,
@@ -80,8 +80,8 @@ impl Executor {
             opens: Vec::new(),
             over: Vec::new(),
             open_seqs: Vec::new(),
-            look: None,
-            looked_at: 0,
+            observed: None,
+            observed_at: 0,
             intent: None,
             closing: Vec::new(),
         }
@@ -94,7 +94,7 @@ impl Executor {
 
     /// The observation on which that intent was judged.
     pub fn judged_on(&self) -> Option<&View> {
-        self.look.as_ref().map(|look| &look.view)
+        self.observed.as_ref().map(|observed| &observed.view)
     }
 
     /// Whether the proposal cannot close the pending intents without this site, whatever the other `asked` ones attest.
@@ -107,24 +107,26 @@ impl Executor {
     /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
     pub fn step(&mut self, answer: Answer) -> Effect {
         let state = std::mem::replace(&mut self.state, State::Finished);
-        if let Answer::Looked(look) = &answer {
-            self.looked_at = look.at_ms;
+        if let Answer::Observed(observed) = &answer {
+            self.observed_at = observed.at_ms;
         }
         match (state, answer) {
-            (State::Idle, Answer::Start) => self.go(State::Proving, Effect::ProveRole),
+            (State::Idle, Answer::Start) => self.transition(State::Proving, Effect::ProveRole),
             (State::Proving, Answer::Role(role)) => self.proved(role),
             (State::Collecting, Answer::Records(records)) => self.collected(records),
-            (State::Looking, Answer::Looked(look)) => self.looked(look),
-            (State::Resting, Answer::Waited) => self.go(State::ReadingAfterRest, Effect::ProveRole),
-            (State::ReadingAfterRest, Answer::Role(role)) => self.read_after_rest(role),
-            (State::LookingAfterRest, Answer::Looked(look)) => self.close_open(look),
+            (State::Observing, Answer::Observed(observed)) => self.on_observed(observed),
+            (State::Settling, Answer::Waited) => self.transition(State::ReadingAfterRest, Effect::ProveRole),
+            (State::ReadingAfterRest, Answer::Role(role)) => self.read_after_settle(role),
+            (State::ObservingAfterSettle, Answer::Observed(observed)) => self.close_open(observed),
             (State::Proposing, Answer::Acks(acks)) => self.acknowledged(acks),
-            (State::Marking, Answer::Marked(true)) => self.go(State::Fencing, Effect::ProveRole),
+            (State::Marking, Answer::Marked(true)) => self.transition(State::Fencing, Effect::ProveRole),
             (State::Marking, Answer::Marked(false)) => finish(Outcome::Interrupted(self.no_record())),
             (State::Fencing, Answer::Role(role)) => self.fenced(role),
             (State::Sending, Answer::Sent(result)) => self.sent(&result),
             (State::Confirming(refused), Answer::Role(role)) => self.confirmed(role, refused),
-            (State::RestingUnknown, Answer::Waited) => self.go(State::ReadingUnknown, Effect::ProveRole),
+            (State::SettlingUnknown, Answer::Waited) => {
+                self.transition(State::ReadingUnknown, Effect::ProveRole)
+            }
             (State::ReadingUnknown, Answer::Role(role)) => self.read_unknown(role),
             (State::Unmarking(reason), Answer::Marked(_)) => self.void(reason),
             (State::SendingResolution(outcome), Answer::ResolutionSent) => finish(outcome),
@@ -139,7 +141,7 @@ impl Executor {
         }
     }
 
-    fn go(&mut self, state: State, effect: Effect) -> Effect {
+    fn transition(&mut self, state: State, effect: Effect) -> Effect {
         self.state = state;
         effect
     }
@@ -167,7 +169,7 @@ impl Executor {
         if !self.role.as_ref().is_some_and(|role| role.leads) {
             return self.not_leader(self.role.as_ref());
         }
-        self.go(State::Collecting, Effect::Collect(Vec::new()))
+        self.transition(State::Collecting, Effect::Collect(Vec::new()))
     }
 
     fn collected(&mut self, records: Vec<(SiteName, Option<RecordSummary>)>) -> Effect {
@@ -210,7 +212,7 @@ impl Executor {
         seqs.dedup();
         self.opens = opens;
         self.open_seqs = seqs;
-        self.go(State::Looking, Effect::Look)
+        self.transition(State::Observing, Effect::Observe)
     }
 
     /// An op that is pending at one agent and resolved at another: the resolution was lost, so it is sent again.
@@ -263,24 +265,24 @@ impl Executor {
         answered.map(|(site, _)| view.voters_at(site)).sum()
     }
 
-    fn looked(&mut self, mut look: Box<Look>) -> Effect {
-        let same_list =
-            self.role.as_ref().map(|r| r.list.digest()) == look.view.list.as_ref().map(MemberList::digest);
-        if !same_list || !look.view.own_leads {
-            return finish(Outcome::Interrupted(self.changed(look.view.term)));
+    fn on_observed(&mut self, mut observed: Box<Observed>) -> Effect {
+        let same_list = self.role.as_ref().map(|r| r.list.digest())
+            == observed.view.list.as_ref().map(MemberList::digest);
+        if !same_list || !observed.view.own_leads {
+            return finish(Outcome::Interrupted(self.changed(observed.view.term)));
         }
-        if let Some(reason) = self.too_few_records(&look.view) {
+        if let Some(reason) = self.too_few_records(&observed.view) {
             return finish(Outcome::Interrupted(reason));
         }
         if !self.opens.is_empty() {
-            return self.go(State::Resting, Effect::Wait(self.id.deadline_ms));
+            return self.transition(State::Settling, Effect::Wait(self.id.deadline_ms));
         }
-        look.view.open = None;
+        observed.view.open = None;
         // If an activation was missed, the local effective spec is outdated, and only a newer one may follow.
         let newest = self.newest_generation();
-        let outdated = look.desired.generation < newest;
-        look.desired.generation = look.desired.generation.max(newest);
-        let decision = plan::next(&look.view, &look.desired);
+        let outdated = observed.desired.generation < newest;
+        observed.desired.generation = observed.desired.generation.max(newest);
+        let decision = plan::next(&observed.view, &observed.desired);
         let Decision::Step(step) = decision else {
             return finish(Outcome::Decided(decision));
         };
@@ -288,14 +290,14 @@ impl Executor {
             return finish(Outcome::Interrupted(Reason::new(Code::SpecDrift).site(&self.id.me)));
         }
         if let Err(violation) =
-            check::verify(&look.raw, &self.id.me, &look.desired, &step.kind, step.overridden)
+            check::verify(&observed.raw, &self.id.me, &observed.desired, &step.kind, step.overridden)
         {
             return finish(Outcome::Rejected(Box::new(step.kind), violation));
         }
         match step.kind.intent() {
-            Some(kind) => self.propose(look, kind, step.operation, step.overridden),
+            Some(kind) => self.propose(observed, kind, step.operation, step.overridden),
             None => match step.kind {
-                StepKind::MoveLeader { to } => self.go(State::FencingMove(to), Effect::ProveRole),
+                StepKind::MoveLeader { to } => self.transition(State::FencingMove(to), Effect::ProveRole),
                 _ => finish(Outcome::Decided(Decision::Step(step))),
             },
         }
@@ -313,23 +315,27 @@ impl Executor {
         Some(Reason::new(Code::NotAcknowledged).maybe_site(missing).numbers(have as u64, need as u64))
     }
 
-    fn read_after_rest(&mut self, role: Option<Role>) -> Effect {
+    fn read_after_settle(&mut self, role: Option<Role>) -> Effect {
         let term = self.role.as_ref().map(|r| r.term);
         if !role.as_ref().is_some_and(|role| role.leads && Some(role.term) == term) {
             return self.not_leader(role.as_ref());
         }
         self.role = role;
-        self.go(State::LookingAfterRest, Effect::Look)
+        self.transition(State::ObservingAfterSettle, Effect::Observe)
     }
 
     /// Step 3: pending intents are resolved first.
-    fn close_open(&mut self, mut look: Box<Look>) -> Effect {
-        look.view.open = None;
+    fn close_open(&mut self, mut observed: Box<Observed>) -> Effect {
+        observed.view.open = None;
         let Some(role) = self.role.clone() else {
             return self.not_leader(None);
         };
-        let evidence =
-            Evidence { list: &role.list, records: &self.records, view: &look.view, desired: &look.desired };
+        let evidence = Evidence {
+            list: &role.list,
+            records: &self.records,
+            view: &observed.view,
+            desired: &observed.desired,
+        };
         self.opens = resolve::credible(&self.opens, evidence);
         let endings: Vec<(Arc<Intent>, Ending)> =
             self.opens.iter().map(|open| (Arc::clone(open), resolve::ending(open, evidence))).collect();
@@ -350,7 +356,7 @@ impl Executor {
             }
             // It was applied despite a Void in progress: it is proposed under a new number, which closes the Void too.
             self.closing.clone_from(&self.opens);
-            return self.propose_again(look, &intent, intent.kind.clone(), intent.op);
+            return self.propose_again(observed, &intent, intent.kind.clone(), intent.op);
         }
         let over = |(i, ending): &(Arc<Intent>, Ending)| {
             *ending == Ending::Overtaken || resolve::pointless(i, evidence)
@@ -366,10 +372,10 @@ impl Executor {
             endings.iter().find(|(_, e)| matches!(e, Ending::MoveFirst(_)))
         {
             let to = *to;
-            return self.go(State::FencingMove(to), Effect::ProveRole);
+            return self.transition(State::FencingMove(to), Effect::ProveRole);
         }
         if endings.iter().any(|(_, ending)| *ending == Ending::BackupFirst) {
-            return finish(Outcome::Decided(Decision::Step(Box::new(plan::snapshot(&look.view)))));
+            return finish(Outcome::Decided(Decision::Step(Box::new(plan::snapshot(&observed.view)))));
         }
         // An add may always be closed instead, so it never blocks another intent.
         let add = |intent: &Intent| matches!(intent.kind, IntentKind::Change(AddLearner { .. }));
@@ -388,22 +394,28 @@ impl Executor {
         let chosen = chosen.map(|(intent, ending)| (Arc::clone(intent), ending.clone()));
         self.closing = self.opens.clone();
         match chosen {
-            Some((open, Ending::Again(kind))) => self.propose_again(look, &open, kind, open.op),
+            Some((open, Ending::Again(kind))) => self.propose_again(observed, &open, kind, open.op),
             Some((open, Ending::Instead(kind))) => {
-                let fresh = look.fresh;
-                self.propose_again(look, &open, kind, fresh)
+                let fresh = observed.fresh;
+                self.propose_again(observed, &open, kind, fresh)
             }
             _ => {
                 let Some(first) = self.opens.first().cloned() else {
                     return finish(Outcome::Interrupted(Code::IntentUnresolved.into()));
                 };
-                let fresh = look.fresh;
-                self.propose_again(look, &first, IntentKind::Void { closes: first.op }, fresh)
+                let fresh = observed.fresh;
+                self.propose_again(observed, &first, IntentKind::Void { closes: first.op }, fresh)
             }
         }
     }
 
-    fn propose_again(&mut self, look: Box<Look>, open: &Intent, kind: IntentKind, op: OpId) -> Effect {
+    fn propose_again(
+        &mut self,
+        observed: Box<Observed>,
+        open: &Intent,
+        kind: IntentKind,
+        op: OpId,
+    ) -> Effect {
         let operation = match kind {
             IntentKind::Change(Remove { member, learner: true }) if op != open.op => {
                 Operation { kind: OperationKind::DropLearner, source: Some(member), new: None }
@@ -413,19 +425,20 @@ impl Executor {
         let step = StepKind::again(&kind);
         // An exception that was added since is stored with the intent, and acknowledged only where the CR has it too.
         let needs = step.as_ref().is_some_and(|step| {
-            let (view, desired) = (&look.view, &look.desired);
+            let (view, desired) = (&observed.view, &observed.desired);
             Proposed { view, desired, kind: step, operation }.needs_exception()
         });
         let overridden = open.exception.is_some() || needs;
-        let checked =
-            step.as_ref().map(|step| check::verify(&look.raw, &self.id.me, &look.desired, step, overridden));
+        let checked = step
+            .as_ref()
+            .map(|step| check::verify(&observed.raw, &self.id.me, &observed.desired, step, overridden));
         let happened = self.role.as_ref().is_some_and(|role| resolve::effect_present(open, &role.list));
         if let (Some(Err(_)), false) = (checked, happened) {
             return finish(Outcome::Interrupted(resolve::unresolved(open)));
         }
         let executors = self.executors(open, &kind, op);
-        let rests_on = self.declared_executors(&look.view, op);
-        let mut intent = self.intent_for(&look, kind, operation, op, overridden);
+        let rests_on = self.declared_executors(&observed.view, op);
+        let mut intent = self.intent_for(&observed, kind, operation, op, overridden);
         intent.executors = executors;
         intent.lost_members.extend(rests_on);
         intent.lost_members.sort_unstable();
@@ -437,7 +450,7 @@ impl Executor {
         if op == open.op {
             intent.spec.clone_from(&open.spec);
         }
-        self.send_proposal(look, intent)
+        self.send_proposal(observed, intent)
     }
 
     /// Members at unreachable executors of the ops that end with this one, which only the operator declared lost:
@@ -474,31 +487,31 @@ impl Executor {
 
     fn propose(
         &mut self,
-        look: Box<Look>,
+        observed: Box<Observed>,
         kind: IntentKind,
         operation: Operation,
         overridden: bool,
     ) -> Effect {
-        let fresh = look.fresh;
-        let intent = self.intent_for(&look, kind, operation, fresh, overridden);
-        self.send_proposal(look, intent)
+        let fresh = observed.fresh;
+        let intent = self.intent_for(&observed, kind, operation, fresh, overridden);
+        self.send_proposal(observed, intent)
     }
 
     fn intent_for(
         &self,
-        look: &Look,
+        observed: &Observed,
         kind: IntentKind,
         operation: Operation,
         op: OpId,
         overridden: bool,
     ) -> Intent {
         let spec = match &kind {
-            IntentKind::ActivateSpec { .. } => look.spec.clone(),
+            IntentKind::ActivateSpec { .. } => observed.spec.clone(),
             _ => None,
         };
         // Only a removal can rest on an operator's declaration.
         let lost_members = match &kind {
-            IntentKind::Change(Remove { member, .. }) if look.desired.lost_members.contains(member) => {
+            IntentKind::Change(Remove { member, .. }) if observed.desired.lost_members.contains(member) => {
                 vec![*member]
             }
             _ => Vec::new(),
@@ -510,36 +523,36 @@ impl Executor {
             term: self.role.as_ref().map_or(plain.term, |r| r.term),
             closes: self.open_seqs.clone(),
             closes_ops: self.closed_ops(op),
-            exception: if overridden { look.desired.exception.clone() } else { None },
+            exception: if overridden { observed.desired.exception.clone() } else { None },
             lost_members,
             spec,
             ..plain
         }
     }
 
-    fn send_proposal(&mut self, look: Box<Look>, intent: Intent) -> Effect {
+    fn send_proposal(&mut self, observed: Box<Observed>, intent: Intent) -> Effect {
         let intent = Arc::new(intent);
-        let mut sites: Vec<SiteName> = look.view.sites.iter().map(|s| s.name.clone()).collect();
+        let mut sites: Vec<SiteName> = observed.view.sites.iter().map(|s| s.name.clone()).collect();
         let target = match &intent.kind {
             IntentKind::Change(AddLearner { slot, .. }) => Some(slot.site.clone()),
-            kind => kind.target().and_then(|id| look.view.site_of(id)).cloned(),
+            kind => kind.target().and_then(|id| observed.view.site_of(id)).cloned(),
         };
         for site in target.into_iter().chain([self.id.me.clone()]) {
             if !sites.contains(&site) {
                 sites.push(site);
             }
         }
-        self.look = Some(look);
+        self.observed = Some(observed);
         self.intent = Some(Arc::clone(&intent));
-        self.go(State::Proposing, Effect::Propose(intent, sites))
+        self.transition(State::Proposing, Effect::Propose(intent, sites))
     }
 
     /// Step 5: q(n) voters' agents, the local one, and the target's if the target is alive or new.
     fn acknowledged(&mut self, acks: Vec<(SiteName, Result<bool, Reason>)>) -> Effect {
-        let (Some(look), Some(intent)) = (&self.look, self.intent.clone()) else {
+        let (Some(observed), Some(intent)) = (&self.observed, self.intent.clone()) else {
             return self.not_leader(None);
         };
-        let view = &look.view;
+        let view = &observed.view;
         // A site whose record is lost or rolled back acknowledges without knowing what it agrees to.
         let readable = |site: &SiteName| {
             !self.records.iter().any(|(name, r)| name == site && r.as_ref().is_some_and(|r| r.missing))
@@ -581,18 +594,22 @@ impl Executor {
             }
             // An activation is announced instead of called: marked and fenced like a call, so that "not sent" is true.
             IntentKind::ActivateSpec { .. } | IntentKind::Change(_) => {
-                self.go(State::Marking, Effect::MarkSent(intent.seq, true))
+                self.transition(State::Marking, Effect::MarkSent(intent.seq, true))
             }
         }
     }
 
     /// Other ops end with the proposed one, as void, if their executors have attested that they did not send.
     fn closed_for_good(&self, acked: &[(SiteName, bool)]) -> Result<(), Reason> {
-        let (Some(look), Some(role), Some(intent)) = (&self.look, &self.role, &self.intent) else {
+        let (Some(observed), Some(role), Some(intent)) = (&self.observed, &self.role, &self.intent) else {
             return Ok(());
         };
-        let evidence =
-            Evidence { list: &role.list, records: &self.records, view: &look.view, desired: &look.desired };
+        let evidence = Evidence {
+            list: &role.list,
+            records: &self.records,
+            view: &observed.view,
+            desired: &observed.desired,
+        };
         if matches!(intent.kind, IntentKind::Void { .. }) {
             return resolve::attested(intent, intent, acked, evidence);
         }
@@ -627,13 +644,13 @@ impl Executor {
         };
         let outcome = Outcome::Voided(intent.kind.clone(), reason);
         let resolution = Self::resolution(&intent, IntentState::Void, Vec::new());
-        self.go(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
+        self.transition(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
     }
 
     fn send_resolution(&mut self, intent: &Arc<Intent>, state: IntentState, closed: Vec<OpId>) -> Effect {
         let outcome = Outcome::Applied(intent.kind.clone(), intent.operation);
         let resolution = Self::resolution(intent, state, closed);
-        self.go(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
+        self.transition(State::SendingResolution(outcome), Effect::SendResolution(resolution, Vec::new()))
     }
 
     fn resolution(intent: &Arc<Intent>, state: IntentState, closed: Vec<OpId>) -> Arc<Resolution> {
@@ -648,8 +665,8 @@ impl Executor {
         if !role.leads || role.term != before.term || role.list.digest() != before.list.digest() {
             return Err(self.changed(role.term));
         }
-        if role.at_ms.saturating_sub(self.looked_at) > LOOK_MS {
-            return Err(self.too_slow(LOOK_MS));
+        if role.at_ms.saturating_sub(self.observed_at) > OBSERVATION_MAX_AGE_MS {
+            return Err(self.too_slow(OBSERVATION_MAX_AGE_MS));
         }
         Ok(role.at_ms + FENCE_MS)
     }
@@ -682,7 +699,7 @@ impl Executor {
             }
             IntentKind::Void { .. } => return self.not_leader(None),
         };
-        self.go(State::Sending, Effect::Send { call, deadline_ms: self.id.deadline_ms, not_after_ms })
+        self.transition(State::Sending, Effect::Send { call, deadline_ms: self.id.deadline_ms, not_after_ms })
     }
 
     fn unmark(&mut self, reason: Reason) -> Effect {
@@ -694,18 +711,18 @@ impl Executor {
         if intent.executors.len() > 1 || !self.closing.is_empty() {
             return finish(Outcome::Interrupted(reason));
         }
-        self.go(State::Unmarking(reason), Effect::MarkSent(seq, false))
+        self.transition(State::Unmarking(reason), Effect::MarkSent(seq, false))
     }
 
     fn sent(&mut self, result: &CallResult) -> Effect {
         match result {
-            CallResult::Done => self.go(State::Confirming(None), Effect::ProveRole),
+            CallResult::Done => self.transition(State::Confirming(None), Effect::ProveRole),
             CallResult::Refused(why) => {
                 let refused = self.refused(why, self.intent.as_ref().and_then(|intent| intent.kind.target()));
-                self.go(State::Confirming(Some(refused)), Effect::ProveRole)
+                self.transition(State::Confirming(Some(refused)), Effect::ProveRole)
             }
             CallResult::NotSent => self.unmark(self.too_slow(FENCE_MS)),
-            CallResult::Unknown => self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms)),
+            CallResult::Unknown => self.transition(State::SettlingUnknown, Effect::Wait(self.id.deadline_ms)),
         }
     }
 
@@ -714,7 +731,7 @@ impl Executor {
             return self.not_leader(None);
         };
         let Some(role) = role else {
-            return self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms));
+            return self.transition(State::SettlingUnknown, Effect::Wait(self.id.deadline_ms));
         };
         if resolve::effect_present(&intent, &role.list) {
             let closed = self.closed_ops(intent.op);
@@ -724,7 +741,7 @@ impl Executor {
             return self.unmark(reason);
         }
         // etcd reported success, but the list does not show it: only a later read can tell.
-        self.go(State::RestingUnknown, Effect::Wait(self.id.deadline_ms))
+        self.transition(State::SettlingUnknown, Effect::Wait(self.id.deadline_ms))
     }
 
     /// I14: after an unknown outcome only the list decides, and only the same step may follow.
@@ -746,7 +763,7 @@ impl Executor {
             Err(reason) => return finish(Outcome::Interrupted(reason)),
         };
         let (call, deadline_ms) = (Call::MoveLeader(to), self.id.deadline_ms);
-        self.go(State::Moving(to), Effect::Send { call, deadline_ms, not_after_ms })
+        self.transition(State::Moving(to), Effect::Send { call, deadline_ms, not_after_ms })
     }
 }
 

@@ -181,13 +181,20 @@ impl Stage<'_> {
                 Answer::Role(self.role())
             }
             Effect::Collect(_) => Answer::Records(sites.iter().map(|site| self.summary(site)).collect()),
-            Effect::Look => {
+            Effect::Observe => {
                 let raw = if self.odd("look", "blind") { Vec::new() } else { self.story.raw() };
                 let mut view = View { own_leads: !self.odd("look", "follows"), ..self.view.clone() };
                 view.sites.retain(|site| !self.odd(site.name.as_str(), "unseen"));
                 let desired = self.story.desired();
                 let spec = activation("east").spec.clone().filter(|_| desired.pending.is_some());
-                Answer::Looked(Box::new(Look { view, desired, raw, spec, fresh: self.fresh, at_ms: 10_000 }))
+                Answer::Observed(Box::new(Observed {
+                    view,
+                    desired,
+                    raw,
+                    spec,
+                    fresh: self.fresh,
+                    at_ms: 10_000,
+                }))
             }
             Effect::Propose(intent, _) => {
                 Answer::Acks(sites.iter().filter_map(|s| self.acknowledge(s, &intent)).collect())

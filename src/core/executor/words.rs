@@ -17,7 +17,7 @@ pub const FENCE_MS: u64 = 1_000;
 /// Maximum time between the observation on which a step was judged and its fence. The fence reads term and list again,
 /// but not which members are alive: a process that was paused in between would act on outdated observations. Proposal
 /// and fence take up to seven round trips, which fit at [`crate::timing::MAX_VOTER_RTT_MS`].
-pub const LOOK_MS: u64 = 3_000;
+pub const OBSERVATION_MAX_AGE_MS: u64 = 3_000;
 
 /// A membership call of etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,8 +67,8 @@ pub enum Effect {
     ProveRole,
     /// Ask these agents for their records (the local one is read directly). Answer: `Records`.
     Collect(Vec<SiteName>),
-    /// Build a fresh view. Answer: `Looked`.
-    Look,
+    /// Build a fresh view. Answer: `Observed`.
+    Observe,
     /// Ask these agents to acknowledge; the local agent persists first. Answer: `Acks`.
     Propose(Arc<Intent>, Vec<SiteName>),
     /// Persist `sent_by_me` in the local record. Answer: `Marked`.
@@ -99,8 +99,8 @@ pub enum Answer {
     Role(Option<Role>),
     /// Of `Collect`; none for an agent that did not answer.
     Records(Vec<(SiteName, Option<RecordSummary>)>),
-    /// Of `Look`.
-    Looked(Box<Look>),
+    /// Of `Observed`.
+    Observed(Box<Observed>),
     /// Of `Propose`: the acknowledgement carries the agent's `sent_by_me`.
     Acks(Vec<(SiteName, Result<bool, Reason>)>),
     /// Of `MarkSent`: whether it was persisted.
@@ -115,7 +115,7 @@ pub enum Answer {
 
 /// Fresh observations of everything that a decision needs.
 #[derive(Debug, Clone)]
-pub struct Look {
+pub struct Observed {
     /// The view.
     pub view: View,
     /// The desired state.

@@ -111,7 +111,7 @@ struct Seen {
 }
 
 impl Seen {
-    fn look(&mut self, voters: usize, text: &str) {
+    fn check_world(&mut self, voters: usize, text: &str) {
         *self.by_size.entry(voters).or_default() += 1;
         let story = Story::read(text);
         let (view, desired) = (story.view(), story.desired());
@@ -168,7 +168,7 @@ fn every_small_world_keeps_the_rules_and_ends_as_wished_or_in_a_reason() {
         let mut seen = Seen::default();
         let chosen =
             |number: u64| if full { number % threads == mine } else { number.is_multiple_of(SAMPLE) };
-        each_world(chosen, |voters, text| seen.look(voters, text));
+        each_world(chosen, |voters, text| seen.check_world(voters, text));
         seen
     };
     let seen = std::thread::scope(|scope| {

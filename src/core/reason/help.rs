@@ -510,7 +510,7 @@ impl Code {
     }
 
     /// Commands that show more, each with what it shows.
-    pub const fn look(self) -> &'static [(&'static str, &'static str)] {
+    pub const fn diagnostic_commands(self) -> &'static [(&'static str, &'static str)] {
         match self.topic() {
             Topic::Member => &[
                 ("quorate members -o wide", "which member it is, its state and id"),
@@ -558,7 +558,7 @@ mod tests {
         assert_eq!(pages, linked);
         for code in Code::ALL {
             assert!(!code.meanwhile().ends_with('.') && code.meanwhile().len() > 10, "{code:?}");
-            assert!(!code.look().is_empty());
+            assert!(!code.diagnostic_commands().is_empty());
         }
     }
 }

@@ -174,7 +174,7 @@ impl World {
                     (volume.incarnation, volume.grant, volume.node) =
                         (before.incarnation, before.grant, before.node);
                     volume.outside = volume.outside.take().or(before.outside);
-                    self.look_again(s, v);
+                    self.recheck_volume(s, v);
                 }
             }
             self.run_until(self.now + rng.below(2_000));
@@ -201,7 +201,7 @@ impl World {
                     self.sites[s].volumes[v].node.filter(|(c, at)| self.clusters[*c].nodes[*at].behind)
                 {
                     self.clusters[c].nodes[at] = right[at].clone();
-                    self.look_again(s, v);
+                    self.recheck_volume(s, v);
                 }
             }
         }

@@ -278,11 +278,11 @@ impl World {
         };
         (volume.incarnation, volume.grant, volume.node) = (disk.incarnation, disk.grant, disk.node);
         self.clusters[c].nodes[at] = node;
-        self.look_again(s, v);
+        self.recheck_volume(s, v);
     }
 
     /// The supervisor notices that its volume has changed.
-    pub(super) fn look_again(&mut self, s: usize, v: usize) {
+    pub(super) fn recheck_volume(&mut self, s: usize, v: usize) {
         self.note(|| format!("volume {v} is back"), Some(s));
         let volume = &mut self.sites[s].volumes[v];
         if volume.process != Process::Stopped {

@@ -133,7 +133,7 @@ async fn granted(client: &EtcdClient, leases: &[i64]) -> Result<BTreeMap<i64, i6
     if leases.len() > FEW
         && let Some(moment) = asked(client, client.moment().await)?
     {
-        let all = look(client, moment, |pages| {
+        let all = with_database(client, moment, |pages| {
             let db = Db::open(pages, pages.size()?)?;
             Ok(mvcc::leases(&db, &db.buckets()?)?)
         });
@@ -145,7 +145,7 @@ async fn granted(client: &EtcdClient, leases: &[i64]) -> Result<BTreeMap<i64, i6
 }
 
 /// Runs `find` on the database of a moment, and releases the moment afterwards.
-async fn look<T: Send + 'static>(
+async fn with_database<T: Send + 'static>(
     client: &EtcdClient,
     moment: Moment,
     find: impl FnOnce(&Pages) -> Result<T, quorate_snapshot::Error> + Send + 'static,
@@ -212,7 +212,7 @@ pub async fn since_of<W: Write + Send + 'static>(
         let sidecar = known.sidecar(client).await?;
         return rows.finish(&sidecar, -1).map(Some).map_err(failed);
     };
-    let read = look(client, moment, |pages| rows.read(pages)).await?;
+    let read = with_database(client, moment, |pages| rows.read(pages)).await?;
     let (rows, leases) = read.map_err(|at| gap(format!("etcd was compacted at revision {at}")))?;
     *known = leases;
     let sidecar = known.at(client, rows.revision).await?;

@@ -49,7 +49,7 @@ impl Place {
             }
         }
         if ours.is_empty() && backups.is_empty() {
-            let found = plain::look(&store, &objects).await;
+            let found = plain::examine(&store, &objects).await;
             others.extend(found.others);
             others.sort_by_key(|other| other.created.is_some());
             return Ok(Self { store, backups: found.backups, others });

@@ -37,7 +37,7 @@ pub(super) struct Found {
 }
 
 /// Reads the metadata of each file.
-pub(super) async fn look(store: &Store, objects: &[Object]) -> Found {
+pub(super) async fn examine(store: &Store, objects: &[Object]) -> Found {
     let mut found = Found::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for (object, created) in newest(objects) {

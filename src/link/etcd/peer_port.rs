@@ -214,9 +214,9 @@ impl PeerPort {
         body: &str,
         deadline: Duration,
     ) -> Result<Answer<T>, Error> {
-        let look = body.is_empty();
+        let is_probe = body.is_empty();
         let exchange = async {
-            let idle = look.then(|| self.idle.lock().take());
+            let idle = is_probe.then(|| self.idle.lock().take());
             if let Some(stream) = idle.flatten() {
                 // It may have been closed in the meantime.
                 if let Ok(answered) = answer(stream, self.request(path, cluster_id, body)).await {
@@ -227,7 +227,7 @@ impl PeerPort {
         };
         let answered = tokio::time::timeout(deadline, exchange).await;
         let Answered { parts, body, local, stream } = answered.unwrap_or(Err(Error::Timeout(deadline)))?;
-        if look {
+        if is_probe {
             *self.idle.lock() = stream;
         }
         if parts.status != StatusCode::OK {

@@ -68,7 +68,7 @@ impl Calls {
         Call(Arc::clone(self))
     }
 
-    fn look(&self) -> bool {
+    fn take_activity(&self) -> bool {
         self.any.swap(false, Ordering::Relaxed) || self.open.load(Ordering::Relaxed) > 0
     }
 }
@@ -113,7 +113,7 @@ impl Shared {
             .initial_connection_window_size(WINDOW_ALL)
             .handshake(stream)
             .await?;
-        TokioExecutor::new().execute(Box::pin(keep(Box::new(connection), Arc::clone(&self.calls))));
+        TokioExecutor::new().execute(Box::pin(drive(Box::new(connection), Arc::clone(&self.calls))));
         Ok(open.insert(sender).clone())
     }
 
@@ -131,13 +131,13 @@ impl Shared {
 }
 
 /// Drives the connection until the last sender is dropped or a ping is not answered. The calls return the errors.
-async fn keep(mut connection: Box<Connection<Stream, Bytes>>, calls: Arc<Calls>) {
+async fn drive(mut connection: Box<Connection<Stream, Bytes>>, calls: Arc<Calls>) {
     let pings = connection.ping_pong();
     let answers = async {
         let Some(mut pings) = pings else { return };
         loop {
             tokio::time::sleep(PING).await;
-            if !calls.look() {
+            if !calls.take_activity() {
                 continue;
             }
             let pong = tokio::time::timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await;

@@ -28,7 +28,7 @@ pub enum Error {
     Document(#[from] durable::Error),
     /// The directory cannot be read.
     #[error("cannot read {}", path.display())]
-    Look {
+    Observation {
         /// The directory.
         path: PathBuf,
         /// The I/O error.
@@ -77,7 +77,7 @@ impl Findings {
         // missing. Such a grant is ignored: otherwise the loss of one small file would turn an old permission into a
         // new cluster.
         let grant = volume.grant()?.filter(|_| incarnation.is_some());
-        let dir = look(volume)?;
+        let dir = examine(volume)?;
         // A removed and archived incarnation has ended; its grant is used up and the slot is free.
         let spent = incarnation.as_ref().is_some_and(|i| i.state == IncarnationState::Removed)
             && dir == DirFacts::Empty;
@@ -115,7 +115,7 @@ impl Findings {
 }
 
 /// Reads the data directory.
-pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
+pub fn examine(volume: &Volume) -> Result<DirFacts, Error> {
     match wal::read(&volume.wal()) {
         Ok(Some(facts)) => Ok(DirFacts::Present {
             cluster: ClusterId(facts.cluster_id),
@@ -128,7 +128,7 @@ pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
             let mut entries = match fs::read_dir(&data) {
                 Ok(entries) => entries,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirFacts::Empty),
-                Err(source) => return Err(Error::Look { path: data, source }),
+                Err(source) => return Err(Error::Observation { path: data, source }),
             };
             // etcd would use a database that it finds without a log.
             match entries.next() {
@@ -137,7 +137,7 @@ pub fn look(volume: &Volume) -> Result<DirFacts, Error> {
                     "{} is there, but no write-ahead log",
                     entry.path().display()
                 ))),
-                Some(Err(source)) => Err(Error::Look { path: data, source }),
+                Some(Err(source)) => Err(Error::Observation { path: data, source }),
             }
         }
         Err(error @ wal::Error::Io { .. }) => Err(Error::Log(error)),

@@ -15,7 +15,7 @@ const LIMIT: u64 = 4 * 1024 * 1024;
 
 /// Returns the body of a response with status 200.
 pub async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
-    let look = async {
+    let response = async {
         let mut stream = TcpStream::connect(address).await?;
         // With HTTP/1.0 the response ends with the connection and is not chunked.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
@@ -24,7 +24,7 @@ pub async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
         stream.take(LIMIT).read_to_string(&mut answer).await?;
         Ok::<_, io::Error>(answer)
     };
-    let answer = tokio::time::timeout(DEADLINE, look).await.map_err(|_| io::ErrorKind::TimedOut)??;
+    let answer = tokio::time::timeout(DEADLINE, response).await.map_err(|_| io::ErrorKind::TimedOut)??;
     let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
     match head.split_whitespace().nth(1) {
         Some("200") => Ok(body.to_owned()),
@@ -55,8 +55,8 @@ pub fn leads(metrics: &str) -> bool {
 }
 
 /// How much data a joiner has, according to `/metrics`. `None` if the metrics do not contain it yet.
-pub fn joining(metrics: &str) -> Option<joiner::Look> {
-    Some(joiner::Look {
+pub fn joining(metrics: &str) -> Option<joiner::JoinerState> {
+    Some(joiner::JoinerState {
         open: false,
         // One value for each sender; none before the first snapshot.
         received: sum(metrics, "etcd_network_snapshot_receive_success").unwrap_or(0),
@@ -92,14 +92,14 @@ mod tests {
     #[test]
     fn what_a_joiner_has_is_read() {
         let before = "etcd_server_proposals_applied_total 0\n";
-        assert_eq!(joining(before), Some(joiner::Look::default()));
+        assert_eq!(joining(before), Some(joiner::JoinerState::default()));
         let after = "# TYPE etcd_network_snapshot_receive_success counter\n\
                      etcd_network_snapshot_receive_success{From=\"1b17b2231b9e9b28\"} 1\n\
                      etcd_network_snapshot_receive_success{From=\"9e083f8b38463862\"} 2\n\
                      etcd_network_snapshot_receive_inflights_total{From=\"1b17b2231b9e9b28\"} 0\n\
                      etcd_server_proposals_applied_total 1.2e+06\n";
-        let look = joiner::Look { open: false, received: 3, receiving: 0, applied: 1_200_000 };
-        assert_eq!(joining(after), Some(look));
+        let response = joiner::JoinerState { open: false, received: 3, receiving: 0, applied: 1_200_000 };
+        assert_eq!(joining(after), Some(response));
         assert_eq!(joining("nothing"), None);
     }
 

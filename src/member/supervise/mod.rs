@@ -598,7 +598,7 @@ impl Supervisor {
                 if *await_mark && self.mark_came() {
                     return self.start().await;
                 }
-                self.look_again().await;
+                self.recheck_volume().await;
             }
             Phase::Waiting { .. } => {}
         }
@@ -636,9 +636,9 @@ impl Supervisor {
                     }
                 }
             }
-            Seen::Joining(look) => {
+            Seen::Joining(observed) => {
                 let now_ms = self.clock.now_ms();
-                match running.joiner.as_mut().map(|joiner| joiner.look(look, now_ms)) {
+                match running.joiner.as_mut().map(|joiner| joiner.evaluate(observed, now_ms)) {
                     None | Some(joiner::Verdict::Wait) => {}
                     Some(joiner::Verdict::Open) => running.joiner = None,
                     Some(joiner::Verdict::Restart) => self.start_joiner_again().await,

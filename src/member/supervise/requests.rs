@@ -71,7 +71,7 @@ pub(crate) enum Refusal {
     Archive(#[from] archive::Error),
     /// The volume cannot be read.
     #[error(transparent)]
-    Look(#[from] guard::Error),
+    Inspect(#[from] guard::Error),
     /// The volume cannot be read or written.
     #[error(transparent)]
     Document(#[from] durable::Error),
@@ -131,7 +131,7 @@ impl Supervisor {
         let fenced = self.volume.fenced()?.iter().any(|fenced| fenced.incarnation == id);
         let same = record.as_ref().is_some_and(|record| record.id == id);
         // A new incarnation requires an empty directory; for a known one the directory need not be read.
-        let dir = if same { DirFacts::Empty } else { self.look().await? };
+        let dir = if same { DirFacts::Empty } else { self.examine().await? };
         let present = Present { incarnation: record.as_ref(), grant: old.as_ref(), dir: &dir, fenced };
         let accepted = grant::accept(&self.options, present, grant)?;
         if let Some(incarnation) = &accepted.incarnation {
@@ -230,10 +230,10 @@ impl Supervisor {
         self.hindered = None;
         self.process = Process::Stopped;
         let Some(reason) = archived else {
-            self.dir = Some(self.look().await?);
+            self.dir = Some(self.examine().await?);
             return Ok(());
         };
-        let in_dir = match self.look().await? {
+        let in_dir = match self.examine().await? {
             DirFacts::Present { member, .. } => Some(member),
             DirFacts::Empty | DirFacts::Unreadable(_) => None,
         };
@@ -285,7 +285,7 @@ impl Supervisor {
             }
             self.halt().await;
             self.process = Process::Fenced;
-            self.dir = Some(self.look().await?);
+            self.dir = Some(self.examine().await?);
         }
         Ok(())
     }
@@ -294,14 +294,14 @@ impl Supervisor {
         if matches!(self.phase, Phase::Running(_)) {
             return Err(Refusal::Running);
         }
-        self.dir = Some(self.look().await?);
+        self.dir = Some(self.examine().await?);
         Ok(())
     }
 
     /// Reads the data directory without blocking the thread that answers requests.
-    async fn look(&self) -> Result<DirFacts, Refusal> {
+    async fn examine(&self) -> Result<DirFacts, Refusal> {
         let volume = self.volume.clone();
-        match tokio::task::spawn_blocking(move || guard::look(&volume)).await {
+        match tokio::task::spawn_blocking(move || guard::examine(&volume)).await {
             Ok(facts) => Ok(facts?),
             Err(error) => Ok(DirFacts::Unreadable(error.to_string())),
         }

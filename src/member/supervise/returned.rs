@@ -49,7 +49,7 @@ impl Arrivals {
 
 impl Supervisor {
     /// Runs the guard again if it has not seen the present files.
-    pub(super) async fn look_again(&mut self) {
+    pub(super) async fn recheck_volume(&mut self) {
         let guarded = matches!(self.process, Process::AwaitingGrant | Process::Quarantined(_));
         if guarded && self.arrivals.arrived(&self.volume) && self.lock_again() {
             tracing::info!(volume = %self.volume.root().display(), "the volume has changed; checking it again");

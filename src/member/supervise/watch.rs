@@ -28,7 +28,7 @@ pub(super) enum Seen {
     /// etcd answers, or does not.
     Answers(bool),
     /// The progress of a joiner whose client port was not open before.
-    Joining(joiner::Look),
+    Joining(joiner::JoinerState),
     /// Its committed index has changed since the last reading.
     Moved,
     /// Its leader has changed since the last reading, and with it the term.
@@ -80,13 +80,13 @@ pub(super) async fn follow_joiner(
 ) {
     loop {
         let open = port.open(HANDSHAKE).await;
-        let look = if open {
-            Some(joiner::Look { open, ..joiner::Look::default() })
+        let observed = if open {
+            Some(joiner::JoinerState { open, ..joiner::JoinerState::default() })
         } else {
             probe::get(metrics, "/metrics").await.ok().and_then(|text| probe::joining(&text))
         };
-        if let Some(look) = look
-            && (to.send((start, Seen::Joining(look))).await.is_err() || open)
+        if let Some(observed) = observed
+            && (to.send((start, Seen::Joining(observed))).await.is_err() || open)
         {
             return;
         }

@@ -95,11 +95,11 @@ pub(super) fn unpack(bytes: &dyn Source, give: Give<'_>) -> Result<(), Error> {
             let file = archive.by_index(number).map_err(|error| Error::Other(format!("{error}")))?;
             if file.is_file() {
                 let name = String::from_utf8_lossy(file.name_raw()).into_owned();
-                found.look(&name, Box::new(file), DEPTH)?;
+                found.examine(&name, Box::new(file), DEPTH)?;
             }
         }
     } else {
-        found.look("", Box::new(whole), DEPTH)?;
+        found.examine("", Box::new(whole), DEPTH)?;
     }
     match found.snapshots {
         1 => Ok(()),
@@ -120,20 +120,20 @@ struct Found<'a> {
 type Peeked<'a> = Chain<Cursor<Vec<u8>>, Box<dyn Read + 'a>>;
 
 impl Found<'_> {
-    fn look<'r>(&mut self, name: &str, mut reader: Box<dyn Read + 'r>, depth: u32) -> Result<(), Error> {
+    fn examine<'r>(&mut self, name: &str, mut reader: Box<dyn Read + 'r>, depth: u32) -> Result<(), Error> {
         let mut head = Vec::with_capacity(HEAD);
         reader.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(unreadable)?;
         let kind = Kind::of(&head);
         let whole: Peeked<'r> = Cursor::new(head).chain(reader);
         match kind {
-            Kind::Gzip if depth > 0 => self.look(
+            Kind::Gzip if depth > 0 => self.examine(
                 name,
                 Box::new(MultiGzDecoder::new(BufReader::with_capacity(CHUNK, whole))),
                 depth - 1,
             ),
             Kind::Zstd if depth > 0 => {
                 let reader = zstd::stream::read::Decoder::with_buffer(BufReader::with_capacity(CHUNK, whole));
-                self.look(name, Box::new(reader.map_err(unreadable)?), depth - 1)
+                self.examine(name, Box::new(reader.map_err(unreadable)?), depth - 1)
             }
             Kind::Tar if depth > 0 => {
                 let mut archive = tar::Archive::new(whole);
@@ -141,7 +141,7 @@ impl Found<'_> {
                     let entry = entry.map_err(unreadable)?;
                     if entry.header().entry_type().is_file() {
                         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-                        self.look(&name, Box::new(entry), depth - 1)?;
+                        self.examine(&name, Box::new(entry), depth - 1)?;
                     }
                 }
                 Ok(())

@@ -86,7 +86,7 @@ pub(super) enum PeerAnswer {
     Silent(String),
 }
 
-pub(super) async fn look(args: &Args, site: &SiteConfig, agent: &Client) -> Result<Facts, Failure> {
+pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> Result<Facts, Failure> {
     let pair = Pair { cert: args.cert.clone(), key: args.key.clone() };
     let tls = foreign(&args.cacert, pair)?;
     let mut facts = Facts { peer_ca: crate::text::read(&args.peer_ca)?, ..Facts::default() };
@@ -124,7 +124,7 @@ pub(super) async fn look(args: &Args, site: &SiteConfig, agent: &Client) -> Resu
             member.command_line = port.command_line().await.ok();
         }
     }
-    look_at_peers(args, site, &seen, &mut facts).await?;
+    probe_peers(args, site, &seen, &mut facts).await?;
     for url in seen.members.iter().filter_map(|m| m.listed.peer_urls.first()) {
         let address = url.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
         match agent.reach(address).await {
@@ -206,12 +206,7 @@ pub(super) fn is_small(status: &client::Status) -> bool {
 }
 
 /// Probes the peer ports, with a certificate of their CA if --peer-ca-key is given.
-async fn look_at_peers(
-    args: &Args,
-    site: &SiteConfig,
-    seen: &Seen,
-    facts: &mut Facts,
-) -> Result<(), Failure> {
+async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Facts) -> Result<(), Failure> {
     let usage = |error: quorate_link::pki::Error| Failure::new(Exit::Usage, error);
     let pki = SitePki::open(&site.state_dir, site.site.as_str(), &site.trust_domain).map_err(usage)?;
     let folder = tempfile::tempdir()?;

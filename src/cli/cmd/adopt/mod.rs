@@ -109,7 +109,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let clusters = clusters(&args, &site)?;
     let facts = {
         let _spinner = Spinner::start("checking the etcd and its ports");
-        look::look(&args, &site, &Client::new(site.socket())).await?
+        look::examine(&args, &site, &Client::new(site.socket())).await?
     };
     let mut checks = judge::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
     let manifest =

@@ -20,7 +20,7 @@ const ETCD_DIR: &str = "/usr/local/bin";
 const WRITES: usize = 9;
 const PROBE: Duration = Duration::from_secs(3);
 
-pub(super) async fn look(
+pub(super) async fn collect(
     config: Option<&SiteConfig>,
     state_dir: &Path,
     federations: &[FederationReport],
@@ -152,15 +152,15 @@ async fn probe(state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
     let pair = Pair::at(&folder.join("pki"), "probe");
     let Some(view) = view.as_ref().filter(|_| pair.cert.exists()) else { return Vec::new() };
     let members = view.members.iter().filter_map(|m| Some((m.site()?.to_string(), m.peer_url.to_string())));
-    let looks = members.map(|(site, url)| {
+    let probes = members.map(|(site, url)| {
         let roots = state_dir.join("pki/trust").join(&site).join("peer.crt");
         let pair = pair.clone();
         async move {
             let result = async {
                 let tls = EtcdTls::load(roots, pair).map_err(|error| chain(&error))?;
                 let port = peer_port::PeerPort::new(&url, tls).map_err(|error| chain(&error))?;
-                let look = tokio::time::timeout(PROBE, port.probe()).await;
-                look.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|error| chain(&error))
+                let response = tokio::time::timeout(PROBE, port.probe()).await;
+                response.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|error| chain(&error))
             };
             let (rtt_us, problem) = match result.await {
                 Ok(found) => (Some(u64::try_from(found.rtt.as_micros()).unwrap_or(u64::MAX)), None),
@@ -169,7 +169,7 @@ async fn probe(state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
             PeerPort { site, url, rtt_us, problem }
         }
     });
-    futures::future::join_all(looks).await
+    futures::future::join_all(probes).await
 }
 
 #[cfg(test)]
@@ -205,7 +205,7 @@ mod tests {
         };
         let errors = async |config: &str| {
             let config = quorate_api::config::parse(config).unwrap();
-            let mut host = look(Some(&config), folder.path(), std::slice::from_ref(&report)).await;
+            let mut host = collect(Some(&config), folder.path(), std::slice::from_ref(&report)).await;
             (host.disk, host.fsync_us) = (Some(Disk { total: 64 << 20, free: 60 << 20 }), Vec::new());
             let agent = Ok(quorate_core::report::SiteReport::default());
             let facts = Facts { now: Clock::unix_seconds(), agent, host, federations: vec![report.clone()] };
@@ -222,7 +222,7 @@ mod tests {
         let site = pki::SitePki::init(folder.path(), "east", "quorate.test").unwrap();
         let broken = site.folder().join("broken.crt");
         std::fs::write(&broken, "no certificate").unwrap();
-        let host = look(None, folder.path(), &[]).await;
+        let host = collect(None, folder.path(), &[]).await;
         assert_eq!((host.fsync_us.len(), host.unwritable), (WRITES, None));
         assert!(host.disk.is_some_and(|disk| disk.total >= disk.free && disk.free > 0));
         let roots = host.certificates.iter().filter(|file| file.root).count();
@@ -234,7 +234,7 @@ mod tests {
         let left: Vec<_> =
             std::fs::read_dir(folder.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
         assert_eq!(left, ["pki"]);
-        let missing = look(None, &folder.path().join("none"), &[]).await;
+        let missing = collect(None, &folder.path().join("none"), &[]).await;
         assert!(missing.unwritable.is_some() && missing.disk.is_none());
     }
 }

@@ -123,7 +123,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     let mut clusters: Vec<Cluster> = Vec::new();
     for context in contexts {
-        let cluster = look(context, kubeconfig.as_ref(), &namespace, &service).await?;
+        let cluster = examine(context, kubeconfig.as_ref(), &namespace, &service).await?;
         if let Some(other) = clusters.iter().find(|other| other.site == cluster.site) {
             let (site, one, two) = (&cluster.site, &other.context, &cluster.context);
             let message = format!("contexts {one} and {two} are both site {site}");
@@ -267,7 +267,7 @@ fn unreachable(context: &str, error: kube::Error) -> Failure {
     Failure::new(Exit::Unreachable, error)
 }
 
-async fn look(
+async fn examine(
     context: String,
     kubeconfig: Option<&PathBuf>,
     namespace: &str,
