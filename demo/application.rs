@@ -57,14 +57,14 @@ impl Home {
     }
 
     /// Waits until `quorate endpoints` lists this number of voters; returns their clients.
-    pub(crate) async fn voters(&self, voters: usize, patience: Duration) -> Result<Vec<EtcdClient>> {
+    pub(crate) async fn voters(&self, voters: usize, timeout: Duration) -> Result<Vec<EtcdClient>> {
         let clock = Clock::start();
         loop {
             match self.given().await {
                 Ok(given) if given.endpoints.len() == voters => return given.clients().await,
-                given if clock.elapsed() > patience => {
+                given if clock.elapsed() > timeout => {
                     let given = given.map(|given| given.endpoints);
-                    bail!("after {patience:?} `quorate endpoints` does not list {voters} voters: {given:?}");
+                    bail!("after {timeout:?} `quorate endpoints` does not list {voters} voters: {given:?}");
                 }
                 _ => tokio::time::sleep(FIRST).await,
             }
@@ -101,7 +101,7 @@ pub(crate) struct Application {
 
 impl Application {
     /// Starts to write as soon as endpoints are known.
-    pub(crate) async fn start(home: Home, clock: Clock, patience: Duration) -> Result<Self> {
+    pub(crate) async fn start(home: Home, clock: Clock, timeout: Duration) -> Result<Self> {
         let begun = clock.elapsed();
         let (given, clients) = loop {
             match home.given().await {
@@ -109,8 +109,8 @@ impl Application {
                     let clients = given.clients().await?;
                     break (given, clients);
                 }
-                Err(error) if clock.elapsed() > begun + patience => {
-                    return Err(error).with_context(|| format!("no etcd after {patience:?}"));
+                Err(error) if clock.elapsed() > begun + timeout => {
+                    return Err(error).with_context(|| format!("no etcd after {timeout:?}"));
                 }
                 Err(_) => tokio::time::sleep(FIRST).await,
             }

@@ -132,14 +132,14 @@ impl<'a> Tour<'a> {
     }
 
     /// Waits for the first acknowledgement after `then`.
-    async fn acknowledged(&self, writer: &Writer, then: Duration, patience: Duration) -> Result<()> {
+    async fn acknowledged(&self, writer: &Writer, then: Duration, timeout: Duration) -> Result<()> {
         while writer.last().is_none_or(|last| last <= then) {
-            if self.now() > then + patience {
+            if self.now() > then + timeout {
                 let error = writer.last_error().unwrap_or_else(|| "no attempt has failed".to_owned());
                 let how = self.watch.describe();
                 bail!(
                     "waited {} s for an acknowledged write ({error}); current state:\n{how}",
-                    patience.as_secs()
+                    timeout.as_secs()
                 );
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -239,9 +239,9 @@ impl<'a> Tour<'a> {
         let target = self.stage.mesh.site(to)?.client().await?.status().await?.header.member_id;
         let at = self.now();
         from.client().await?.move_leader(target).await.context("moving the leader")?;
-        let patience = at + FAILOVER;
+        let timeout = at + FAILOVER;
         while self.leader().await?.name != *to {
-            if self.now() > patience {
+            if self.now() > timeout {
                 bail!("{to} is not the leader {} s after the request", FAILOVER.as_secs());
             }
         }

@@ -21,7 +21,7 @@ use quorate_harness::writer::Writer;
 /// Time limit after the first acknowledged write, until which two other sites must hold a backup.
 const SAVED: Duration = Duration::from_mins(1);
 /// Poll interval for the backups.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for the status of a member.
 const ANSWERS: Duration = Duration::from_secs(1);
 /// By how much a restore increases the revisions.
@@ -43,7 +43,7 @@ impl Tour<'_> {
             if sites == VOTERS || self.now() > until {
                 break sites;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         let (_, revision) = saved(&self.watch.statuses());
         self.figures.backup_sites = sites.saturating_sub(1);

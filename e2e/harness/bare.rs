@@ -121,7 +121,7 @@ impl Bare {
     }
 
     /// Waits until all three answer and agree on a leader; returns its number.
-    pub async fn healthy(&self, patience: Duration) -> Result<u8> {
+    pub async fn healthy(&self, timeout: Duration) -> Result<u8> {
         let clients = self.clients().await?;
         let clock = Clock::start();
         loop {
@@ -139,8 +139,8 @@ impl Bare {
             if let Some(leader) = own.filter(|_| agreed && leaders.len() == usize::from(MEMBERS)) {
                 return Ok(leader);
             }
-            if clock.elapsed() > patience {
-                bail!("the bare etcd cluster is not healthy after {patience:?}: leaders {leaders:?}");
+            if clock.elapsed() > timeout {
+                bail!("the bare etcd cluster is not healthy after {timeout:?}: leaders {leaders:?}");
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -152,8 +152,8 @@ impl Bare {
     }
 
     /// Waits until a killed member has exited.
-    pub async fn gone(&self, run: &Run, number: u8, patience: Duration) -> Result<()> {
-        run.gone(&name(number), &[Kind::Etcd], patience).await
+    pub async fn gone(&self, run: &Run, number: u8, timeout: Duration) -> Result<()> {
+        run.gone(&name(number), &[Kind::Etcd], timeout).await
     }
 
     /// Kills all of it.

@@ -25,7 +25,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A TLS handshake and one answer, or the error of the one that failed.
 pub async fn handshake(
@@ -74,7 +74,7 @@ async fn exchange(address: &str, config: ClientConfig) -> Result<Vec<u8>> {
         answer.truncate(count);
         Ok(answer)
     };
-    tokio::time::timeout(PATIENCE, exchange).await.context("no answer")?
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context("no answer")?
 }
 
 /// Accepts any server: only the server's check of the client certificate matters here.
@@ -194,8 +194,8 @@ impl Impostor {
     }
 
     /// Sends these messages on one stream, and returns the status that ended it. Returns `None` if it is still open
-    /// `patience` after the last message.
-    pub async fn stream(&self, messages: Vec<Message>, patience: Duration) -> Option<tonic::Status> {
+    /// `timeout` after the last message.
+    pub async fn stream(&self, messages: Vec<Message>, timeout: Duration) -> Option<tonic::Status> {
         let (queue, stream) = mpsc::channel(16);
         let mut answers = match self.client.clone().sync(ReceiverStream::new(stream)).await {
             Ok(answers) => answers.into_inner(),
@@ -207,7 +207,7 @@ impl Impostor {
                     break;
                 }
             }
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(timeout).await;
         };
         let receive = async {
             loop {

@@ -341,8 +341,8 @@ impl Mesh {
     }
 
     /// Waits until no process of these kinds is left at a site, and an agent can be started again.
-    pub async fn gone(&self, site: &Site, kinds: &[Kind], patience: Duration) -> Result<()> {
-        self.run.gone(&site.name, kinds, patience).await?;
+    pub async fn gone(&self, site: &Site, kinds: &[Kind], timeout: Duration) -> Result<()> {
+        self.run.gone(&site.name, kinds, timeout).await?;
         if !kinds.contains(&Kind::Agent) {
             return Ok(());
         }
@@ -352,8 +352,8 @@ impl Mesh {
         while let Ok(file) = fs::File::open(&path)
             && rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
         {
-            if clock.elapsed() > patience {
-                bail!("after {patience:?} {} is still locked", path.display());
+            if clock.elapsed() > timeout {
+                bail!("after {timeout:?} {} is still locked", path.display());
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -366,7 +366,7 @@ impl Mesh {
     }
 
     /// Waits until the agent of a site answers on its socket.
-    pub async fn up(&self, site: &Site, patience: Duration) -> Result<()> {
+    pub async fn up(&self, site: &Site, timeout: Duration) -> Result<()> {
         let clock = Clock::start();
         let mut missed = 0;
         loop {
@@ -379,10 +379,10 @@ impl Mesh {
             if missed > 5 && clock.elapsed() > Duration::from_secs(1) {
                 bail!("the agent of {} ended; its log:\n{}", site.name, site.log_tail(15));
             }
-            if clock.elapsed() > patience {
+            if clock.elapsed() > timeout {
                 let log = site.log_tail(15);
                 return Err(error.context(format!(
-                    "the agent of {} is not up after {patience:?}; its log:\n{log}",
+                    "the agent of {} is not up after {timeout:?}; its log:\n{log}",
                     site.name
                 )));
             }

@@ -167,7 +167,7 @@ impl Run {
     }
 
     /// Waits until none of these processes is left.
-    pub async fn gone(&self, site: &str, kinds: &[Kind], patience: Duration) -> Result<()> {
+    pub async fn gone(&self, site: &str, kinds: &[Kind], timeout: Duration) -> Result<()> {
         let clock = Clock::start();
         loop {
             let left: Vec<Process> =
@@ -175,8 +175,8 @@ impl Run {
             if left.is_empty() {
                 return Ok(());
             }
-            if clock.elapsed() > patience {
-                bail!("after {patience:?} there are still processes of {site}: {left:?}");
+            if clock.elapsed() > timeout {
+                bail!("after {timeout:?} there are still processes of {site}: {left:?}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -40,7 +40,7 @@ pub const FOUR: [&str; 4] = ["east", "north", "west", "south"];
 /// Time limit for the start of an agent, and for the next write.
 pub const UP: Duration = Duration::from_secs(30);
 /// Time limit for one condition, on a machine with other load.
-pub const PATIENCE: Duration = Duration::from_mins(3);
+pub const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 /// How long a case checks that nothing happens: a planner that is not blocked acts within a second or two, and the last
 /// change delays it by five at most.
 pub const QUIET: Duration = Duration::from_secs(12);

@@ -119,7 +119,7 @@ impl Watch {
     pub async fn until(
         &self,
         what: &str,
-        patience: Duration,
+        timeout: Duration,
         good: impl Fn(&Statuses) -> bool,
     ) -> Result<Statuses> {
         let clock = Clock::start();
@@ -129,9 +129,9 @@ impl Watch {
             if good(&statuses) {
                 return Ok(statuses);
             }
-            let left = patience.saturating_sub(clock.elapsed());
+            let left = timeout.saturating_sub(clock.elapsed());
             if left.is_zero() {
-                bail!("waited {} s for {what}; current state:\n{}", patience.as_secs(), self.describe());
+                bail!("waited {} s for {what}; current state:\n{}", timeout.as_secs(), self.describe());
             }
             // The condition is checked again after a change and after a timeout.
             let _ = tokio::time::timeout(left.min(Duration::from_secs(1)), changed).await;

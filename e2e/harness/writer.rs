@@ -22,7 +22,7 @@ use tokio::time::MissedTickBehavior;
 /// How long a put may take.
 pub const DEADLINE: Duration = Duration::from_secs(1);
 /// After this time without a response the put is sent to another endpoint too.
-const IMPATIENCE: Duration = Duration::from_millis(200);
+const HEDGE_AFTER: Duration = Duration::from_millis(200);
 /// Time between two puts: short enough to measure short gaps, long enough to leave the CPU to etcd.
 const PACE: Duration = Duration::from_millis(7);
 /// The wait after each endpoint has failed once.
@@ -243,7 +243,7 @@ async fn put(clients: &[EtcdClient], first: usize, number: usize, writer: &Write
                 attempts.push(async move { (at, client.put(&key(number), value(number)).await) });
                 writer.log().retries += usize::from(started > 0);
                 started += 1;
-                wait = IMPATIENCE;
+                wait = HEDGE_AFTER;
             }
         }
     }

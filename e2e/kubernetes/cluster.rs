@@ -293,7 +293,7 @@ async fn run(mut command: Command, input: &str) -> Result<String> {
 /// Waits until a check finds a value. A check that fails counts as one that found none: clusters are stopped in tests.
 pub(crate) async fn until<T>(
     what: &str,
-    patience: Duration,
+    timeout: Duration,
     mut check: impl AsyncFnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let clock = Clock::start();
@@ -304,9 +304,9 @@ pub(crate) async fn until<T>(
             Ok(None) => {}
             Err(error) => last = Some(error),
         }
-        if clock.elapsed() > patience {
+        if clock.elapsed() > timeout {
             let error = last.map(|error| format!("; the last error: {error:#}")).unwrap_or_default();
-            bail!("waited {patience:?} for {what}{error}");
+            bail!("waited {timeout:?} for {what}{error}");
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }

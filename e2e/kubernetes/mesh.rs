@@ -231,11 +231,11 @@ pub(crate) async fn until_settled(
     clusters: &[Cluster],
     name: &str,
     voters: u64,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     for cluster in clusters {
         let what = format!("{voters} voters of {name} in {}", cluster.name);
-        until(&what, patience, async || {
+        until(&what, timeout, async || {
             let status = status(cluster, name).await?;
             let arithmetic = &status["arithmetic"];
             let all = arithmetic["voters"] == voters && arithmetic["alive"] == voters;

@@ -22,7 +22,7 @@ use trial::Trials;
 use workshop::Workshop;
 
 /// Percentage of unchanged mutants that is tried again each time, so that a deleted test is noticed eventually.
-const AGAIN_PERCENT: usize = 5;
+const RETRIED_PERCENT: usize = 5;
 /// Percentage of mutants that may survive, each with an explanation.
 const SURVIVORS_PERCENT: usize = 3;
 /// Both are relative to the root of the project, where the program runs.
@@ -62,7 +62,7 @@ fn due<'a>(functions: &'a [Function], record: &Record, all: bool) -> Vec<&'a Fun
         functions.iter().partition(|function| all || !record.knows(function));
     let mut again = 0;
     for function in shuffled(known) {
-        if again * 100 >= total * AGAIN_PERCENT {
+        if again * 100 >= total * RETRIED_PERCENT {
             break;
         }
         again += function.mutants.len();

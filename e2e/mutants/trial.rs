@@ -11,7 +11,7 @@ use crate::Failure;
 use crate::weave::Woven;
 
 /// A mutant that never ends is noticed as well: after this, plus ten times what the tests need.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for memory: a mutant that allocates without end is noticed as well.
 const MEMORY: &str = "--as=4294967296";
 
@@ -88,7 +88,7 @@ impl Trials {
                 took += test.took;
                 group.push(test.name.as_str());
             }
-            if !self.pass(&group, mutant, PATIENCE + took * 10)?.status.success() {
+            if !self.pass(&group, mutant, TRIAL_TIMEOUT + took * 10)?.status.success() {
                 return Ok(true);
             }
             limit *= 4;
@@ -96,8 +96,8 @@ impl Trials {
         Ok(false)
     }
 
-    fn pass(&self, tests: &[&str], mutant: usize, patience: Duration) -> Result<Output, Failure> {
-        let command = ["prlimit", MEMORY, "timeout", &patience.as_secs().to_string()].map(str::to_owned);
+    fn pass(&self, tests: &[&str], mutant: usize, timeout: Duration) -> Result<Output, Failure> {
+        let command = ["prlimit", MEMORY, "timeout", &timeout.as_secs().to_string()].map(str::to_owned);
         Ok(Command::new(&command[0])
             .args(&command[1..])
             .arg(&self.program)

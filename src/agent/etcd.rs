@@ -15,7 +15,7 @@ use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::etcd::peer_port::{PeerPort, Permits};
 use quorate_link::etcd::remembered::Compactions;
-use quorate_link::etcd::sampler::{self, LOOK};
+use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::words::status as seen;
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ForeignPeers, Leaf, Pair, Root, Scope, SitePki};
@@ -25,12 +25,12 @@ use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 use crate::ports::{DataHash, Fault, Target};
 
 /// How long etcd may take to delete the rows of a compaction: it pauses after each thousand.
-const COMPACTION: Duration = Duration::from_mins(10);
+const COMPACTION_TIMEOUT: Duration = Duration::from_mins(10);
 /// An idle connection to a local member is closed after this time if its supervisor reports the member's status. Not
 /// earlier: problems tend to repeat, and on a busy host new connections to all members would make them worse.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the list of a local voter takes precedence over those of others; it is read about once a second.
-const NEWER: Duration = Duration::from_secs(5);
+const LOCAL_LIST_VALIDITY: Duration = Duration::from_secs(5);
 /// Limit for idle connections that stay open, over all federations: each takes 45 KB, and there may be a thousand.
 pub const IDLE_CONNECTIONS: usize = 100;
 
@@ -98,7 +98,7 @@ struct ClientUrls {
 impl ClientUrls {
     /// A learner lists none. The list of another site's member counts only without a recent one from a local voter.
     fn learn(&mut self, all: &[(MemberId, String)], own: bool) {
-        if all.is_empty() || !own && self.own.is_some_and(|since| since.elapsed() < NEWER) {
+        if all.is_empty() || !own && self.own.is_some_and(|since| since.elapsed() < LOCAL_LIST_VALIDITY) {
             return;
         }
         self.own = own.then(Clock::start);
@@ -287,7 +287,7 @@ impl EtcdPorts {
 
     /// The status of an external member. Its health port is not polled: a member that returns its list counts as ready.
     async fn external_status(client: &EtcdClient) -> Option<Status> {
-        let client = client.with_deadline(LOOK);
+        let client = client.with_deadline(STATUS_TIMEOUT);
         let status = client.status().await.ok()?;
         let list = client.member_list(false).await.ok();
         Some(seen(&status, list.as_ref(), list.is_some()))
@@ -308,7 +308,7 @@ impl EtcdPorts {
     /// The status of a member without list and readiness. It comes from memory, whereas readiness costs round trips to
     /// other sites.
     pub async fn brief(&self, slot: &Slot) -> Option<Status> {
-        let status = self.client(slot).await?.with_deadline(LOOK).status().await.ok()?;
+        let status = self.client(slot).await?.with_deadline(STATUS_TIMEOUT).status().await.ok()?;
         Some(seen(&status, None, false))
     }
 
@@ -396,7 +396,7 @@ impl EtcdPorts {
     /// Compacts the history before a revision; also false if that was done already.
     pub async fn compact(&self, slot: &Slot, revision: Revision) -> bool {
         let Some(client) = self.client(slot).await else { return false };
-        let done = client.with_deadline(COMPACTION).compact_fully(revision.0).await;
+        let done = client.with_deadline(COMPACTION_TIMEOUT).compact_fully(revision.0).await;
         done.inspect_err(|error| tracing::debug!(%slot, %revision, %error, "compaction failed")).is_ok()
     }
 
@@ -471,7 +471,7 @@ mod tests {
         urls.learn(&[], true); // it has become a learner
         urls.learn(&list("https://10.0.1.1:2379"), false);
         assert_eq!(urls.all, list("https://10.0.1.2:2379"));
-        tokio::time::advance(NEWER).await;
+        tokio::time::advance(LOCAL_LIST_VALIDITY).await;
         urls.learn(&list("https://10.0.1.3:2379"), false);
         assert_eq!(urls.all, list("https://10.0.1.3:2379"));
     }

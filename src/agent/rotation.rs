@@ -24,15 +24,15 @@ use crate::peers::Mesh;
 use crate::ports::{Fault, Runtime};
 
 /// Interval of the questions to all sites during a rotation.
-const ASK: Duration = Duration::from_secs(2);
+const ROTATING_INTERVAL: Duration = Duration::from_secs(2);
 /// The same otherwise: a site may have been introduced with earlier roots.
-const REMIND: Duration = Duration::from_mins(1);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_mins(1);
 /// Interval of renewals of the certificates for probes, which are valid for 90 days.
-const PROBES: Duration = Duration::from_hours(24);
+const PROBE_RENEW_INTERVAL: Duration = Duration::from_hours(24);
 /// For so long after the agent's start a federation without a status may still find members.
 const STARTING_MS: u64 = 60_000;
 /// Interval of checks of the trust folder and of the clock.
-const FOLLOW: Duration = Duration::from_secs(2);
+const TRUST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A clock that has changed by so much was corrected, s.
 const JUMP_S: u128 = 60;
@@ -258,14 +258,14 @@ impl Rotator {
                     if failing.is_new(&fault.to_string()) {
                         tracing::error!(%fault, "the rotation of the CA roots cannot go on");
                     }
-                    ASK
+                    ROTATING_INTERVAL
                 });
                 let _ = tokio::time::timeout(pause, self.wake.notified()).await;
             }
         };
         let probes = async {
             loop {
-                tokio::time::sleep(PROBES).await;
+                tokio::time::sleep(PROBE_RENEW_INTERVAL).await;
                 self.all().iter().for_each(|members| members.renew_probe());
             }
         };
@@ -279,7 +279,7 @@ impl Rotator {
         let origin = || i128::from(Clock::unix_seconds()) - i128::from(clock.elapsed().as_secs());
         let (mut before, mut stored) = (origin(), None);
         loop {
-            tokio::time::sleep(FOLLOW).await;
+            tokio::time::sleep(TRUST_INTERVAL).await;
             let _alone = self.writing.lock().await;
             let unscoped = Some(self.mesh.read_unscoped());
             if let Some(secret) = self.secret.as_ref().filter(|_| stored != unscoped) {
@@ -307,7 +307,7 @@ impl Rotator {
     /// Returns the time until the next step. `spread`: the generation that this site uses.
     async fn step(&self, spread: &mut Option<u64>) -> Result<Duration, Fault> {
         let alone = self.writing.lock().await;
-        let Some(ring) = self.pki.ring().map_err(fault)? else { return Ok(REMIND) };
+        let Some(ring) = self.pki.ring().map_err(fault)? else { return Ok(ANNOUNCE_INTERVAL) };
         let (generation, phase) = (ring.rotation.generation, ring.rotation.phase);
         if *spread != Some(generation) {
             self.pki.store(&ring).and_then(|()| self.pki.renew()).map_err(fault)?;
@@ -328,6 +328,6 @@ impl Rotator {
             };
             self.change(advance).await?;
         }
-        Ok(if phase.is_some() { ASK } else { REMIND })
+        Ok(if phase.is_some() { ROTATING_INTERVAL } else { ANNOUNCE_INTERVAL })
     }
 }

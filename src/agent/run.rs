@@ -37,11 +37,11 @@ use crate::rotation::Rotator;
 use crate::store::{self, Fixed, StateFolder};
 
 /// How often manifests are read.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often certificate files are read.
-const RELOAD: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the agent's certificate is checked for renewal and the expiry metrics are updated.
-const RENEW: Duration = Duration::from_mins(1);
+const RENEW_INTERVAL: Duration = Duration::from_mins(1);
 /// Federations that are opened at the same time: each sends a few requests to the API server.
 const OPENED_AT_ONCE: usize = 16;
 
@@ -253,7 +253,7 @@ fn identity(config: &SiteConfig) -> Result<(SitePki, TlsStore), Error> {
 
 /// Starts certificate reload and renewal.
 fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, shutdown: &Shutdown) {
-    shutdown.spawn(tls.clone().follow(RELOAD, shutdown.child()));
+    shutdown.spawn(tls.clone().follow(RELOAD_INTERVAL, shutdown.child()));
     shutdown.spawn_until(renew(pki.clone(), tls.clone(), Arc::clone(metrics)));
 }
 
@@ -319,7 +319,7 @@ fn serve_mesh(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router
 
 /// Reads the manifests until dropped.
 async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
-    let mut tick = tokio::time::interval(LOOK);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     loop {
         tick.tick().await;
         let scanned = tokio::task::spawn_blocking(move || {
@@ -361,6 +361,6 @@ async fn renew(pki: SitePki, tls: TlsStore, metrics: Arc<Metrics>) {
             let end = i64::try_from(clock::seconds(expiry.not_after)).unwrap_or(i64::MAX);
             metrics.certificate(&expiry.what, end.saturating_sub(now));
         }
-        tokio::time::sleep(RENEW).await;
+        tokio::time::sleep(RENEW_INTERVAL).await;
     }
 }

@@ -22,12 +22,12 @@ use crate::pod::Pod;
 /// An agent that is alive answers from memory.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Other agents are asked, and they dial.
-const REACH: Duration = Duration::from_secs(10);
+const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// A thousand federations with all their members.
 const LIMIT: usize = 64 * 1024 * 1024;
 
 /// Through kubectl, an API server and a kubelet.
-const FAR: Duration = Duration::from_secs(30);
+const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An agent that can be asked.
 #[derive(Debug, Clone)]
@@ -59,7 +59,7 @@ impl Client {
 
     /// Asks in a pod.
     pub fn in_pod(pod: Pod) -> Self {
-        Self { way: Way::Pod(pod), deadline: FAR }
+        Self { way: Way::Pod(pod), deadline: KUBECTL_TIMEOUT }
     }
 
     /// The pods behind it, if it is not an agent of this machine.
@@ -108,7 +108,7 @@ impl Client {
 
     /// Removes those of one uid, and returns them.
     pub async fn remove_leftovers(&self, uid: Uid) -> Result<Vec<Leftover>, Failure> {
-        let client = Self { deadline: self.deadline.max(REACH), ..self.clone() };
+        let client = Self { deadline: self.deadline.max(REACH_TIMEOUT), ..self.clone() };
         client.answer(&format!("/v1/backups/{uid}/delete"), true).await?.ok_or_else(|| self.other_version())
     }
 
@@ -156,7 +156,7 @@ impl Client {
 
     /// What is in the way from each site to an address (host:port); none = nothing is.
     pub async fn reach(&self, address: &str) -> Result<BTreeMap<String, Option<String>>, Failure> {
-        let client = Self { deadline: self.deadline.max(REACH), ..self.clone() };
+        let client = Self { deadline: self.deadline.max(REACH_TIMEOUT), ..self.clone() };
         match client.get(&format!("/v1/reach/{address}")).await? {
             Some(found) => Ok(found),
             None => Err(self.other_version()),

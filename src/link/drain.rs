@@ -63,12 +63,12 @@ impl Shutdown {
         self.token.cancelled().await;
     }
 
-    /// Sends the shutdown signal and waits for all tasks, at most for `patience`; returns how many still run.
-    pub async fn finish(&self, patience: Duration) -> usize {
+    /// Sends the shutdown signal and waits for all tasks, at most for `timeout`; returns how many still run.
+    pub async fn finish(&self, timeout: Duration) -> usize {
         self.token.cancel();
         self.tasks.close();
         // The returned number shows a timeout.
-        let _ = tokio::time::timeout(patience, self.tasks.wait()).await;
+        let _ = tokio::time::timeout(timeout, self.tasks.wait()).await;
         self.tasks.len()
     }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::clock::Clock;
 
 /// The same message is logged again after this time.
-const AGAIN: Duration = Duration::from_mins(10);
+const LOG_INTERVAL: Duration = Duration::from_mins(10);
 /// The number of messages that are remembered. Beyond it no new message is logged until an old one expires.
 const MOST: usize = 256;
 
@@ -31,7 +31,7 @@ impl Repeats {
     pub fn is_new(&self, what: String) -> bool {
         let now = self.clock.elapsed();
         let mut last = self.last.lock();
-        last.retain(|_, at| now.saturating_sub(*at) < AGAIN);
+        last.retain(|_, at| now.saturating_sub(*at) < LOG_INTERVAL);
         if last.contains_key(&what) || last.len() >= MOST {
             return false;
         }
@@ -41,7 +41,7 @@ impl Repeats {
 }
 
 /// One operation that is retried until it succeeds. Its failure is logged once, and again when the reason changes or
-/// after [`AGAIN`]; the next success is logged too.
+/// after [`LOG_INTERVAL`]; the next success is logged too.
 #[derive(Debug, Default)]
 pub struct Failing(Mutex<Option<(String, Clock)>>);
 
@@ -49,7 +49,7 @@ impl Failing {
     /// Whether this failure is to be logged. It counts as logged now.
     pub fn is_new(&self, why: &str) -> bool {
         let mut last = self.0.lock();
-        let known = last.as_ref().is_some_and(|(text, at)| text == why && at.elapsed() < AGAIN);
+        let known = last.as_ref().is_some_and(|(text, at)| text == why && at.elapsed() < LOG_INTERVAL);
         if !known {
             *last = Some((why.to_owned(), Clock::start()));
         }
@@ -71,11 +71,11 @@ mod tests {
         let failing = Failing::default();
         assert!(!failing.is_over(), "nothing has failed");
         assert!(failing.is_new("refused"));
-        tokio::time::advance(AGAIN / 2).await;
+        tokio::time::advance(LOG_INTERVAL / 2).await;
         assert!(!failing.is_new("refused"));
         assert!(failing.is_new("no answer"), "another reason");
         assert!(failing.is_new("refused"), "and the first one again");
-        tokio::time::advance(AGAIN).await;
+        tokio::time::advance(LOG_INTERVAL).await;
         assert!(failing.is_new("refused"), "it goes on");
         assert!(failing.is_over());
         assert!(!failing.is_over());
@@ -88,7 +88,7 @@ mod tests {
         assert!(repeats.is_new("a".to_owned()));
         assert!(!repeats.is_new("a".to_owned()));
         assert!(repeats.is_new("b".to_owned()));
-        tokio::time::advance(AGAIN).await;
+        tokio::time::advance(LOG_INTERVAL).await;
         assert!(repeats.is_new("a".to_owned()));
         let logged = (0..1_000).filter(|number| repeats.is_new(number.to_string())).count();
         assert_eq!(logged, MOST - 1);

@@ -369,12 +369,12 @@ impl Upload {
 /// Uploads that are being aborted.
 static ABORTED: LazyLock<TaskTracker> = LazyLock::new(TaskTracker::new);
 /// The longest time that a program waits for them before it exits.
-const ENDING: Duration = Duration::from_secs(10);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until failed uploads are aborted. For programs that exit right after a failure.
 pub async fn settled() {
     ABORTED.close();
-    let _ = tokio::time::timeout(ENDING, ABORTED.wait()).await;
+    let _ = tokio::time::timeout(ABORT_TIMEOUT, ABORTED.wait()).await;
 }
 
 /// Aborts an unfinished upload: its parts are in no listing, but the provider charges for them.

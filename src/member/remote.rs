@@ -27,8 +27,8 @@ const IDLE_MS: u64 = 1_000;
 /// Shorter reads are control frames of HTTP/2 in a TLS record, such as a ping: neither a request nor an answer.
 const CONTENT: usize = 66;
 /// A connection that is never quiet is closed after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BUFFER: usize = 32 << 10;
 
 /// Closes all open connections when its number rises.
@@ -131,8 +131,8 @@ async fn lead(
             _ = release.changed() => {}
         }
         let clock = Clock::start();
-        while !last.quiet() && clock.elapsed() < PATIENCE {
-            tokio::time::sleep(LOOK).await;
+        while !last.quiet() && clock.elapsed() < RELEASE_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {

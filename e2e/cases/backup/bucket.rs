@@ -8,7 +8,7 @@ use etcd_client::UserAddOptions;
 use quorate_core::backup::Moving;
 use quorate_core::condition::Status;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
-use quorate_harness::sites::{PATIENCE, THREE, backup_folder, on_sites};
+use quorate_harness::sites::{THREE, WAIT_TIMEOUT, backup_folder, on_sites};
 use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::clock::Clock;
 use quorate_link::store::Store;
@@ -29,7 +29,7 @@ pub(super) const CASES: Cases = Cases::of(
     ],
 );
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 fn store(place: &Path) -> String {
     format!("backup: {{store: \"file://{}\"}}", place.display())
@@ -51,8 +51,8 @@ async fn range(federation: &TestFederation, place: &Path, beyond: u64) -> Result
             ensure!(output.status.success(), "{output:?}");
             return Ok((*first, *last));
         }
-        ensure!(clock.elapsed() < PATIENCE, "{} has only {revisions:?}", place.display());
-        tokio::time::sleep(LOOK).await;
+        ensure!(clock.elapsed() < WAIT_TIMEOUT, "{} has only {revisions:?}", place.display());
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -122,8 +122,8 @@ fn older(minor: Minor) -> Result<Outcome> {
         let (clock, leader) = (Clock::start(), federation.leader().await?);
         let other = |(_, file): &(&Entry, &Segment)| file.chain != files[0].chain;
         while !manifest::live(&federation.backups(&leader).await?.entries).iter().any(other) {
-            ensure!(clock.elapsed() < PATIENCE, "no other backup set was begun");
-            tokio::time::sleep(LOOK).await;
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "no other backup set was begun");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
 
         // The oldest file is copied last.

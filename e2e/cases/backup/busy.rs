@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
-use quorate_harness::sites::{PATIENCE, Sites, on_sites};
+use quorate_harness::sites::{Sites, WAIT_TIMEOUT, on_sites};
 use quorate_link::clock::Clock;
 use quorate_snapshot::manifest::Kind;
 
@@ -79,7 +79,7 @@ fn specs(minor: Minor) -> Result<Outcome> {
         let revision = federation.client(SITE).await?.status().await?.header.revision.cast_unsigned();
         let (clock, mut changes) = (Clock::start(), 0);
         while federation.watch.statuses().values().all(|status| status.backup.revision < Some(revision)) {
-            ensure!(clock.elapsed() < PATIENCE, "no backup during {changes} changes of the spec");
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "no backup during {changes} changes of the spec");
             changes += 1;
             federation.change(&spec(&federation, 30 + changes % 2), &[SITE]).await?;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::{Kind, Process};
-use quorate_harness::sites::{PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{THREE, WAIT_TIMEOUT, on_sites};
 use quorate_link::clock::Clock;
 use rustix::process::Signal;
 
@@ -109,7 +109,7 @@ async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Res
             all.find(|process| process.site == site && process.args.iter().any(|arg| arg == argument))
         {
             // Finding it again would take longer than it runs.
-            while let Some(bytes) = written(&process).filter(|_| clock.elapsed() < PATIENCE) {
+            while let Some(bytes) = written(&process).filter(|_| clock.elapsed() < WAIT_TIMEOUT) {
                 if bytes > 4 << 20 {
                     process.signal(Signal::STOP);
                     return Ok(process);
@@ -117,7 +117,7 @@ async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Res
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-        ensure!(clock.elapsed() < PATIENCE, "{site} runs no {argument}");
+        ensure!(clock.elapsed() < WAIT_TIMEOUT, "{site} runs no {argument}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -12,7 +12,7 @@ use quorate_harness::mesh::{CLIENT_PORT, NAMESPACE, Site};
 use quorate_harness::page::{self, Runner};
 use quorate_harness::process::Kind;
 use quorate_harness::programs::binary;
-use quorate_harness::sites::{FEDERATION, PATIENCE, THREE, UP, beside_external};
+use quorate_harness::sites::{FEDERATION, THREE, UP, WAIT_TIMEOUT, beside_external};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::PeerPort;
 use quorate_link::pki::{Leaf, Pair, SitePki};
@@ -233,7 +233,7 @@ fn three(minor: Minor) -> Result<Outcome> {
         let clock = Clock::start();
         for site in &federation.mesh.sites {
             while !on_own_roots(&federation, site, &uid).await? {
-                ensure!(clock.elapsed() < PATIENCE, "{} still uses the old CA", site.name);
+                ensure!(clock.elapsed() < WAIT_TIMEOUT, "{} still uses the old CA", site.name);
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
             }
         }

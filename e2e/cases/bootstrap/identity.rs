@@ -8,7 +8,7 @@ use quorate_harness::federation::{ELECTION, TestFederation};
 use quorate_harness::net::Traffic;
 use quorate_harness::observer::{EXTERNAL_TOKEN, is_new};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FOUR, PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{FOUR, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::Refused;
 
@@ -174,7 +174,7 @@ async fn remove_by_hand(federation: &TestFederation, leader: &str, id: &str) -> 
             Ok(_) => return Ok(()),
             // etcd refuses for some seconds after each change.
             Err(error)
-                if error.refused() == Some(Refused::UnhealthyCluster) && clock.elapsed() < PATIENCE => {}
+                if error.refused() == Some(Refused::UnhealthyCluster) && clock.elapsed() < WAIT_TIMEOUT => {}
             Err(error) => return Err(error).context("removing by hand"),
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -372,7 +372,7 @@ fn s11(minor: Minor) -> Result<Outcome> {
                 Ok((stray, _)) => break stray,
                 // The last voter has not been connected for long enough.
                 Err(error) if error.refused() == Some(Refused::UnhealthyCluster) => {
-                    ensure!(clock.elapsed() < PATIENCE, "{error}");
+                    ensure!(clock.elapsed() < WAIT_TIMEOUT, "{error}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
                 Err(error) => return Err(error.into()),

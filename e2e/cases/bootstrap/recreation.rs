@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FEDERATION, PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_harness::watch::Statuses;
 
 use quorate_harness::federation::TestFederation;
@@ -43,7 +43,7 @@ fn gone_and_back(minor: Minor) -> Result<Outcome> {
         };
         federation.until("every site to report the deletion", deleted).await?;
         for site in THREE {
-            federation.gone(site, &[Kind::Member, Kind::Etcd], PATIENCE).await?;
+            federation.gone(site, &[Kind::Member, Kind::Etcd], WAIT_TIMEOUT).await?;
         }
         let silent = || Ok(federation.observer.margins().filter(|margins| margins.answering == -2));
         federation.wait_for("the observer to find that no etcd answers", silent).await?;

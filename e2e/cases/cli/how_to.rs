@@ -22,7 +22,7 @@ const SITES: [&str; 5] = ["east", "west", "north", "south", "center"];
 const ALL_REACHABLE: &str =
     r#"until quorate status etcd/main -o json | grep -q '"decision": "Done"'; do sleep 0.2; done"#;
 /// How long a command may take; `apply` waits for whole moves.
-const PATIENCE: Duration = Duration::from_mins(3);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 /// How long an agent may take to answer.
 const UP: Duration = Duration::from_mins(1);
 
@@ -127,7 +127,7 @@ impl Machines {
     /// Runs a line at a site; returns its exit code and output.
     async fn run(&self, site: &str, line: &str) -> Result<(i32, String)> {
         let run = self.command(site, line)?.kill_on_drop(true).output();
-        let output = tokio::time::timeout(PATIENCE, run).await;
+        let output = tokio::time::timeout(WAIT_TIMEOUT, run).await;
         let output = output.with_context(|| format!("{site}$ {line} did not end"))??;
         let text =
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

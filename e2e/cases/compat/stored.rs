@@ -15,7 +15,7 @@ use quorate_harness::case::{Case, Cases, Minor, Outcome};
 use quorate_harness::mesh::Site;
 use quorate_harness::process::{Run, log_file};
 use quorate_harness::programs::{binary, etcd};
-use quorate_harness::sites::{PATIENCE, backup_folder, without_sites};
+use quorate_harness::sites::{WAIT_TIMEOUT, backup_folder, without_sites};
 use quorate_harness::socket;
 use quorate_link::clock::Clock;
 use quorate_link::pki::Leaf;
@@ -62,7 +62,7 @@ async fn status(site: &Site, good: impl Fn(&Status) -> bool) -> Result<Status> {
         let body = socket::get(&site.socket(), "/v1/federations/demo/main").await;
         match body.and_then(|(_, body)| Ok(serde_json::from_slice(&body)?)) {
             Ok(status) if good(&status) => return Ok(status),
-            last => ensure!(clock.elapsed() < PATIENCE, "{}: {last:?}\n{}", site.name, site.log_tail(15)),
+            last => ensure!(clock.elapsed() < WAIT_TIMEOUT, "{}: {last:?}\n{}", site.name, site.log_tail(15)),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

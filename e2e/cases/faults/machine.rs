@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::{ELECTION, TestFederation};
 
-use quorate_harness::sites::{FOUR, PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{FOUR, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_harness::skew::Skew;
 use quorate_link::clock::Clock;
 use rustix::process::Signal;
@@ -173,7 +173,7 @@ fn s52(minor: Minor) -> Result<Outcome> {
         federation.until_executor("four voters", |status| status.arithmetic.voters == 4).await?;
         jump("+1h", "-1h")?;
         federation.settled(&["east", "north", "south"]).await?;
-        ensure!(skewed.elapsed() < PATIENCE + Duration::from_mins(1), "it took {:?}", skewed.elapsed());
+        ensure!(skewed.elapsed() < WAIT_TIMEOUT + Duration::from_mins(1), "it took {:?}", skewed.elapsed());
         ensure!(
             !federation.watch.messages().iter().any(|line| line.contains("dead")),
             "a member was reported as dead"

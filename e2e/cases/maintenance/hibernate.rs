@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::Status;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{THREE, WAIT_TIMEOUT, on_sites};
 use quorate_harness::writer::key;
 use quorate_snapshot::manifest;
 
@@ -30,7 +30,7 @@ const HIBERNATE: &str = "hibernate: true";
 async fn stopped(federation: &TestFederation) -> Result<Option<u64>> {
     let now = federation.until("stopped members", |now| now.values().all(|s| s.hibernated.is_some())).await?;
     for site in THREE {
-        federation.gone(site, &[Kind::Member, Kind::Etcd], PATIENCE).await?;
+        federation.gone(site, &[Kind::Member, Kind::Etcd], WAIT_TIMEOUT).await?;
     }
     Ok(now.values().find_map(|status| status.hibernated.as_ref()?.revision))
 }

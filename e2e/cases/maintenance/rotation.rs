@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::impostor::handshake;
 use quorate_harness::mesh::MESH_PORT;
-use quorate_harness::sites::{FEDERATION, PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_link::options::{self, Options};
 use quorate_link::pki::{Leaf, Pair, Root};
 
@@ -147,7 +147,7 @@ fn theft(minor: Minor) -> Result<Outcome> {
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, named).await?;
+            tokio::time::timeout(WAIT_TIMEOUT, named).await?;
             federation.start("west").await
         };
         let rotation = async {

@@ -9,7 +9,7 @@ use quorate_core::condition::Status;
 use quorate_core::id::Revision;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, Sites, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_harness::watch::Statuses;
 use quorate_link::etcd::{EtcdClient, Refused};
 
@@ -45,7 +45,7 @@ const SHOW: (&str, usize) = ("space.md", 0);
 const RECLAIM: (&str, usize) = ("space.md", 1);
 
 async fn client(federation: &TestFederation) -> Result<EtcdClient> {
-    Ok(federation.site("east")?.client().await?.with_deadline(PATIENCE))
+    Ok(federation.site("east")?.client().await?.with_deadline(WAIT_TIMEOUT))
 }
 
 async fn delete(client: &EtcdClient, prefix: &str) -> Result<()> {

@@ -8,7 +8,7 @@ use quorate_core::intent::HeldIntent;
 use quorate_core::intent::record::Record;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FEDERATION, FOUR, PATIENCE, THREE, are_settled, on_sites, record_file};
+use quorate_harness::sites::{FEDERATION, FOUR, THREE, WAIT_TIMEOUT, are_settled, on_sites, record_file};
 use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::etcd::Error;
@@ -70,7 +70,7 @@ async fn stop_in_add(federation: &TestFederation, desired: &[&str]) -> Result<Op
         if are_settled(&federation.watch.statuses(), desired) {
             return Ok(None);
         }
-        ensure!(clock.elapsed() < PATIENCE, "no agent adds a learner:\n{}", federation.watch.describe());
+        ensure!(clock.elapsed() < WAIT_TIMEOUT, "no agent adds a learner:\n{}", federation.watch.describe());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -186,7 +186,7 @@ fn s21(minor: Minor) -> Result<Outcome> {
         let clock = Clock::start();
         while !resolved()? {
             ensure!(
-                clock.elapsed() < PATIENCE,
+                clock.elapsed() < WAIT_TIMEOUT,
                 "the second executor does not resolve the intent:\n{}",
                 federation.watch.describe()
             );

@@ -8,7 +8,7 @@ use quorate_harness::federation::{ELECTION, TestFederation};
 use quorate_harness::mesh::NAMESPACE;
 use quorate_harness::net::Traffic;
 use quorate_harness::process::{Kind, Process};
-use quorate_harness::sites::{FEDERATION, FOUR, PATIENCE, QUIET, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, FOUR, QUIET, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_harness::socket;
 use quorate_harness::watch::member_ids;
 use quorate_link::clock::Clock;
@@ -214,7 +214,7 @@ fn s19(minor: Minor) -> Result<Outcome> {
         let south = federation.client("south").await?.with_deadline(Duration::from_secs(1));
         let clock = Clock::start();
         while !south.status().await.is_ok_and(|status| status.is_learner) {
-            ensure!(clock.elapsed() < PATIENCE, "no learner runs at south");
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "no learner runs at south");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         federation.net()?.isolate("south", Traffic::Peer)?;
@@ -577,7 +577,7 @@ fn s30(minor: Minor) -> Result<Outcome> {
         // The event is published once all agents know the outcome, a moment after the list shows it.
         let (rolled_back, since) = (format!("RollBack/{new}"), Clock::start());
         while !reported(&federation, "VoterRemoved", &rolled_back).await? {
-            ensure!(since.elapsed() < PATIENCE, "the new voter was not removed to leave the even state");
+            ensure!(since.elapsed() < WAIT_TIMEOUT, "the new voter was not removed to leave the even state");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         federation.writes().await?;

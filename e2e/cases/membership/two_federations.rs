@@ -7,7 +7,7 @@ use quorate_harness::case::{Case, Cases, Minor, Outcome};
 use quorate_harness::federation::TestFederation;
 use quorate_harness::mesh::manifest;
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, THREE, UP, on_sites};
+use quorate_harness::sites::{FEDERATION, Sites, THREE, UP, WAIT_TIMEOUT, on_sites};
 use quorate_harness::watch::{Statuses, Watch, settled};
 
 pub(super) const CASES: Cases = Cases::of(
@@ -42,7 +42,7 @@ fn two_federations_have_members_on_the_same_machines(minor: Minor) -> Result<Out
             site.apply(SECOND, &manifest(SECOND, &federation.names))?;
         }
         let bootstrapped = second
-            .until("the second federation to settle", PATIENCE, |now| settled(now, &federation.names, 3));
+            .until("the second federation to settle", WAIT_TIMEOUT, |now| settled(now, &federation.names, 3));
         let bootstrapped = bootstrapped.await?;
         let expected = |name: &str, port: u16| -> BTreeSet<String> {
             let url = |site: &String| format!("https://{name}-{site}-0.{site}.quorate.test:{port}");
@@ -60,7 +60,9 @@ fn two_federations_have_members_on_the_same_machines(minor: Minor) -> Result<Out
         federation.mesh.start(north)?;
         federation.mesh.up(north, UP).await?;
         second
-            .until("the second federation settled again", PATIENCE, |now| settled(now, &federation.names, 3))
+            .until("the second federation settled again", WAIT_TIMEOUT, |now| {
+                settled(now, &federation.names, 3)
+            })
             .await?;
         site_still_runs(&federation, &first)?;
         assert_eq!(federation.etcds().len(), 6);

@@ -13,7 +13,7 @@ use quorate_core::remedy::{Action, Fault};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::TestFederation;
 use quorate_harness::mesh::Site;
-use quorate_harness::sites::{PATIENCE, Sites, THREE, on_loopback, on_sites};
+use quorate_harness::sites::{Sites, THREE, WAIT_TIMEOUT, on_loopback, on_sites};
 use quorate_harness::skew::Skew;
 
 use crate::support::operator::{ONE, operate};
@@ -65,7 +65,7 @@ fn damaged(minor: Minor, damage: fn(&Path) -> Result<()>) -> Result<Outcome> {
         let spec = sites.spec(&THREE, &["etcd: {snapshotCount: 1000}"]);
         let federation = TestFederation::with_spec(sites, &spec, &THREE).await?;
         let [leader, follower, _] = federation.leader_and_followers().await?;
-        let client = federation.client(&leader).await?.with_deadline(PATIENCE);
+        let client = federation.client(&leader).await?.with_deadline(WAIT_TIMEOUT);
         for batch in 0..24 {
             let put = async |number| client.put(&format!("fruit/{batch}/{number}"), vec![b'x'; 1_000]).await;
             try_join_all((0..50).map(put)).await?;

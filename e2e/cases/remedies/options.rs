@@ -6,7 +6,7 @@ use quorate_core::condition::Status;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::TestFederation;
 use quorate_harness::programs::etcd;
-use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, Sites, THREE, WAIT_TIMEOUT, on_sites};
 use quorate_link::etcd::Refused;
 
 use crate::support::operator::{ONE, eventually, operate};
@@ -76,7 +76,7 @@ fn bad_flag(minor: Minor) -> Result<Outcome> {
 fn refused_quota(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
-        let client = federation.client("east").await?.with_deadline(PATIENCE);
+        let client = federation.client("east").await?.with_deadline(WAIT_TIMEOUT);
         for number in 0..24 {
             client.put(&format!("big/{number}"), vec![b'x'; MIB]).await?;
         }
@@ -104,7 +104,7 @@ fn full_and_lost(minor: Minor) -> Result<Outcome> {
         let spec = sites.spec(&THREE, &[SMALL]);
         let federation = TestFederation::with_spec(sites, &spec, &THREE).await?;
         let [leader, follower, _] = federation.leader_and_followers().await?;
-        let client = federation.client(&leader).await?.with_deadline(PATIENCE);
+        let client = federation.client(&leader).await?.with_deadline(WAIT_TIMEOUT);
         let mut refusal = None;
         for number in 0..100 {
             refusal = refusal.or(client.put(&format!("big/{number}"), vec![b'x'; MIB]).await.err());

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::TestFederation;
-use quorate_harness::sites::{FEDERATION, PATIENCE, THREE, on_sites};
+use quorate_harness::sites::{FEDERATION, THREE, WAIT_TIMEOUT, on_sites};
 
 use crate::support::tenants::{SECOND, admitted, apply_second, isolation, key_pairs, start_second};
 
@@ -43,7 +43,7 @@ fn backups(minor: Minor) -> Result<Outcome> {
             &federation,
             &format!("  {backup}\n  restore: {{mode: Snapshot, confirm: {uid}/7}}\n"),
         )?;
-        let refused = second.until("a refusal", PATIENCE, |now| {
+        let refused = second.until("a refusal", WAIT_TIMEOUT, |now| {
             now.len() == 3 && now.values().all(|status| format!("{status:?}").contains("StoreForbidden"))
         });
         ensure!(refused.await?.values().all(|status| status.members.is_empty()), "it has a member");

@@ -154,12 +154,12 @@ fn slow_loris(minor: Minor) -> Result<Outcome> {
         neighbours.accepts_writes("other").await?;
         // A client is accepted again after the handshake timeout: the idle connections were closed.
         let impostor = neighbours.impostor()?;
-        let patience = tokio::time::timeout(Duration::from_mins(1), async {
+        let timeout = tokio::time::timeout(Duration::from_mins(1), async {
             while impostor.hello().await.is_err() {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         });
-        patience.await.context("west is never let in again")?;
+        timeout.await.context("west is never let in again")?;
         let mut closed = 0;
         for stream in &mut idle {
             let mut byte = [0];

@@ -14,8 +14,8 @@ use quorate_plain_etcd::{Flags, free_port};
 use serde_json::Value;
 
 /// Time limit for everything that an etcd does.
-const PATIENCE: Duration = Duration::from_secs(40);
-const LOOK: Duration = Duration::from_millis(100);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A case for every minor, named after its function. That returns the number of acknowledged writes that were lost.
 macro_rules! case {
@@ -201,13 +201,13 @@ impl Lab {
     pub(crate) fn until(&self, host: &Host, is: impl Fn() -> bool) -> Result<()> {
         let begin = Clock::start();
         while !is() {
-            if begin.elapsed() > PATIENCE {
+            if begin.elapsed() > WAIT_TIMEOUT {
                 let log = fs::read_to_string(self.path(&format!("{}.log", host.name))).unwrap_or_default();
                 let last: Vec<&str> = log.lines().rev().take(5).collect();
                 bail!("member {} did not reach this state: {}", host.name, last.join("\n"));
             }
             #[expect(clippy::disallowed_methods, reason = "a case has no runtime")]
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

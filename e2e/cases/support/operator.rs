@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_harness::case::{Minor, Outcome};
 use quorate_harness::process::Kind;
-use quorate_harness::sites::{FEDERATION, PATIENCE, Sites, UP, on_sites, record_file};
+use quorate_harness::sites::{FEDERATION, Sites, UP, WAIT_TIMEOUT, on_sites, record_file};
 use quorate_harness::watch::{Statuses, condition};
 use quorate_link::clock::Clock;
 use serde_json::Value;
@@ -42,7 +42,7 @@ pub(crate) async fn eventually<T>(check: impl AsyncFn() -> Result<T>) -> Result<
     let clock = Clock::start();
     loop {
         match check().await {
-            Err(_) if clock.elapsed() < PATIENCE => {
+            Err(_) if clock.elapsed() < WAIT_TIMEOUT => {
                 tokio::time::sleep(std::time::Duration::from_millis(250)).await;
             }
             result => return result,

@@ -21,7 +21,7 @@ use quorate_link::tls::EtcdTls;
 use quorate_plain_etcd::{Flags, Tls};
 use tokio::process::Command;
 
-const PATIENCE: Duration = Duration::from_mins(2);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 const MOST: u8 = 6;
 /// etcd requires every link to be up for this long before it accepts a membership change.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
@@ -142,7 +142,7 @@ impl PlainCluster {
             if let Some(leader) = own.filter(|_| agreed) {
                 return Ok(leader);
             }
-            ensure!(clock.elapsed() < PATIENCE, "{numbers:?} are not healthy: {leaders:?}");
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "{numbers:?} are not healthy: {leaders:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -160,7 +160,7 @@ impl PlainCluster {
                 rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::empty())?;
             }
         }
-        self.run.gone(&name, &[Kind::Etcd], PATIENCE).await
+        self.run.gone(&name, &[Kind::Etcd], WAIT_TIMEOUT).await
     }
 
     /// Waits until a member has logged these words and exited by itself.
@@ -178,7 +178,7 @@ impl PlainCluster {
             if self.run.of(&name, Kind::Etcd).is_empty() {
                 return Ok(());
             }
-            ensure!(clock.elapsed() < PATIENCE, "m{number} does not exit");
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "m{number} does not exit");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -197,7 +197,7 @@ impl PlainCluster {
     pub(crate) async fn reports(&self, number: u8, words: &str) -> Result<()> {
         let clock = Clock::start();
         while !self.log(number).contains(words) {
-            ensure!(clock.elapsed() < PATIENCE, "m{number} never logs {words:?}:\n{}", self.log(number));
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "m{number} never logs {words:?}:\n{}", self.log(number));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())

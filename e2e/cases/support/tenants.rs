@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use quorate_core::condition::Status;
 use quorate_harness::admission::KeyPairs;
 use quorate_harness::mesh::{MESH_PORT, manifest, with_etcd};
-use quorate_harness::sites::{PATIENCE, Sites, THREE};
+use quorate_harness::sites::{Sites, THREE, WAIT_TIMEOUT};
 use quorate_harness::watch::{Watch, settled};
 
 pub(crate) const SECOND: &str = "second";
@@ -19,7 +19,7 @@ pub(crate) fn apply_second(sites: &Sites, more: &str) -> Result<Watch> {
 /// The same, and waits for its voters.
 pub(crate) async fn start_second(sites: &Sites, more: &str) -> Result<()> {
     let watch = apply_second(sites, more)?;
-    watch.until("the second federation", PATIENCE, |now| settled(now, &sites.names, 3)).await.map(drop)
+    watch.until("the second federation", WAIT_TIMEOUT, |now| settled(now, &sites.names, 3)).await.map(drop)
 }
 
 /// The key pairs in the volumes of a federation.

@@ -23,12 +23,12 @@ pub(super) const CASES: Cases = Cases::of(
     .gate(&[Minor::V3_6])],
 );
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn one_more(writer: &Writer, clock: &Clock) {
     let (begun, before) = (clock.elapsed(), writer.acknowledged());
     while writer.acknowledged() <= before {
-        assert!(clock.elapsed() < begun + PATIENCE, "{:?}", writer.last_error());
+        assert!(clock.elapsed() < begun + WAIT_TIMEOUT, "{:?}", writer.last_error());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -39,7 +39,7 @@ fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found(_: Minor) -> Result<
         let run = Run::begin(folder.path(), true)?;
         let timers = Timers { heartbeat: "100".to_owned(), election: "1000".to_owned() };
         let bare = Bare::start(&run, etcd(Minor::V3_6)?, 78, timers)?;
-        let leader = bare.healthy(PATIENCE).await?;
+        let leader = bare.healthy(WAIT_TIMEOUT).await?;
         let clock = Clock::start();
         let clients = bare.clients().await?;
         let writer = Writer::start(clients.clone(), clock);
@@ -47,7 +47,7 @@ fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found(_: Minor) -> Result<
 
         bare.kill(&run, leader);
         let at = clock.elapsed();
-        bare.gone(&run, leader, PATIENCE).await?;
+        bare.gone(&run, leader, WAIT_TIMEOUT).await?;
         while writer.last().is_none_or(|last| last < at + Duration::from_millis(300)) {
             one_more(&writer, &clock).await;
         }
@@ -56,7 +56,7 @@ fn a_failover_of_bare_etcd_is_seen_and_a_wrong_key_is_found(_: Minor) -> Result<
         assert!(gap.length() > Duration::from_millis(700), "an election takes about a second: {gap:?}");
         assert!(gap.length() < Duration::from_secs(8), "{gap:?}");
         bare.spawn(&run, leader)?;
-        bare.healthy(PATIENCE).await?;
+        bare.healthy(WAIT_TIMEOUT).await?;
 
         while writer.acknowledged() <= 10 {
             one_more(&writer, &clock).await;

@@ -16,7 +16,7 @@ use super::{EVERY, Observer};
 use crate::sites::UP;
 
 /// Metrics come from this host and take milliseconds; a stopped process never answers.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The calls that change the membership.
 const MEMBERSHIP: [&str; 4] = ["MemberAdd", "MemberPromote", "MemberRemove", "MemberUpdate"];
 /// Other calls that only quorate and operators make.
@@ -66,12 +66,12 @@ impl Observer {
             self.shutdown.spawn_until(async move {
                 loop {
                     tokio::time::sleep(EVERY).await;
-                    observer.poll_calls(PATIENCE).await;
+                    observer.poll_calls(REQUEST_TIMEOUT).await;
                 }
             });
         }
         // No earlier poll stands in for the first one: the calls that it misses would later count as new.
-        self.poll_calls(if first { UP } else { PATIENCE }).await;
+        self.poll_calls(if first { UP } else { REQUEST_TIMEOUT }).await;
         let transfers = self.transfers();
         let seen = &mut self.seen().calls;
         seen.transfers.extend(transfers);
@@ -83,13 +83,13 @@ impl Observer {
         sum
     }
 
-    async fn poll_calls(&self, patience: Duration) {
+    async fn poll_calls(&self, timeout: Duration) {
         let etcds = self.etcds();
         let urls: BTreeSet<&str> = etcds.iter().filter_map(|etcd| etcd.flag("listen-metrics-urls")).collect();
         let mut scrapes = Vec::new();
         for url in urls {
             scrapes.push(async move {
-                Some((url, tokio::time::timeout(patience, metrics(url)).await.ok()?.ok()?))
+                Some((url, tokio::time::timeout(timeout, metrics(url)).await.ok()?.ok()?))
             });
         }
         for (url, text) in futures::future::join_all(scrapes).await.into_iter().flatten() {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_link::etcd::EtcdClient;
 
-use super::{PATIENCE, Sites, executes};
+use super::{Sites, WAIT_TIMEOUT, executes};
 use crate::watch::{condition, settled};
 
 /// The etcd clusters that a case has announced, besides the first one.
@@ -66,7 +66,7 @@ impl Sites {
         let revision = revision.unwrap_or(voters.first().context("no voter")?.barrier().await?);
         for voter in &voters {
             voter.barrier().await?;
-            hashes.insert(voter.with_deadline(PATIENCE).hash_kv(revision).await?.hash);
+            hashes.insert(voter.with_deadline(WAIT_TIMEOUT).hash_kv(revision).await?.hash);
         }
         ensure!(hashes.len() == 1, "HashKV differs at revision {revision}: {hashes:?}");
         Ok((revision, hashes.pop_first().unwrap_or_default()))

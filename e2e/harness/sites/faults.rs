@@ -10,8 +10,8 @@ use crate::process::Kind;
 
 impl Sites {
     /// Waits until no process of these kinds is left at a site, so that an agent can be started again.
-    pub async fn gone(&self, site: &str, kinds: &[Kind], patience: Duration) -> Result<()> {
-        self.mesh.gone(self.site(site)?, kinds, patience).await
+    pub async fn gone(&self, site: &str, kinds: &[Kind], timeout: Duration) -> Result<()> {
+        self.mesh.gone(self.site(site)?, kinds, timeout).await
     }
 
     /// Kills a whole site and waits until nothing of it is left.

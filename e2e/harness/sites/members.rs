@@ -13,7 +13,7 @@ use quorate_link::pki::Root;
 use quorate_link::store::Store;
 use tokio::process::Command;
 
-use super::{FEDERATION, PACE, PATIENCE, Sites, UP, backup_folder, executes};
+use super::{FEDERATION, PACE, Sites, UP, WAIT_TIMEOUT, backup_folder, executes};
 use crate::mesh::CLIENT_PORT;
 use crate::observer::metrics;
 use crate::process::{Kind, Process};
@@ -124,7 +124,7 @@ impl Sites {
     pub async fn serves(&self, site: &str) -> Result<()> {
         let clock = Clock::start();
         while let Err(error) = self.metrics_of(site).await {
-            ensure!(clock.elapsed() < PATIENCE, "the etcd of {site} does not start: {error:#}");
+            ensure!(clock.elapsed() < WAIT_TIMEOUT, "the etcd of {site} does not start: {error:#}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())

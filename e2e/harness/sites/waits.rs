@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use quorate_core::condition::Status;
 use quorate_link::clock::Clock;
 
-use super::{PATIENCE, Sites, UP, slot_of};
+use super::{Sites, UP, WAIT_TIMEOUT, slot_of};
 use crate::watch::{Statuses, member_ids, settled};
 use crate::writer::Writer;
 
@@ -46,7 +46,7 @@ pub fn are_settled(now: &Statuses, voters: &[&str]) -> bool {
 impl Sites {
     /// Waits for a condition on the statuses.
     pub async fn until(&self, what: &str, good: impl Fn(&Statuses) -> bool) -> Result<Statuses> {
-        self.watch.until(what, PATIENCE, good).await
+        self.watch.until(what, WAIT_TIMEOUT, good).await
     }
 
     /// Waits for a condition on the status of the executor, and returns that status.
@@ -62,8 +62,8 @@ impl Sites {
             if let Some(found) = found()? {
                 return Ok(found);
             }
-            if clock.elapsed() > PATIENCE {
-                bail!("waited {PATIENCE:?} for {what}; current state:\n{}", self.watch.describe());
+            if clock.elapsed() > WAIT_TIMEOUT {
+                bail!("waited {WAIT_TIMEOUT:?} for {what}; current state:\n{}", self.watch.describe());
             }
             tokio::time::sleep(POLL).await;
         }

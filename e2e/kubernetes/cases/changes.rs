@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_mins(2);
 const CHANGED: Duration = Duration::from_mins(5);
 
 /// What the second name of each image of etcd ends with (node.sh).
-pub(crate) const AGAIN: &str = "-again";
+pub(crate) const SECOND_TAG: &str = "-again";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -130,7 +130,7 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             Ok(etcd.and_then(|etcd| etcd["image"].as_str()).unwrap_or_default().to_owned())
         };
         let old = runs(&clusters[0]).await?;
-        let new = format!("{old}{AGAIN}");
+        let new = format!("{old}{SECOND_TAG}");
         // There and back.
         for (image, etcd) in [(&new, json!({"quotaBytes": 3_221_225_472_u64})), (&old, json!({}))] {
             let before = runs(&clusters[0]).await?;

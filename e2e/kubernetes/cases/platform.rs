@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::changes::AGAIN;
+use super::changes::SECOND_TAG;
 use crate::bucket::{self, Bucket};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
@@ -60,14 +60,14 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         let image = "object.spec.template.spec.containers[0].image";
         let path = "/spec/template/spec/containers/0/image";
         let mirrored =
-            format!("[JSONPatch{{op: 'replace', path: '{path}', value: {image} + '{AGAIN}'}}]");
+            format!("[JSONPatch{{op: 'replace', path: '{path}', value: {image} + '{SECOND_TAG}'}}]");
         let policy = json!({
             "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingAdmissionPolicy", "metadata": {"name": "mirror"},
             "spec": {
                 "matchConstraints": {"resourceRules": [{
                     "apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["CREATE", "UPDATE"], "resources": ["statefulsets"],
                 }], "objectSelector": {"matchLabels": {"quorate.dev/federation": "mirrored"}}},
-                "matchConditions": [{"name": "once", "expression": format!("!{image}.endsWith('{AGAIN}')")}],
+                "matchConditions": [{"name": "once", "expression": format!("!{image}.endsWith('{SECOND_TAG}')")}],
                 "failurePolicy": "Fail", "reinvocationPolicy": "Never",
                 "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": mirrored}}],
             },
@@ -88,7 +88,7 @@ fn rewritten(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
             east.kubectl(&["delete", kind, "mirror"]).await?;
         }
         result?;
-        ensure!(image.ends_with(AGAIN), "the policy did not rewrite {image}");
+        ensure!(image.ends_with(SECOND_TAG), "the policy did not rewrite {image}");
         let measured = Writes::start(&clusters[..1], "mirrored").await?.kept().await?;
         gone(east, "mirrored").await?;
         Ok(measured)

@@ -23,7 +23,7 @@ use crate::fleet::{Federation, Member, SITES};
 pub(crate) const TRUST_DOMAIN: &str = "bench.test";
 pub(crate) const MESH: &str = "6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6";
 /// How often agents poll their members while federations are idle.
-const LOOK: Duration = Duration::from_millis(1_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(1_500);
 
 /// The address of a site's agent.
 pub(crate) fn agent(site: usize) -> SocketAddr {
@@ -125,7 +125,7 @@ async fn poll(
     mut publications: Vec<(FederationPeers, Publication)>,
 ) {
     // Publishes a tenth of the federations at a time, to spread the messages.
-    let mut tick = tokio::time::interval(LOOK / 10);
+    let mut tick = tokio::time::interval(POLL_INTERVAL / 10);
     let mut turn = 0;
     loop {
         tick.tick().await;

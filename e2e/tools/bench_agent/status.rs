@@ -16,7 +16,7 @@ use crate::cluster::{FEDERATION, objects};
 use crate::fleet::NAMESPACE;
 
 /// Time limit for a change to appear.
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The current status of each federation.
 #[derive(Clone, Default)]
@@ -64,8 +64,8 @@ impl Shown {
             members.iter().any(|m| m.name == member && (m.state == "alive") == alive)
         };
         let mut changes = self.changes.subscribe();
-        if tokio::time::timeout(PATIENCE, changes.wait_for(|_| shown())).await.is_err() {
-            bail!("{member} is not reported with alive = {alive} within {PATIENCE:?}");
+        if tokio::time::timeout(WAIT_TIMEOUT, changes.wait_for(|_| shown())).await.is_err() {
+            bail!("{member} is not reported with alive = {alive} within {WAIT_TIMEOUT:?}");
         }
         Ok(clock.now_ms())
     }

@@ -171,7 +171,7 @@ impl Struck {
     }
 
     /// Undoes the fault.
-    pub(crate) async fn mend(self, field: &Sites, machines: &Machines, patience: Duration) -> Result<()> {
+    pub(crate) async fn mend(self, field: &Sites, machines: &Machines, timeout: Duration) -> Result<()> {
         let Self { site, stopped, restart, frozen, full } = self;
         drop((frozen, full));
         let place = field.site(&site)?;
@@ -182,9 +182,9 @@ impl Struck {
         }
         if restart {
             field.mesh.run.kill(&site, Kind::Agent);
-            field.gone(&site, &[Kind::Agent], patience).await?;
+            field.gone(&site, &[Kind::Agent], timeout).await?;
             machines.start(field, place)?;
-            field.mesh.up(place, patience).await.with_context(|| format!("the agent of {site}"))?;
+            field.mesh.up(place, timeout).await.with_context(|| format!("the agent of {site}"))?;
         }
         Ok(())
     }

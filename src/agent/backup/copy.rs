@@ -15,12 +15,12 @@ use crate::peers::Offer;
 use crate::ports::{Fault, Runtime};
 
 /// All files are offered again at this interval: an older agent does not report that it has lost some.
-const OFFER: Duration = Duration::from_mins(5);
+const OFFER_INTERVAL: Duration = Duration::from_mins(5);
 /// After an error, and while a site lacks something; doubled each time.
-const AGAIN: Duration = Duration::from_secs(2);
-const AGAIN_MAX: Duration = Duration::from_mins(1);
+const COPY_RETRY: Duration = Duration::from_secs(2);
+const COPY_RETRY_MAX: Duration = Duration::from_mins(1);
 /// A place that accepts nothing for so long is reported: an agent that is being updated is back by then.
-const PATIENCE: Duration = Duration::from_mins(2);
+const REPORT_AFTER: Duration = Duration::from_mins(2);
 
 /// The attempts to supply one place.
 pub(super) struct Attempts<'a> {
@@ -32,7 +32,7 @@ pub(super) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(site: &'a SiteName, place: &'a str) -> Self {
-        Self { site, place, good: Clock::start(), wait: Backoff::new(AGAIN, AGAIN_MAX) }
+        Self { site, place, good: Clock::start(), wait: Backoff::new(COPY_RETRY, COPY_RETRY_MAX) }
     }
 }
 
@@ -46,7 +46,7 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn failed(&self, attempts: &mut Attempts<'_>, fault: &Fault, at_once: bool) {
         let Attempts { site, place, good, wait } = attempts;
         tracing::debug!(federation = %self.names.federation, to = place, %fault, "backup not copied yet");
-        if at_once || good.elapsed() > PATIENCE {
+        if at_once || good.elapsed() > REPORT_AFTER {
             let trouble = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
             self.local_backups.set_problem(place, Some(trouble));
         }
@@ -57,7 +57,8 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn copy(&self, assignment: &Assignment, site: &SiteName) {
         let (mut files, mut job) =
             (self.local_backups.0.files.subscribe(), self.local_backups.0.job.subscribe());
-        let (mut attempts, mut pace) = (Attempts::new(site, site.as_str()), Backoff::new(AGAIN, AGAIN_MAX));
+        let (mut attempts, mut pace) =
+            (Attempts::new(site, site.as_str()), Backoff::new(COPY_RETRY, COPY_RETRY_MAX));
         let lacks = |job: &BackupJob| job.lacking.contains(site);
         loop {
             files.mark_unchanged();
@@ -79,7 +80,7 @@ impl<R: Runtime> Backups<R> {
                     let lacking = tokio::time::sleep(pace.pause()).then(|()| job.wait_for(lacks).map(drop));
                     tokio::select! {
                         _ = files.changed() => {}
-                        _ = tokio::time::timeout(OFFER, lacking) => {}
+                        _ = tokio::time::timeout(OFFER_INTERVAL, lacking) => {}
                     }
                 }
                 Err(fault) => self.failed(&mut attempts, &fault, false).await,

@@ -14,7 +14,7 @@ use super::repository::Repository;
 use crate::ports::{Fault, Runtime};
 
 /// The time limit for a hash.
-pub(super) const HASH: Duration = Duration::from_mins(1);
+pub(super) const HASH_TIMEOUT: Duration = Duration::from_mins(1);
 /// So many of the last changes of a set are compared.
 const COMPARED: usize = 32;
 
@@ -92,7 +92,7 @@ impl<R: Runtime> Backups<R> {
             evidence.last_changes = has(&client, changes, set.last().last).await?;
         }
         if let Some((at, _)) = set.head.hash.filter(|_| is_small(leader.db_size)) {
-            evidence.hash = self.etcd.hash(slot, at, HASH).await;
+            evidence.hash = self.etcd.hash(slot, at, HASH_TIMEOUT).await;
         }
         Ok(evidence)
     }

@@ -9,7 +9,7 @@ use quorate_link::backup::incoming::{Incoming, key};
 use quorate_link::backup::place::created;
 use quorate_snapshot::manifest::{Entry, Hash, Kind, Segment, Served, Writer};
 
-use super::evidence::HASH;
+use super::evidence::HASH_TIMEOUT;
 use super::repository::{Arriving, revision};
 use super::{Backups, fault};
 use crate::host;
@@ -86,7 +86,7 @@ impl<R: Runtime> Backups<R> {
     async fn hash(&self, slot: &Slot, saved: u64, small: bool) -> Option<Hash> {
         let (revision, hash) = if small {
             let at = Revision(i64::try_from(saved).ok()?);
-            (at, self.etcd.hash(slot, at, HASH).await?)
+            (at, self.etcd.hash(slot, at, HASH_TIMEOUT).await?)
         } else {
             self.etcd.remembered(slot).await?
         };

@@ -15,11 +15,11 @@ use super::vault::STILL_READING;
 use crate::ports::{Fault, Runtime};
 
 /// Between two attempts.
-const AGAIN: Duration = Duration::from_secs(1);
+const GATHER_RETRY: Duration = Duration::from_secs(1);
 /// A site that fails for so long is left out: it may be a lost one.
-const SITE_PATIENCE: Duration = Duration::from_secs(10);
+const SITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a store that is not even listed.
-const STORE_PATIENCE: Duration = Duration::from_secs(45);
+const STORE_TIMEOUT: Duration = Duration::from_secs(45);
 
 impl<R: Runtime> Backups<R> {
     pub(super) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
@@ -32,7 +32,7 @@ impl<R: Runtime> Backups<R> {
         }
         self.local_backups.0.read_for.fetch_max(epoch.0, Ordering::Relaxed);
         let late = |_| Err(Fault::new("it does not answer"));
-        let stores = tokio::time::timeout(STORE_PATIENCE, self.stores(assignment)).await.unwrap_or_else(late);
+        let stores = tokio::time::timeout(STORE_TIMEOUT, self.stores(assignment)).await.unwrap_or_else(late);
         let mut failed = stores.as_ref().err().cloned();
         for store in stores.unwrap_or_default() {
             let there = Repository::new(store, uid, self.names.site.clone());
@@ -96,12 +96,12 @@ impl<R: Runtime> Backups<R> {
             match passed.await {
                 Ok(_) => return,
                 Err(fault) if fault.to_string().contains(STILL_READING) => good = Clock::start(),
-                Err(fault) if good.elapsed() > SITE_PATIENCE => {
+                Err(fault) if good.elapsed() > SITE_TIMEOUT => {
                     return tracing::warn!(federation = %self.names.federation, %site, %fault, "no backups are passed on for the restore");
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(GATHER_RETRY).await;
         }
     }
 }

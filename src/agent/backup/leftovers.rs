@@ -17,7 +17,7 @@ use super::vault;
 use crate::ports::Fault;
 
 /// The longest time between two looks for expired backups.
-const LOOK: Duration = Duration::from_mins(10);
+const POLL_INTERVAL: Duration = Duration::from_mins(10);
 /// Federations that lack room at the same time must not each remove the oldest ones that are left.
 static EVICTING: Mutex<()> = Mutex::const_new(());
 
@@ -126,7 +126,7 @@ pub(super) async fn evict(root: &Path, bytes: u64, living: Option<Uid>) -> (Vec<
 /// Removes the backups of federations that were deleted so long ago. Never returns.
 pub(crate) async fn expire(root: PathBuf, keep: Duration) {
     loop {
-        tokio::time::sleep((keep / 4).clamp(Duration::from_secs(1), LOOK)).await;
+        tokio::time::sleep((keep / 4).clamp(Duration::from_secs(1), POLL_INTERVAL)).await;
         let all = list(&root, true, |_, _| true).await;
         let all = all
             .inspect_err(|fault| tracing::warn!(%fault, "cannot look for expired backups"))

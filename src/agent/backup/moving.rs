@@ -21,8 +21,8 @@ use super::{Backups, fault};
 use crate::ports::{Fault, Runtime};
 
 /// Between two attempts; doubled each time.
-const AGAIN: Duration = Duration::from_secs(1);
-const AGAIN_MAX: Duration = Duration::from_mins(1);
+const MOVE_RETRY: Duration = Duration::from_secs(1);
+const MOVE_RETRY_MAX: Duration = Duration::from_mins(1);
 
 fn failed(error: store::Error) -> Fault {
     fault(&error.into())
@@ -40,7 +40,7 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn move_on(&self, assignment: &Assignment, uid: Uid, from: &str) {
         let Some(to) = &assignment.spec.store else { return };
         let mut moving = Moving { from: from.to_owned(), to: to.clone(), ..Moving::default() };
-        let mut wait = Backoff::new(AGAIN, AGAIN_MAX);
+        let mut wait = Backoff::new(MOVE_RETRY, MOVE_RETRY_MAX);
         while !moving.done {
             let moved = Box::pin(self.moved(assignment, uid, &mut moving)).await;
             (moving.done, moving.waits_for) = (moved.is_ok(), moved.err().map(|fault| fault.to_string()));

@@ -14,9 +14,9 @@ use super::repository::listed;
 use crate::ports::{Fault, Interrupted, Runtime};
 
 /// How often it is checked whether a backup is due.
-const BEAT: Duration = Duration::from_secs(1);
+const DUE_INTERVAL: Duration = Duration::from_secs(1);
 /// Before the second try to bring a full snapshot up to date.
-const AGAIN: Duration = Duration::from_secs(5);
+const CATCH_UP_RETRY: Duration = Duration::from_secs(5);
 /// `ENOSPC`, which the library of the stores passes on as text.
 const NO_SPACE: &str = "(os error 28)";
 
@@ -37,7 +37,7 @@ impl<R: Runtime> Backups<R> {
                 }
                 self.finish(&round, work, made);
             }
-            let _ = tokio::time::timeout(BEAT, job.wait_for(|job| job.wanted != wanted)).await;
+            let _ = tokio::time::timeout(DUE_INTERVAL, job.wait_for(|job| job.wanted != wanted)).await;
         }
     }
 
@@ -151,7 +151,7 @@ impl<R: Runtime> Backups<R> {
         self.local_backups.room_for(true, round.leader.db_size).await?;
         let (order, done) = (FileRequest { slot, round, reading, after: None }, Notify::new());
         let meanwhile = async {
-            while tokio::time::timeout(BEAT, done.notified()).await.is_err() {
+            while tokio::time::timeout(DUE_INTERVAL, done.notified()).await.is_err() {
                 if let Some(round) = self.due()
                     && let Some((reading, work)) = self.planned(slot, &round).await
                 {
@@ -172,7 +172,7 @@ impl<R: Runtime> Backups<R> {
         let mut rest = self.file(FileRequest { after: Some(set), ..order }).await;
         // A second try is much cheaper than another full snapshot.
         if matches!(rest, Err(Interrupted::Fault(_))) {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(CATCH_UP_RETRY).await;
             rest = self.file(FileRequest { after: Some(set), ..order }).await;
         }
         Ok([Some(full), rest?].into_iter().flatten().collect())

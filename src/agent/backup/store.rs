@@ -218,7 +218,8 @@ impl<R: Runtime> Backups<R> {
     /// Verifies each new set of the store, and deletes what `quorate snapshot prune` does. That downloads the whole set;
     /// new files do not wait for it.
     async fn prune_loop(&self, bucket: &Bucket) -> Result<Infallible, Fault> {
-        let (there, mut wait) = (&bucket.repository, Backoff::new(tend::AGAIN, tend::AGAIN_MAX));
+        let (there, mut wait) =
+            (&bucket.repository, Backoff::new(tend::VERIFY_RETRY, tend::VERIFY_RETRY_MAX));
         let (url, key) = (there.store.url(), format!("{} verified", there.store.url()));
         let unverified = || there.sets().unverified().filter(|_| bucket.excludes);
         loop {

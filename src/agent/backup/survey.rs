@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, future, stream};
-use quorate_core::backup::earlier::STORE_PATIENCE_MS;
+use quorate_core::backup::earlier::STORE_TIMEOUT_MS;
 use quorate_core::backup::{Assignment, Earlier, Survey};
 use quorate_core::id::{Digest, Uid};
 use quorate_link::clock::Clock;
@@ -17,12 +17,12 @@ use crate::peers::Offer;
 use crate::ports::{Fault, Runtime};
 
 /// Between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
-const AGAIN: Duration = Duration::from_secs(2);
-const AGAIN_MAX: Duration = Duration::from_secs(30);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After this time a store is named as one that does not answer, while it is still waited for.
-const SLOW: Duration = Duration::from_secs(5);
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// How long a deletion waits for the stores and the standby replicas. The local label counts for them too.
-const LABEL: Duration = Duration::from_secs(15);
+const LABEL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Folders of a store that are read at the same time: many federations may share one.
 const PARALLEL: usize = 16;
 /// An observation has to stay small. The newest backups are reported.
@@ -61,7 +61,7 @@ impl<R: Runtime> Backups<R> {
 
     /// Keeps the survey for a spec up to date. Never returns.
     pub(super) async fn survey(&self, assignment: &Assignment, spec: Digest) {
-        let (begun, patience) = (Clock::start(), Duration::from_millis(STORE_PATIENCE_MS));
+        let (begun, timeout) = (Clock::start(), Duration::from_millis(STORE_TIMEOUT_MS));
         // The etcd does not start empty, but with the data that its owner has named.
         let supplied = !assignment.bound && assignment.gather.is_none() && self.runtime.supplies_data().await;
         let mut stored = Vec::new();
@@ -74,7 +74,7 @@ impl<R: Runtime> Backups<R> {
                 });
                 found.truncate(if supplied { 0 } else { REPORTED });
                 // A folder that cannot be read is a fault of this host, and is waited for.
-                let given_up = |fault: &Fault| begun.elapsed() >= patience && !access::is_forbidden(fault);
+                let given_up = |fault: &Fault| begun.elapsed() >= timeout && !access::is_forbidden(fault);
                 let complete = here.is_ok() && unreadable.as_ref().is_none_or(given_up);
                 let unreadable =
                     here.as_ref().err().or(unreadable.as_ref()).map(|fault| fault.to_string().into());
@@ -82,7 +82,7 @@ impl<R: Runtime> Backups<R> {
                     .edit_state(|local| local.survey = Some(Survey { spec, found, unreadable, complete }));
             };
             let silent = async {
-                for pause in [SLOW, patience.saturating_sub(begun.elapsed() + SLOW)] {
+                for pause in [REPORT_AFTER, timeout.saturating_sub(begun.elapsed() + REPORT_AFTER)] {
                     tokio::time::sleep(pause).await;
                     report(
                         &stored,
@@ -99,12 +99,12 @@ impl<R: Runtime> Backups<R> {
                 never = silent => never,
             };
             let unreadable = read.map(|found| stored = found).err();
-            let waits = unreadable.is_some() && begun.elapsed() < patience;
+            let waits = unreadable.is_some() && begun.elapsed() < timeout;
             report(&stored, unreadable);
             tokio::time::sleep(if waits || assignment.spec.store.is_none() {
-                AGAIN
+                SURVEY_INTERVAL
             } else {
-                begun.elapsed().clamp(AGAIN, AGAIN_MAX)
+                begun.elapsed().clamp(SURVEY_INTERVAL, SURVEY_INTERVAL_MAX)
             })
             .await;
         }
@@ -140,7 +140,7 @@ impl<R: Runtime> Backups<R> {
             standbys.values().map(|way| self.peers.lacks(way, super::sender(assignment), &offer)),
         );
         let late = |_| Err(Fault::new("it does not answer"));
-        if let Err(fault) = tokio::time::timeout(LABEL, future::join(stores, standbys))
+        if let Err(fault) = tokio::time::timeout(LABEL_TIMEOUT, future::join(stores, standbys))
             .await
             .map_or_else(late, |(stores, _)| stores)
         {

@@ -18,10 +18,10 @@ use crate::ports::{Fault, Variables};
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
 /// Pause after a failed verification; doubled each time.
-pub(super) const AGAIN: Duration = Duration::from_secs(20);
-pub(super) const AGAIN_MAX: Duration = Duration::from_mins(10);
+pub(super) const VERIFY_RETRY: Duration = Duration::from_secs(20);
+pub(super) const VERIFY_RETRY_MAX: Duration = Duration::from_mins(10);
 /// Pause after a folder could not be read.
-const UNREADABLE: Duration = Duration::from_secs(5);
+const LIST_RETRY: Duration = Duration::from_secs(5);
 
 /// The uid whose files are looked after, and whether the site is bound to it.
 fn maintained(assignment: &Assignment) -> Option<(Uid, bool)> {
@@ -65,7 +65,7 @@ impl LocalBackups {
             if let Some(fault) = listed.as_ref().err().filter(|fault| failing.is_new(&fault.to_string())) {
                 tracing::warn!(place = self.path(), %fault, "the backups cannot be audited");
             }
-            let pause = if listed.is_ok() { self.interval() } else { UNREADABLE };
+            let pause = if listed.is_ok() { self.interval() } else { LIST_RETRY };
             asked = tokio::time::timeout(pause, self.0.list_now.notified()).await.is_ok();
         }
     }
@@ -105,7 +105,7 @@ impl LocalBackups {
                     _ = job.wait_for(another), if depth != Depth::Newest => continue,
                 };
                 if read.is_err() {
-                    tokio::time::sleep(UNREADABLE).await;
+                    tokio::time::sleep(LIST_RETRY).await;
                     continue;
                 }
             }
@@ -121,7 +121,7 @@ impl LocalBackups {
 
     /// Verifies each new full snapshot, and then deletes expired files.
     async fn verify_loop(&self, uid: Uid) {
-        let (mut files, mut wait) = (self.0.files.subscribe(), Backoff::new(AGAIN, AGAIN_MAX));
+        let (mut files, mut wait) = (self.0.files.subscribe(), Backoff::new(VERIFY_RETRY, VERIFY_RETRY_MAX));
         let unverified = || self.read_state(|local| local.unverified());
         loop {
             files.mark_unchanged();

@@ -42,7 +42,7 @@ use message::Message;
 const INBOX: usize = 256;
 const REQUESTS: usize = 32;
 /// How long a stopping agent tries to revoke the permission to evict a member.
-const REVOKE: Duration = Duration::from_secs(3);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The event about backups of a deleted federation that were removed to make room.
 pub(crate) const EVICTED: &str = "BackupsEvicted";
 
@@ -180,7 +180,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         self.work.clear();
         if self.controller.spares_member() {
             // If this fails, the next agent revokes it.
-            let _ = Box::pin(tokio::time::timeout(REVOKE, runtime.admit(None))).await;
+            let _ = Box::pin(tokio::time::timeout(REVOKE_TIMEOUT, runtime.admit(None))).await;
         }
     }
 

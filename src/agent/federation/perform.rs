@@ -18,7 +18,7 @@ use crate::ports::{Fault, Records, Runtime};
 use crate::process::{ProcessAdoption, Wanted};
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
-const ACTION: Duration = Duration::from_secs(20);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of some work, unless it takes longer than so many ms.
 async fn within<T>(ms: u64, work: impl Future<Output = Option<T>>) -> Option<T> {
@@ -62,7 +62,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Inspect(version) => self.spawn(|io| async move {
                 let late = |_| Err(Reason::new(Code::HostFault).place(format!("etcd {version} does not answer to --version")));
-                let found = tokio::time::timeout(ACTION, Box::pin(inspect(&*io.runtime, &version))).await.unwrap_or_else(late);
+                let found = tokio::time::timeout(ACTION_TIMEOUT, Box::pin(inspect(&*io.runtime, &version))).await.unwrap_or_else(late);
                 Input::Inspected(version, found)
             }),
             Command::Downgrade(slot, minor) => {
@@ -90,8 +90,8 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::Member(action) => {
                 let local_backups = self.local_backups.clone();
                 self.spawn(|io| async move {
-                    let late = |_| Err(Fault::new(format!("no answer within {ACTION:?}")));
-                    let acted = tokio::time::timeout(ACTION, act(&*io.runtime, local_backups, action)).await;
+                    let late = |_| Err(Fault::new(format!("no answer within {ACTION_TIMEOUT:?}")));
+                    let acted = tokio::time::timeout(ACTION_TIMEOUT, act(&*io.runtime, local_backups, action)).await;
                     Input::Acted(acted.unwrap_or_else(late).map_err(Into::into))
                 });
             }

@@ -7,7 +7,7 @@ use quorate_core::controller::{Comparison, Hashes, Sampled};
 use quorate_core::federation::observed::{ListedMember, MemberList, Status};
 use quorate_core::federation::spec::AdoptSpec;
 use quorate_core::id::{Revision, Slot, Term};
-use quorate_link::etcd::sampler::LIST;
+use quorate_link::etcd::sampler::LIST_TIMEOUT;
 
 use crate::etcd::EtcdPorts;
 
@@ -30,7 +30,7 @@ pub(super) async fn sample(
     let mut leading = None;
     // The commit index was read with the status, before any other member was asked.
     if let Some((slot, _)) = statuses.iter().find(|(_, status)| status.leader == Some(status.member)) {
-        let read = tokio::time::timeout(LIST, etcd.list(slot)).await.ok().flatten();
+        let read = tokio::time::timeout(LIST_TIMEOUT, etcd.list(slot)).await.ok().flatten();
         leading = read.map(|(list, term)| (slot.clone(), list, term));
     }
     Sampled { true_at, statuses, leading }

@@ -20,9 +20,9 @@ use crate::federation::{Handle, Published};
 use crate::ports::{Fault, Variables};
 
 /// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
-const PATIENCE: Duration = Duration::from_mins(15);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(15);
 /// Interval of checks whether the store has a snapshot.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The URL of a store, and its own credentials if it has any.
 pub(crate) type Place = (String, Option<Variables>);
@@ -98,7 +98,7 @@ async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> 
                 return marked.map(drop).map_err(|error| Fault::from_error(&error));
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -145,14 +145,14 @@ pub(crate) async fn answer(
             return problem(503, "no backups are kept here");
         };
         let done = updates.wait_for(|published| saved(published, how, wanted));
-        if !matches!(tokio::time::timeout(PATIENCE, done).await, Ok(Ok(_))) {
+        if !matches!(tokio::time::timeout(SNAPSHOT_TIMEOUT, done).await, Ok(Ok(_))) {
             return problem(504, &trouble(&federation.published()));
         }
     }
     // The caller is about to delete the etcd.
     if is_final && how == Some(Work::Full) {
         let stored = Box::pin(async { stored(&federation, store.await?).await });
-        match tokio::time::timeout(PATIENCE, stored).await {
+        match tokio::time::timeout(SNAPSHOT_TIMEOUT, stored).await {
             Ok(Ok(())) => {}
             Ok(Err(fault)) => return problem(502, &format!("the store cannot be used: {fault}")),
             Err(_) => {

@@ -28,7 +28,7 @@ use crate::registry::Registry;
 
 /// Number of attempts to write the finalizer, and the delay between them.
 const TRIES: usize = 5;
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONCILE_RETRY: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(super) struct SpecWatcher {
@@ -317,7 +317,7 @@ impl SpecWatcher {
                     }
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RECONCILE_RETRY).await;
         }
     }
 }

@@ -25,12 +25,12 @@ use crate::host::Site;
 use crate::ports::Fault;
 
 /// Interval of checks of the applications' certificate; it is renewed at two thirds of its ninety days.
-const RENEW: Duration = Duration::from_mins(30);
+const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 /// Delay after a failure, and the maximum after several: a remote member may admit this site only after a restart.
-const AGAIN: Duration = Duration::from_secs(5);
-const AGAIN_MAX: Duration = Duration::from_mins(5);
+const RECONCILE_RETRY: Duration = Duration::from_secs(5);
+const RECONCILE_RETRY_MAX: Duration = Duration::from_mins(5);
 /// Timeout for a request to a remote member.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between the return of a remote member and that of its site's clients: the proxies there know it by then.
 const FAILBACK_DELAY: Duration = Duration::from_secs(5);
 
@@ -105,7 +105,7 @@ impl ClientAccess {
     pub(super) async fn run(mut self) {
         let mut roots = self.site.mesh.client_roots();
         let mut seen = self.cache.changes.of(&self.federation);
-        let (mut done, mut wait, repeats) = (Applied::default(), AGAIN, Repeats::default());
+        let (mut done, mut wait, repeats) = (Applied::default(), RECONCILE_RETRY, Repeats::default());
         let (clock, mut failback_at, mut renewed) = (Clock::start(), None, (0, 0));
         loop {
             let here =
@@ -142,8 +142,8 @@ impl ClientAccess {
                 failback_at = None;
                 self.releases.send_modify(|count| *count += 1);
             }
-            wait = if failed { (wait * 2).min(AGAIN_MAX) } else { AGAIN };
-            let next = if failed { wait } else { RENEW };
+            wait = if failed { (wait * 2).min(RECONCILE_RETRY_MAX) } else { RECONCILE_RETRY };
+            let next = if failed { wait } else { RENEW_INTERVAL };
             let next = failback_at.map_or(next, |at| at.saturating_sub(clock.elapsed()).min(next));
             tokio::select! {
                 changed = self.topology.changed() => if changed.is_err() { return },
@@ -179,7 +179,7 @@ impl ClientAccess {
             None => clients::listed(&self.member_objects, &self.federation).await?,
         };
         let all = now.client_urls(&self.federation, &before);
-        if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW || *names != all) {
+        if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW_INTERVAL || *names != all) {
             let provided = now.certificate.provided().map(Arc::as_ref);
             clients::reconcile(
                 &self.member_objects,
@@ -238,7 +238,7 @@ impl ClientAccess {
             let client = EtcdClient::connect_at(url, Some(&address.to_string()), &tls).await?;
             client.status().await
         };
-        match tokio::time::timeout(ANSWER, asked).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, asked).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Fault::new(format!(
                 "{} does not admit clients of this site at {address}: {}; it reads their root at its next start",

@@ -20,9 +20,9 @@ use crate::host::Site;
 use crate::ports::Fault;
 
 /// Interval between two lists of the pods, and between two attempts to start.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of checks for rotated roots: copies fail while this replica has other ones than the active agent.
-const ROOTS: Duration = Duration::from_secs(30);
+const ROOTS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Keeps copies until `shutdown` is signalled. Never ends by itself: a failure must not end the wait for the Lease.
 pub(super) async fn run(
@@ -41,10 +41,10 @@ pub(super) async fn run(
         if failing.is_new(&fault.to_string()) {
             tracing::warn!(%fault, "this standby replica cannot keep copies of backups yet");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     loop {
-        tokio::time::sleep(ROOTS).await;
+        tokio::time::sleep(ROOTS_INTERVAL).await;
         if let Err(fault) = site::load_roots(client, section, config).await {
             tracing::debug!(%fault, "cannot check whether the roots of this site were rotated");
         }
@@ -70,7 +70,7 @@ pub(super) async fn follow(client: Client, section: Kubernetes, site: Site) {
             }
             Err(error) => tracing::debug!(error = crate::chain(&error), "cannot list the standby replicas"),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 /// Timeout for an attempt. An API server that disappeared would block a renewal for a minute, and the Lease expires
 /// after 15 seconds. The next attempt uses another connection.
-pub(super) const ANSWER: Duration = Duration::from_secs(4);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The Lease from the view of one replica.
 pub(super) struct LeaderElection {
@@ -49,7 +49,7 @@ impl LeaderElection {
     /// Reads the Lease, and acquires or renews it if that is permitted.
     pub(super) async fn attempt(&mut self) -> Attempt {
         let silent = || Attempt::Unknown("the API server does not answer".to_owned());
-        tokio::time::timeout(ANSWER, self.asked()).await.unwrap_or_else(|_| silent())
+        tokio::time::timeout(RESPONSE_TIMEOUT, self.asked()).await.unwrap_or_else(|_| silent())
     }
 
     async fn asked(&mut self) -> Attempt {

@@ -127,13 +127,13 @@ impl RecordWatch {
     }
 
     /// The digest of the last record that was written before this Secret was created, or to it; none if that is
-    /// uncertain, or not known within `patience`.
+    /// uncertain, or not known within `timeout`.
     pub(super) async fn last(
         &self,
         namespace: &str,
         name: &str,
         uid: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Digest> {
         let place: Place = (namespace.into(), name.into());
         let mut changes = self.changes.subscribe();
@@ -153,7 +153,7 @@ impl RecordWatch {
                 let _ = changes.changed().await;
             }
         };
-        tokio::time::timeout(patience, seen).await.ok().flatten()
+        tokio::time::timeout(timeout, seen).await.ok().flatten()
     }
 
     /// Watches the records in the configured namespaces until dropped.

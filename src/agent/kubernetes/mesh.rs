@@ -11,11 +11,11 @@ use quorate_link::repeats::Failing;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use super::lease::ANSWER;
+use super::lease::RESPONSE_TIMEOUT;
 use super::names;
 
 /// Interval of writes. With scope Cluster a policy protects the slice; elsewhere a change by others must not last long.
-const AGAIN: Duration = Duration::from_mins(5);
+const WRITE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Points the mesh Service to this pod; retries until that succeeds.
 ///
@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_mins(5);
 pub(super) async fn route_here(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     let failing = Failing::default();
     loop {
-        let error = match tokio::time::timeout(ANSWER, point(client, section, config)).await {
+        let error = match tokio::time::timeout(RESPONSE_TIMEOUT, point(client, section, config)).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => crate::chain(&error),
             Err(_) => "the API server does not answer".to_owned(),
@@ -39,7 +39,7 @@ pub(super) async fn route_here(client: &Client, section: &Kubernetes, config: &S
 /// Repeats [`route_here`] periodically, each time after a renewal of the Lease.
 pub(super) async fn route_loop(client: &Client, section: &Kubernetes, config: &SiteConfig, renewed: &Notify) {
     loop {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
         renewed.notified().await;
         route_here(client, section, config, renewed).await;
     }

@@ -63,9 +63,9 @@ use crate::registry::Registry;
 pub(crate) use rotated::SiteSecret;
 
 /// Timeout for connecting and writing to the API server: one that is reachable accepts both within this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for an answer: the API server's own default limit for a request (`--request-timeout`).
-const ANSWER: Duration = Duration::from_mins(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Concurrent requests per client.
 const AT_ONCE: usize = 32;
 
@@ -108,7 +108,7 @@ impl Active {
             () = election.acquire() => {}
             () = keepers::run(&client, section, config, executable, &waiting) => {}
         }
-        waiting.finish(PATIENCE).await;
+        waiting.finish(CONNECT_TIMEOUT).await;
         site::load(&client, section, config).await?;
         let (cache, healing, record_watch) =
             (reach::ClusterCache::new(), healing::Healing::new(), ledger::RecordWatch::default());
@@ -205,9 +205,9 @@ where
 /// at the same time would keep a thousand connections.
 async fn client() -> Result<Client, Fault> {
     let mut config = kube::Config::infer().await.map_err(|error| Fault::from_error(&error))?;
-    (config.connect_timeout, config.write_timeout) = (Some(PATIENCE), Some(PATIENCE));
+    (config.connect_timeout, config.write_timeout) = (Some(CONNECT_TIMEOUT), Some(CONNECT_TIMEOUT));
     let builder = ClientBuilder::try_from(config).map_err(|error| Fault::from_error(&error))?;
     // Limits the time until an answer begins. A watch answers immediately too, so it is not cut off.
-    let answers = TimeoutLayer::new(ANSWER);
+    let answers = TimeoutLayer::new(RESPONSE_TIMEOUT);
     Ok(builder.with_layer(&answers).with_layer(&ConcurrencyLimitLayer::new(AT_ONCE)).build())
 }

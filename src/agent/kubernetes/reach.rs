@@ -24,7 +24,7 @@ use crate::peers::leads_out;
 use crate::ports::Fault;
 
 /// Delay before host names of load balancers are resolved again, and failed writes are retried.
-const AGAIN: Duration = Duration::from_secs(10);
+const RECONCILE_RETRY: Duration = Duration::from_secs(10);
 /// Federations that are reconciled at the same time.
 const AT_ONCE: usize = 32;
 /// How long Services of an earlier exposure stay. Other sites switch to new addresses within seconds.
@@ -186,7 +186,7 @@ impl PeerRouting {
                 && !slots.is_empty();
             let pause = async {
                 if again || named || left.is_some() {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RECONCILE_RETRY).await;
                 } else {
                     futures::future::pending::<()>().await;
                 }

@@ -27,9 +27,9 @@ use crate::ports::{Fault, Loaded, Records};
 use crate::store::{MARK, RECORD};
 
 /// The outcome of a write without an answer within this time is unknown.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between two attempts to read.
-const AGAIN: Duration = Duration::from_secs(1);
+const READ_RETRY: Duration = Duration::from_secs(1);
 /// The error while the record is missing and nothing is written.
 const DELETED: &str = "the record was deleted; it is restored first";
 /// The key of the record in its Secret.
@@ -200,7 +200,7 @@ impl SecretRecords {
                 None => self.secrets.create(&parameters(), &secret).await,
             }
         };
-        match tokio::time::timeout(PATIENCE, written).await {
+        match tokio::time::timeout(WRITE_TIMEOUT, written).await {
             Ok(Ok(written)) => Ok(Sent::Written(At::of(&written))),
             Ok(Err(kube::Error::Api(status))) if status.code == 409 => Ok(Sent::Conflict),
             Ok(Err(kube::Error::Api(status))) if status.code == 404 && over.is_some() => Ok(Sent::Gone),
@@ -248,7 +248,7 @@ impl Records for SecretRecords {
                     if failing.is_new(&error) {
                         tracing::warn!(%federation, error, "cannot read the record; retrying");
                     }
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(READ_RETRY).await;
                 }
             }
         }

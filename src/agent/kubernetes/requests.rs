@@ -24,9 +24,9 @@ use super::{apis, names};
 use crate::registry::Registry;
 
 /// Interval of checks whether the backup is complete.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a federation that is not found is looked up again.
-const AGAIN: Duration = Duration::from_secs(5);
+const LOOKUP_RETRY: Duration = Duration::from_secs(5);
 
 /// Handles the objects of the configured namespaces until dropped.
 pub(super) async fn answer(
@@ -115,7 +115,7 @@ async fn serve(client: Client, registry: Arc<Registry>, object: EtcdSnapshot) {
                 Err(error) => tracing::debug!(federation = %key, error = crate::chain(&error), "no status"),
             }
         }
-        tokio::time::sleep(if revision.is_some() { LOOK } else { AGAIN }).await;
+        tokio::time::sleep(if revision.is_some() { POLL_INTERVAL } else { LOOKUP_RETRY }).await;
     }
 }
 

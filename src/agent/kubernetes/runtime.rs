@@ -44,9 +44,9 @@ use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::{Lasting, Subject};
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
-const RENEW: Duration = Duration::from_mins(30);
+const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 /// Delay before a refused request is tried again.
-const AGAIN: Duration = Duration::from_secs(5);
+const RECONCILE_RETRY: Duration = Duration::from_secs(5);
 
 /// The state that all slots of one federation share.
 pub(super) struct Shared {
@@ -435,13 +435,16 @@ impl Shared {
     async fn reconcile_loop(self: &Arc<Self>, wanted: &Supervised, mut asked: watch::Receiver<u64>) {
         let failing = Failing::default();
         // The first reconcile of the federation determines the sites whose applications may connect.
-        let _ =
-            tokio::time::timeout(AGAIN, self.topology.subscribe().wait_for(|now| now.sites.is_some())).await;
+        let _ = tokio::time::timeout(
+            RECONCILE_RETRY,
+            self.topology.subscribe().wait_for(|now| now.sites.is_some()),
+        )
+        .await;
         loop {
             // Apply immediately after an agent start: its version may be new, and it has missed all changes meanwhile.
             if self.applied.lock().contains(&wanted.slot) {
-                // `self` holds the sender, so this never fails. Without a request the slot is checked after `RENEW`.
-                if tokio::time::timeout(RENEW, asked.changed()).await.is_ok() {
+                // `self` holds the sender, so this never fails. Without a request the slot is checked after `RENEW_INTERVAL`.
+                if tokio::time::timeout(RENEW_INTERVAL, asked.changed()).await.is_ok() {
                     self.served.lock().remove(&wanted.slot);
                 }
             }
@@ -454,7 +457,7 @@ impl Shared {
                 if failing.is_new(&error.to_string()) {
                     tracing::warn!(slot = %wanted.slot, %error, "cannot update the objects of a member");
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RECONCILE_RETRY).await;
             }
             if failing.is_over() {
                 tracing::info!(slot = %wanted.slot, "the objects of a member are up to date again");

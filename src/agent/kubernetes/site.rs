@@ -17,7 +17,7 @@ use crate::ports::Fault;
 use crate::store::{Fixed, StateFolder};
 
 /// Interval of checks for roots of other sites.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The file with the permanent identity of the site.
 const SITE: &str = "site.json";
 
@@ -180,7 +180,7 @@ pub(super) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
             }
             reported = problems;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -16,12 +16,12 @@ use super::names;
 use crate::federation::{EVICTED, Published};
 
 /// Changes within this time are combined.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// The minimum time between two writes. While members are added and removed the status changes several times a second
 /// at each site, and a write costs the API server more than the agent.
-const PACE: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after a refused write.
-const AGAIN: Duration = Duration::from_secs(2);
+const WRITE_RETRY: Duration = Duration::from_secs(2);
 
 /// Writes the status of a federation's object until its task ends. `object` is the uid: a new object does not have the
 /// status of the previous one.
@@ -55,11 +55,11 @@ pub(super) async fn write(
                 if !goes_on {
                     return;
                 }
-                tokio::time::sleep(GATHER.max(PACE.saturating_sub(begun.elapsed()))).await;
+                tokio::time::sleep(DEBOUNCE.max(WRITE_INTERVAL.saturating_sub(begun.elapsed()))).await;
             }
             Err(error) => {
                 tracing::debug!(federation = %key, error = crate::chain(&error), "cannot write the status");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(WRITE_RETRY).await;
                 if updates.has_changed().is_err() {
                     return;
                 }

@@ -20,13 +20,13 @@ use super::{Mesh, parting};
 use crate::ports::Sender;
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
-const PING: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The same until the distance is settled, because the timers of a bootstrap and of a new spec depend on it.
-const PING_SOON: Duration = Duration::from_millis(200);
+const FIRST_PINGS_INTERVAL: Duration = Duration::from_millis(200);
 /// A ping that is not answered by then does not count for the distance.
-const PONG: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for sending everything again, in case something got lost.
-const ALL: Duration = Duration::from_mins(1);
+const RESEND_INTERVAL: Duration = Duration::from_mins(1);
 /// Minimum time between two messages about one federation; the next one contains all changes meanwhile.
 const SPACING_MS: u64 = 100;
 /// Minimum time between two checks for changes, which cover all federations.
@@ -74,7 +74,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
         client_root: mesh.client_root(),
     };
     let mut request = tonic::Request::new(hello);
-    request.set_timeout(super::CALL);
+    request.set_timeout(super::CALL_TIMEOUT);
     let reply = client.hello(request).await?.into_inner();
     mesh.contacts.connected(peer, &reply.version);
     mesh.greeted(peer, &reply.client_root);
@@ -83,10 +83,10 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
     let mut incoming = client.sync(ReceiverStream::new(stream)).await?.into_inner();
     let mut sent = Sent::default();
     let mut wake = mesh.wake.subscribe();
-    let mut ping = tokio::time::interval(PING_SOON);
+    let mut ping = tokio::time::interval(FIRST_PINGS_INTERVAL);
     // The last ping without an answer, with the time when it was sent. One measurement at a time is enough.
     let mut pinged: Option<(u64, Duration)> = None;
-    let mut all = tokio::time::interval(ALL);
+    let mut all = tokio::time::interval(RESEND_INTERVAL);
     all.reset();
     let mut again: Option<u64> = Some(0);
     loop {
@@ -95,8 +95,8 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
             message = incoming.message() => match message? {
                 Some(SyncMessage { message: Some(Message::Pong(answer)) }) => {
                     let Some((_, at)) = pinged.take_if(|(seq, _)| *seq == answer.seq) else { continue };
-                    if mesh.note_round_trip(peer, mesh.clock.elapsed().saturating_sub(at)) && ping.period() != PING {
-                        ping = tokio::time::interval(PING);
+                    if mesh.note_round_trip(peer, mesh.clock.elapsed().saturating_sub(at)) && ping.period() != PING_INTERVAL {
+                        ping = tokio::time::interval(PING_INTERVAL);
                         ping.reset();
                     }
                 }
@@ -113,7 +113,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
                 let rtt = mesh.round_trip(peer).map(|d| Duration::from_micros(d.rtt_us.into()).as_secs_f64());
                 mesh.metrics.peer(peer.as_str(), age, rtt);
                 let now = mesh.clock.elapsed();
-                let open = pinged.is_some_and(|(_, at)| now.saturating_sub(at) < PONG);
+                let open = pinged.is_some_and(|(_, at)| now.saturating_sub(at) < PING_TIMEOUT);
                 let (seq, message) = fresh(mesh, peer);
                 send(&outgoing, message).await?;
                 if !open {
@@ -130,7 +130,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
                 }
                 again = Some(again.unwrap_or(0).max(sent.checked_at + GATHER_MS));
             }
-            () = tokio::time::sleep(pause.unwrap_or(ALL)), if again.is_some() => {
+            () = tokio::time::sleep(pause.unwrap_or(RESEND_INTERVAL)), if again.is_some() => {
                 let (messages, next) = sent.changed(mesh, peer);
                 for message in messages {
                     send(&outgoing, message).await?;

@@ -22,7 +22,7 @@ use crate::ports::{Fault, Sender};
 /// Bytes per message.
 const PART: u64 = 256 << 10;
 /// A full snapshot takes long on a slow link; a broken connection is noticed earlier.
-const PATIENCE: Duration = Duration::from_hours(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_hours(2);
 
 /// The question to an agent that keeps copies of backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ impl FederationPeers {
             }
         });
         let mut request = tonic::Request::new(stream::iter([first]).chain(parts));
-        request.set_timeout(PATIENCE);
+        request.set_timeout(TRANSFER_TIMEOUT);
         let answer = PeerClient::new(to.clone()).keep(request).await;
         let Document { envelope: _, format: given, body } =
             answer.map_err(|status| Fault::new(dial::failure(&status)))?.into_inner();

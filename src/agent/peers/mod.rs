@@ -54,7 +54,7 @@ pub use server::router;
 /// The supported versions of this protocol.
 pub(crate) const PROTOCOL: (u32, u32) = (1, 1);
 /// Timeout of a call; the reconcile loop has a shorter one of its own.
-const CALL: Duration = Duration::from_secs(6);
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 const HIGHEST: &str = "quorate.peers/1";
 
 /// The settings of a mesh.
@@ -365,7 +365,7 @@ impl FederationPeers {
         let body = document::encode(question).map_err(|error| crate::chain(&error))?;
         let envelope = Some(self.mesh.envelope(Some(&self.key), from));
         let mut request = tonic::Request::new(Document { envelope, format: given.to_owned(), body });
-        request.set_timeout(CALL);
+        request.set_timeout(CALL_TIMEOUT);
         let mut client = PeerClient::new(to.clone());
         let answer = match rpc {
             Rpc::Record => client.record(request).await,

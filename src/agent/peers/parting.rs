@@ -17,7 +17,7 @@ use crate::federation::Input;
 use crate::ports::Sender;
 
 /// Interval for sending all notices again, in case one was not processed.
-const ALL: Duration = Duration::from_mins(1);
+const RESEND_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Sends the notices to a peer on the answering side of its stream, until that ends.
 pub(super) async fn send_notices(
@@ -27,7 +27,7 @@ pub(super) async fn send_notices(
 ) {
     let mut reported: BTreeMap<FederationKey, Retired> = BTreeMap::new();
     let mut wake = mesh.wake.subscribe();
-    let mut all = tokio::time::interval(ALL);
+    let mut all = tokio::time::interval(RESEND_INTERVAL);
     loop {
         tokio::select! {
             () = answers.closed() => return,

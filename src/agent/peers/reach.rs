@@ -15,7 +15,7 @@ use super::Mesh;
 use crate::ports::Sender;
 
 /// Timeout for a connection.
-const LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether an address can belong to another site: never one of this host or its link, which are behind access controls of
 /// their own (CVE-2021-25740).
@@ -50,9 +50,9 @@ pub(super) async fn dial(allowed: &[Cidr], address: &str) -> Result<(), String> 
         }
         Err(last)
     };
-    tokio::time::timeout(LIMIT, attempt)
+    tokio::time::timeout(CONNECT_TIMEOUT, attempt)
         .await
-        .unwrap_or_else(|_| Err(format!("no connection within {LIMIT:?}")))
+        .unwrap_or_else(|_| Err(format!("no connection within {CONNECT_TIMEOUT:?}")))
 }
 
 impl Mesh {
@@ -61,7 +61,7 @@ impl Mesh {
         let ask = |(site, channel): (SiteName, Channel)| async move {
             let envelope = Some(self.envelope(None, Sender::default()));
             let mut request = tonic::Request::new(ReachRequest { envelope, address: address.to_owned() });
-            request.set_timeout(super::CALL);
+            request.set_timeout(super::CALL_TIMEOUT);
             let answer = PeerClient::new(channel).reach(request).await;
             let error = match answer {
                 Ok(reply) => reply.into_inner().error,

@@ -16,7 +16,7 @@ use crate::ports::Sender;
 use crate::rotation::{Message, NAMED, Rotator};
 
 /// The callee asks the supervisors of all its members.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// On Kubernetes the roots of all sites share one Secret. This is enough for a hundred rotations.
 const LIMIT: usize = 64 << 10;
 
@@ -45,7 +45,7 @@ impl Mesh {
     /// Sends the message to every peer; returns why its demand is not known to hold there.
     pub(crate) async fn announce(&self, message: &Message) -> Vec<Reason> {
         let ask = async |(site, channel): (SiteName, Channel)| {
-            let answer = tokio::time::timeout(PATIENCE, self.send_roots(channel, message)).await;
+            let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.send_roots(channel, message)).await;
             let answer = answer.unwrap_or_else(|_| Err("its agent does not answer".to_owned()));
             let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).place(why)]);
             waits.into_iter().take(NAMED).map(|reason| reason.site(&site)).collect::<Vec<_>>()

@@ -15,7 +15,7 @@ use tokio::process::Command;
 
 const FORMAT: &str = "quorate.child/1";
 /// Poll interval for a process that is not a child of this agent.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// `child.json`. The start time tells a process apart from a later one with the same pid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl Running {
             Self::Child(child, _) => drop(child.wait().await),
             Self::Adopted(identity) => {
                 while identity.lives() {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
         }
@@ -128,8 +128,8 @@ pub(super) fn remember(volume: &Path, identity: Identity) -> Result<(), durable:
     durable::write(&file(volume), FORMAT, &identity).map(drop)
 }
 
-/// Ends the supervisor of a volume: SIGTERM, then SIGKILL after `patience`.
-pub(super) async fn stop(volume: &Path, known: Option<Identity>, patience: Duration) {
+/// Ends the supervisor of a volume: SIGTERM, then SIGKILL after `timeout`.
+pub(super) async fn stop(volume: &Path, known: Option<Identity>, timeout: Duration) {
     // The file may have been deleted together with the volume.
     let known = known.filter(|known| known.lives());
     let found = known.or_else(|| durable::read::<Identity>(&file(volume), FORMAT).ok().flatten());
@@ -140,7 +140,7 @@ pub(super) async fn stop(volume: &Path, known: Option<Identity>, patience: Durat
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    if tokio::time::timeout(patience, gone).await.is_err() {
+    if tokio::time::timeout(timeout, gone).await.is_err() {
         tracing::warn!(pid = identity.pid, "the supervisor does not end; killing it");
         identity.signal(Signal::KILL);
     }

@@ -38,7 +38,7 @@ pub use adoption::{ProcessAdoption, Wanted, credentials};
 pub use host::ProcessHost;
 
 /// etcd gets ten seconds to hand leadership over, its supervisor a few more.
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state that all slots of one federation share.
 struct Shared {
@@ -153,7 +153,7 @@ impl Shared {
         self.on_disk(move |shared| shared.addresses.rebind(&shared.federation, &of)).await?;
         tracing::info!(%slot, address = %self.site.address, "the member moves to the address of the configuration");
         let process = self.processes.lock().remove(slot);
-        child::stop(&self.volume(slot), process, STOP_PATIENCE).await;
+        child::stop(&self.volume(slot), process, STOP_TIMEOUT).await;
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl Runtime for ProcessRuntime {
     async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {
         self.shared.supervisors.leave(slot);
         let process = self.shared.processes.lock().remove(slot);
-        child::stop(&self.shared.volume(slot), process, STOP_PATIENCE).await;
+        child::stop(&self.shared.volume(slot), process, STOP_TIMEOUT).await;
         Ok(())
     }
 
@@ -288,7 +288,7 @@ impl Runtime for ProcessRuntime {
         let slots = self.shared.supervisors.leave_all();
         let stops = slots.iter().map(|slot| {
             let (volume, process) = (self.shared.volume(slot), self.shared.processes.lock().remove(slot));
-            async move { child::stop(&volume, process, STOP_PATIENCE).await }
+            async move { child::stop(&volume, process, STOP_TIMEOUT).await }
         });
         futures::future::join_all(stops).await;
     }

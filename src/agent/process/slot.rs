@@ -28,7 +28,7 @@ const RESTART: [Duration; 5] = [
 const SETTLED_MS: u64 = 30_000;
 const RESTART_MAX: Duration = Duration::from_secs(10);
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
-const RENEW: Duration = Duration::from_mins(30);
+const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 
 /// Creates the certificates and `member.json`.
 pub(super) async fn prepared(shared: &Arc<Shared>, wanted: &Supervised) -> Result<(), Fault> {
@@ -160,8 +160,8 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised, mut asked: wat
 async fn follow(shared: &Arc<Shared>, wanted: &Supervised, asked: &mut watch::Receiver<u64>) {
     let renewals = async {
         loop {
-            // Never fails: `shared` holds the sender. Without a request the check runs after `RENEW`.
-            let _ = tokio::time::timeout(RENEW, asked.changed()).await;
+            // Never fails: `shared` holds the sender. Without a request the check runs after `RENEW_INTERVAL`.
+            let _ = tokio::time::timeout(RENEW_INTERVAL, asked.changed()).await;
             if let Err(error) = prepared(shared, wanted).await {
                 tracing::warn!(%error, "certificates of a member cannot be renewed");
             }

@@ -19,7 +19,7 @@ use super::bundles::Sources;
 use crate::ports::{Fault, Supervised};
 
 /// Interval of certificate checks for a slot: a large site has too many files to read them each time.
-const LOOK_MS: u64 = 60_000;
+const POLL_INTERVAL_MS: u64 = 60_000;
 /// Rule I9: valid for more than a day, or for a quarter of their lifetime if that is less.
 const DAY: Duration = Duration::from_hours(24);
 
@@ -113,7 +113,7 @@ impl Lasting {
         let now = self.clock.now_ms();
         let mut seen = self.seen.lock();
         match seen.get(slot) {
-            Some((at, good)) if now.saturating_sub(*at) < LOOK_MS => *good,
+            Some((at, good)) if now.saturating_sub(*at) < POLL_INTERVAL_MS => *good,
             _ => {
                 let files = Certificates::in_folder(folder);
                 let good = [files.client_cert, files.peer_cert, files.peer_client_cert]

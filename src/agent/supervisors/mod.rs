@@ -40,8 +40,8 @@ use tonic::Streaming;
 use crate::ports::{Fault, Interrupted, Parts, Supervised};
 
 /// Delay before the next connection: a supervisor that was just started does not listen yet.
-const DIAL: Duration = Duration::from_millis(50);
-const DIAL_MAX: Duration = Duration::from_secs(1);
+const DIAL_RETRY: Duration = Duration::from_millis(50);
+const DIAL_RETRY_MAX: Duration = Duration::from_secs(1);
 /// Bytes per message.
 const PART: u64 = 256 << 10;
 
@@ -215,7 +215,7 @@ impl Supervisors {
 
     /// Receives the reports of a slot; ends only if no connection can be created for `address`.
     pub async fn follow(&self, wanted: &Supervised, address: impl Fn() -> Result<String, Fault>) {
-        let mut wait = Backoff::new(DIAL, DIAL_MAX);
+        let mut wait = Backoff::new(DIAL_RETRY, DIAL_RETRY_MAX);
         loop {
             let Ok(channel) = address().and_then(|address| self.connect(wanted, &address)) else { return };
             // Calls use the same connection: one for each slot, to its current address.

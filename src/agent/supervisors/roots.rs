@@ -14,7 +14,7 @@ use super::{Supervisors, bundles, refused};
 use crate::ports::Fault;
 
 /// A supervisor answers from its files, unless it is restarting its etcd.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Supervisors {
     /// Why the demand of a site does not hold here. Marks the members that need a restart for it.
@@ -70,7 +70,7 @@ impl Supervisors {
 
     /// The certificates in its bundles, as they are.
     async fn digests(&self, slot: &Slot) -> Result<Held, Fault> {
-        let answer = tokio::time::timeout(PATIENCE, self.client(slot)?.roots(RootsRequest {})).await;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client(slot)?.roots(RootsRequest {})).await;
         let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
         let Report { format: kind, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();
         document::decode(format::HELD, &kind, &body).map_err(|error| Fault::from_error(&error))

@@ -43,10 +43,10 @@ pub(super) struct Args {
 }
 
 /// Interval of the checks for other peers in the configuration.
-const REREAD: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time limit for reconcile loops and connections on shutdown. The rest is aborted, and the next start resumes it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(args: &Args) -> Outcome {
     let Args { config, stop_members, print_config, log_level, log_format } = args;
@@ -66,7 +66,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         shutdown.spawn_until(follow(config.clone(), flags, configured));
         let result = Box::pin(quorate_agent::run(options, shutdown.clone())).await;
         shutdown.start();
-        shutdown.finish(PATIENCE).await;
+        shutdown.finish(SHUTDOWN_TIMEOUT).await;
         result.map_err(failure)?;
         Ok(ExitCode::SUCCESS)
     })
@@ -77,7 +77,7 @@ pub(super) fn run(args: &Args) -> Outcome {
 async fn follow(config: PathBuf, flags: Vec<(Key, String)>, peers: watch::Sender<Vec<Peer>>) {
     let failing = Failing::default();
     loop {
-        tokio::time::sleep(REREAD).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         match load(&config, &flags) {
             Ok(site) => {
                 failing.is_over();

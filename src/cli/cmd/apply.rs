@@ -50,7 +50,7 @@ pub(super) struct Args {
     #[arg(long)]
     even_if_refused: bool,
     #[command(flatten)]
-    patience: Patience,
+    waiting: WaitArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
@@ -60,7 +60,7 @@ pub(super) struct Args {
 
 /// How long the command waits.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Patience {
+pub(super) struct WaitArgs {
     /// Wait until the members match the file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
           default_missing_value = "true", action = clap::ArgAction::Set)]
@@ -71,7 +71,7 @@ pub(super) struct Patience {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { file, dry_run, yes, even_if_refused, patience, output, target } = args;
+    let Args { file, dry_run, yes, even_if_refused, waiting, output, target } = args;
     let clients = target.clients()?;
     // Any agent knows all sites.
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
@@ -86,7 +86,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         let hint = "change the file as the plan says; --even-if-refused writes it anyway, and the refused step waits";
         return Err(Failure::message(Exit::Unsafe, message).hint(hint));
     }
-    let done = if dry_run { Done::default() } else { put(client, &previews, yes, output, patience).await? };
+    let done = if dry_run { Done::default() } else { put(client, &previews, yes, output, waiting).await? };
     match output {
         Plain::Table => print(&done.text()),
         Plain::Json | Plain::Yaml => {
@@ -120,7 +120,7 @@ pub(super) async fn put(
     previews: &[Preview],
     yes: bool,
     output: Plain,
-    patience: Patience,
+    waiting: WaitArgs,
 ) -> Result<Done, Failure> {
     let mut done = Done::default();
     if previews.iter().any(|preview| !preview.unchanged) {
@@ -130,8 +130,8 @@ pub(super) async fn put(
         write(preview).await?;
         done.written.push(preview.place.to_string());
     }
-    if patience.wait {
-        done.lines = Some(wait::all(client, previews, Duration::from_secs(patience.timeout)).await?);
+    if waiting.wait {
+        done.lines = Some(wait::all(client, previews, Duration::from_secs(waiting.timeout)).await?);
     }
     Ok(done)
 }

@@ -19,7 +19,7 @@ use crate::output::progress::Spinner;
 use crate::output::{Plain, json, print};
 
 /// Poll interval.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replace the certificate authorities of a site while etcd runs
 #[derive(Debug, clap::Args)]
@@ -193,7 +193,7 @@ async fn continue_rotation(client: &Client, timeout: Duration) -> Result<(), Fai
     while rested(client, timeout).await?.phase.is_some() {
         match client.rotate("continue").await {
             Err(refusal) if refusal.exit == Exit::Unsafe && clock.elapsed() < timeout => {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             answer => return answer,
         }
@@ -216,7 +216,7 @@ async fn rested(client: &Client, timeout: Duration) -> Result<Progress, Failure>
             );
         }
         spinner.set_message(&format!("phase {phase:?}{waits}"));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

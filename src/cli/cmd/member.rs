@@ -41,7 +41,7 @@ fn grant(json: &str) -> Result<Box<Grant>, serde_json::Error> {
 }
 
 /// Time limit for open connections after etcd has stopped.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn run(args: &Args) -> Outcome {
     let Args { config, remote_clients, hand_over, restore, log_format } = args;
@@ -61,7 +61,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         shutdown.on_signals()?;
         let result = Box::pin(Service::run(options, clients, shutdown.clone())).await;
         shutdown.start();
-        shutdown.finish(PATIENCE).await;
+        shutdown.finish(SHUTDOWN_TIMEOUT).await;
         result.map_err(|error| Failure::new(Exit::Bug, error))?;
         Ok(ExitCode::SUCCESS)
     })

@@ -19,7 +19,7 @@ use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
 use super::Outcome;
-use super::apply::{self, Done, Patience, Preview, Restore};
+use super::apply::{self, Done, Preview, Restore, WaitArgs};
 use super::snapshots::time;
 use super::target::{Target, federation, full_name};
 use crate::failure::{Exit, Failure};
@@ -57,7 +57,7 @@ pub(super) struct Args {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    patience: Patience,
+    waiting: WaitArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
@@ -113,7 +113,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let done = if args.dry_run {
         Done::default()
     } else {
-        apply::put(client, &previews, args.yes, args.output, args.patience).await?
+        apply::put(client, &previews, args.yes, args.output, args.waiting).await?
     };
     let value = || value(status, &loss, &previews, &done);
     print(&match args.output {

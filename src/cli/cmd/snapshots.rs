@@ -24,7 +24,7 @@ use crate::output::table::{table, wrap};
 use crate::output::{Plain, json, print};
 
 /// Poll interval; the agent answers from memory.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// List the backups of all sites, or back up everything now
 ///
@@ -194,6 +194,6 @@ async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<()
             return Err(Failure::message(Exit::Timeout, text).hint(hint));
         }
         spinner.set_message(&format!("{name}: copying revision {wanted} to other sites"));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -20,7 +20,7 @@ use crate::output::table::{bytes, table};
 use crate::output::{Plain, json, print};
 
 /// Poll interval; the agent answers from memory.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Prefixes that are shown.
 const SHOWN: usize = 15;
 
@@ -116,7 +116,7 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
     let (clock, mut spinner) = (Clock::start(), Spinner::start(&format!("{full}: waiting for all voters")));
     let (mut begun, mut done) = (false, 0);
     while clock.elapsed() < timeout {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let events = client.events(namespace, name).await?.unwrap_or_default();
         let events: Vec<Event> = serde_json::from_value(events).unwrap_or_default();
         if events.last().map_or(0, |last| last.number) < before {

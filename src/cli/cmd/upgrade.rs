@@ -23,11 +23,11 @@ use crate::output::table::{table, wrap};
 use crate::output::{Plain, json, print};
 
 /// Poll interval; the agent answers from memory.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A refusal counts only after this: until then a site may still report what it found before its last repair.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REFUSAL_GRACE: Duration = Duration::from_secs(10);
 /// The same while a site has not run the program: on Kubernetes its image is pulled first.
-const PULL: Duration = Duration::from_mins(1);
+const IMAGE_PULL_GRACE: Duration = Duration::from_mins(1);
 
 /// Check whether etcd could change to another version; changes nothing
 ///
@@ -95,7 +95,7 @@ async fn checked(
         // The sites soon forget the request.
         if clock.elapsed() >= ask_at {
             client.check(namespace, name, version).await?;
-            ask_at += PATIENCE;
+            ask_at += REFUSAL_GRACE;
         }
         let known = client.view(namespace, name).await?.and_then(|report| report.view.zip(report.desired));
         let Some((view, desired)) = known.filter(|(view, _)| view.leader.is_some()) else {
@@ -104,11 +104,13 @@ async fn checked(
         };
         let desired = preview::with_version(&desired, version);
         let refusal = upgrade::next(&view, &desired).and_then(Result::err);
-        let patience = |reason: &Reason| if reason.code == Code::VersionUnchecked { PULL } else { PATIENCE };
-        if refusal.as_ref().is_none_or(|reason| clock.elapsed() > patience(reason)) {
+        let grace = |reason: &Reason| {
+            if reason.code == Code::VersionUnchecked { IMAGE_PULL_GRACE } else { REFUSAL_GRACE }
+        };
+        if refusal.as_ref().is_none_or(|reason| clock.elapsed() > grace(reason)) {
             return Ok((view, desired, refusal));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -10,7 +10,7 @@ use crate::id::{FederationKey, SiteName, Uid};
 use crate::reason::{Code, Reason};
 
 /// How long a store that cannot be read delays a bootstrap, ms. With the ballot that stays below a minute.
-pub const STORE_PATIENCE_MS: u64 = 45_000;
+pub const STORE_TIMEOUT_MS: u64 = 45_000;
 
 /// What each site has found for the local spec.
 fn surveys(s: Situation<'_>) -> impl Iterator<Item = (&SiteName, &Survey)> {

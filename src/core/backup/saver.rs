@@ -15,8 +15,8 @@ use crate::federation::view::REACHABLE_MS;
 use crate::id::{Epoch, FileId, Index, Revision, SiteName};
 
 /// The pause after a failure, and between full snapshots that replace a set; doubled each time.
-const AGAIN_MS: u64 = 5_000;
-const AGAIN_MAX_MS: u64 = 300_000;
+const BACKUP_RETRY_MS: u64 = 5_000;
+const BACKUP_RETRY_MAX_MS: u64 = 300_000;
 /// A set that fails its verification is replaced at most this often: the cause may be the site that verifies it.
 const REPLACE_MS: u64 = 3_600_000;
 
@@ -107,7 +107,7 @@ struct Pause {
 
 impl Pause {
     fn begin(&mut self, now_ms: u64) {
-        self.until_ms = now_ms + (AGAIN_MS << self.count.min(8)).min(AGAIN_MAX_MS);
+        self.until_ms = now_ms + (BACKUP_RETRY_MS << self.count.min(8)).min(BACKUP_RETRY_MAX_MS);
         self.count += 1;
     }
 }

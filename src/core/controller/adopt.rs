@@ -13,7 +13,7 @@ use super::durable::{After, Change};
 use super::{Command, Controller, Failure, Note, Reply, RequestId};
 
 /// While something is missing.
-const AGAIN_MS: u64 = 1_000;
+const CERTIFY_RETRY_MS: u64 = 1_000;
 /// Certificates are renewed at two thirds of ninety days.
 const RENEW_MS: u64 = 10 * 60 * 1000;
 
@@ -81,7 +81,7 @@ impl Controller {
                 }
             }
             Err(failure) => {
-                self.adopting.again_at = self.now + AGAIN_MS;
+                self.adopting.again_at = self.now + CERTIFY_RETRY_MS;
                 self.adoption_failed(failure);
             }
         }
@@ -113,7 +113,7 @@ impl Controller {
             self.event("ForeignCertificates", text);
         }
         self.adopting.missing = missing;
-        let wait = if missing == Some(0) && failed.is_none() { RENEW_MS } else { AGAIN_MS };
+        let wait = if missing == Some(0) && failed.is_none() { RENEW_MS } else { CERTIFY_RETRY_MS };
         self.adopting.again_at = self.now + wait;
         if let Some(failure) = failed {
             self.adoption_failed(failure);

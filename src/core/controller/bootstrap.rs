@@ -22,7 +22,7 @@ use crate::intent::record::Record;
 /// The time limit for one round of requests.
 const ROUND_MS: u64 = 3_000;
 /// Between two rounds: votes also arrive by gossip.
-const AGAIN_MS: u64 = 500;
+const BALLOT_RETRY_MS: u64 = 500;
 /// The time limit for a non-participant to answer whether it has a federation of this name.
 const NAMING_MS: u64 = 1_000;
 /// How long such an answer is valid.
@@ -309,7 +309,7 @@ impl Controller {
     }
 
     pub(super) fn voted(&mut self, replies: Replies) {
-        self.ballot.again_at = self.now + AGAIN_MS;
+        self.ballot.again_at = self.now + BALLOT_RETRY_MS;
         for (site, reply) in replies {
             let vote = match reply {
                 Ok(Reply::Vote(vote)) => *vote,

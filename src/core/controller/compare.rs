@@ -12,7 +12,7 @@ use super::{Command, Comparison, Controller, Hashes};
 /// Between two attempts, if the first gave no result.
 const PACE_MS: u64 = 1_000;
 /// How old a comparison may get: a disk can corrupt the data of a healthy member, and nothing else would show it.
-const AGAIN_MS: u64 = 60 * 60 * 1_000;
+const COMPARE_INTERVAL_MS: u64 = 60 * 60 * 1_000;
 /// How long a new leader waits for a comparison before it is backed up without one: a large etcd is rarely compared.
 const UNCOMPARED_MS: u64 = 10_000;
 
@@ -101,7 +101,7 @@ impl Controller {
         let wanted = |m: &&ListedMember| {
             let key = (m.id, !m.learner);
             let open = m.id != *leader && !m.name.is_empty() && (m.learner || alive(m.id));
-            let fresh = |at: &u64| now.saturating_sub(*at) < AGAIN_MS;
+            let fresh = |at: &u64| now.saturating_sub(*at) < COMPARE_INTERVAL_MS;
             let known = all.checks.get(&key).is_some_and(current) && all.at.get(&key).is_some_and(fresh);
             open && !known && all.misses.get(&key).is_none_or(|(_, until)| now >= *until)
         };

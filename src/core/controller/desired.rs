@@ -12,7 +12,7 @@ use crate::federation::track::Frame;
 use crate::federation::view::{Desired, Maintenance, Pending, View};
 use crate::federation::{distance, seating};
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
-use crate::membership::placement::{self, Patience};
+use crate::membership::placement::{self, Hysteresis};
 use crate::membership::step::Decision;
 use crate::membership::{address, plan, window};
 use crate::reason::{Code, Reason};
@@ -63,7 +63,7 @@ pub(super) struct LastReconcile {
     steady: Steady,
     retimed: Option<Timing>,
     /// How long another voter would have been the better leader, and the one that would for long enough.
-    patience: Patience,
+    hysteresis: Hysteresis,
     leader: Option<MemberId>,
     pub(super) attention: bool,
     /// Local clock at its start.
@@ -82,7 +82,7 @@ impl LastReconcile {
             closed: None,
             steady: Steady::default(),
             retimed: None,
-            patience: Patience::default(),
+            hysteresis: Hysteresis::default(),
             leader: None,
             attention: true,
             reconciled_at: now,
@@ -233,7 +233,7 @@ impl Controller {
         let (now, after) = (self.now, self.settings.placement_after_ms);
         self.last.retimed = self.last.steady.note(now, after, current, measured);
         let better = self.view().and_then(placement::better);
-        self.last.leader = self.last.patience.note(now, after, better);
+        self.last.leader = self.last.hysteresis.note(now, after, better);
     }
 
     /// The effective spec with the timers that are due, if the local CR is that very spec.

@@ -16,16 +16,16 @@ use super::rounds::{Purpose as Round, Replies};
 use super::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Stale};
 
 /// After a refusal: what blocks a restart takes seconds to pass.
-const AGAIN_MS: u64 = 2_000;
+const TOKEN_RETRY_MS: u64 = 2_000;
 /// After the refusal of a turn, for which no host waits.
-const SPARE_AGAIN_MS: u64 = 60_000;
+const SPARE_RETRY_MS: u64 = 60_000;
 /// After a permission that the host did not use, as on a node that stays cordoned: long enough for the token to expire,
 /// so that membership steps and other members get their turn.
-const UNUSED_AGAIN_MS: u64 = 2 * disruption::TOKEN_MS;
+const UNUSED_RETRY_MS: u64 = 2 * disruption::TOKEN_MS;
 /// After a permission could not be revoked.
-const REVOKE_AGAIN_MS: u64 = 1_000;
+const REVOKE_RETRY_MS: u64 = 1_000;
 /// How long the executor may take to answer.
-const PATIENCE_MS: u64 = 6_000;
+const REPLY_TIMEOUT_MS: u64 = 6_000;
 /// The change of what the host may evict, as logs name it.
 const ADMIT: &str = "admit";
 
@@ -196,7 +196,7 @@ impl Controller {
         let answer = match view.leader.and_then(|id| view.site_of(id)) {
             _ if view.own_leads => Some(self.grant_token(request)),
             Some(executor) => {
-                self.ask(Round::Token, vec![executor.clone()], &Question::Token(request), PATIENCE_MS);
+                self.ask(Round::Token, vec![executor.clone()], &Question::Token(request), REPLY_TIMEOUT_MS);
                 None
             }
             None => return self.refuse_restart(Code::ExecutorUnavailable.into()),
@@ -339,7 +339,7 @@ impl Controller {
                 }
             }
             Err(_) if matches!(due.purpose, Purpose::Spare(_)) => {
-                self.restarts.spare_at = self.now + SPARE_AGAIN_MS;
+                self.restarts.spare_at = self.now + SPARE_RETRY_MS;
             }
             Err(reason) => self.refuse_restart(reason),
         }
@@ -348,8 +348,8 @@ impl Controller {
     fn refuse_restart(&mut self, reason: Reason) {
         // These two say how long they last.
         let timed = matches!(reason.code, Code::TooSoon | Code::TokenUnsure);
-        let rest = if timed { reason.need.saturating_sub(reason.have) } else { AGAIN_MS };
-        self.restarts.again_at = self.now + rest.min(AGAIN_MS);
+        let rest = if timed { reason.need.saturating_sub(reason.have) } else { TOKEN_RETRY_MS };
+        self.restarts.again_at = self.now + rest.min(TOKEN_RETRY_MS);
         self.note(Note::Refusal(reason.code.name()));
         let known = self.restarts.refused.as_ref().is_some_and(|old| old.code == reason.code);
         if !known {
@@ -371,9 +371,9 @@ impl Controller {
         if let Err(failure) = result {
             if changing == Changing::Permits {
                 self.restarts.host = Evictable::Unsure;
-                self.restarts.spare_at = self.now + SPARE_AGAIN_MS;
+                self.restarts.spare_at = self.now + SPARE_RETRY_MS;
             }
-            self.restarts.revoke_at = self.now + REVOKE_AGAIN_MS;
+            self.restarts.revoke_at = self.now + REVOKE_RETRY_MS;
             return self.refused(ADMIT, failure);
         }
         self.succeeded(ADMIT);
@@ -397,7 +397,7 @@ impl Controller {
             Evictable::Bound => true,
             Evictable::Unsure => false,
             Evictable::Admitted(slot, until) if now >= *until && runs(slot) => {
-                self.restarts.unused_until = now + UNUSED_AGAIN_MS;
+                self.restarts.unused_until = now + UNUSED_RETRY_MS;
                 false
             }
             Evictable::Admitted(slot, _) => runs(slot),
@@ -415,7 +415,7 @@ impl Controller {
             let unplaced =
                 !self.at_rest() && self.local_slots().iter().any(|slot| self.facts.address(slot).is_none());
             let unsure = unplaced && self.restarts.host == Evictable::Unsure;
-            self.restarts.revoke_at = if unsure { now + REVOKE_AGAIN_MS } else { now };
+            self.restarts.revoke_at = if unsure { now + REVOKE_RETRY_MS } else { now };
             self.restarts.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
             self.commands.push(Command::Admit(None));
         }

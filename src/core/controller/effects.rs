@@ -13,7 +13,7 @@ use crate::intent::{Intent, IntentKind, Resolution};
 use crate::membership::quorum::quorum;
 
 /// An agent that has not answered by then is ignored.
-const PATIENCE_MS: u64 = 4_000;
+const REPLY_TIMEOUT_MS: u64 = 4_000;
 
 /// The write of the local record with which an effect begins.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Controller {
             Effect::ProveRole => self.commands.push(Command::ProveRole(slot)),
             Effect::Collect(sites) => {
                 let sites = if sites.is_empty() { self.others() } else { sites };
-                self.ask(Purpose::Collect, sites, &Question::Record, PATIENCE_MS);
+                self.ask(Purpose::Collect, sites, &Question::Record, REPLY_TIMEOUT_MS);
                 // How a pending intent ends may depend on the record of any site.
                 let pending = self.view().is_some_and(|view| view.open.is_some());
                 self.hurry_after(self.majority(self.reachable(|_| pending)));
@@ -99,7 +99,7 @@ impl Controller {
                 sites.retain(|site| *site != self.names.site);
                 awaited.retain(|site| sites.contains(site));
                 let enough = self.majority(awaited);
-                self.ask(Purpose::Propose(sent), sites, &Question::Propose(intent), PATIENCE_MS);
+                self.ask(Purpose::Propose(sent), sites, &Question::Propose(intent), REPLY_TIMEOUT_MS);
                 self.hurry_after(enough);
             }
             // If it is not durable here, the intent stays pending and is judged again.
@@ -114,7 +114,7 @@ impl Controller {
                 sites.dedup();
                 // One answer is enough: a lost message only costs another check.
                 let weights = sites.iter().map(|site| (site.clone(), 1)).collect();
-                self.ask(Purpose::Resolution, sites, &Question::Resolve(resolution), PATIENCE_MS);
+                self.ask(Purpose::Resolution, sites, &Question::Resolve(resolution), REPLY_TIMEOUT_MS);
                 self.hurry_after(Enough { weights, need: 1, awaited: Vec::new() });
             }
         }

@@ -12,7 +12,7 @@ use crate::membership::{plan, safety};
 use crate::reason::{Code, Reason};
 
 /// After a step that was not taken; etcd itself requires some seconds between changes.
-const AGAIN_MS: u64 = 500;
+const STEP_RETRY_MS: u64 = 500;
 /// A leader whose agent cannot execute hands leadership over at most once in this time.
 const STEP_ASIDE_MS: u64 = 10 * 60 * 1000;
 /// How long the slot of a dropped learner rests.
@@ -242,7 +242,7 @@ impl Controller {
         let now = self.now;
         let Some(run) = self.run.current.take() else { return };
         self.observer.poll_soon();
-        self.run.again_at = now + AGAIN_MS;
+        self.run.again_at = now + STEP_RETRY_MS;
         self.run.stuck = None;
         match outcome {
             Outcome::Applied(kind, operation) => {
@@ -284,7 +284,7 @@ impl Controller {
                 self.run.stuck = Some(reason);
             }
             Outcome::Rejected(kind, violation) => {
-                self.run.again_at = now + 10 * AGAIN_MS;
+                self.run.again_at = now + 10 * STEP_RETRY_MS;
                 let reason = Reason::new(Code::PlanRejected).site(&self.names.site);
                 self.last.decision = Decision::Refuse(match StepKind::target(&kind) {
                     Some(member) => reason.member(member),

@@ -15,7 +15,7 @@ use crate::recovery;
 /// The revision and the applied index of one sample are not read together: a seal has to be the same in a later one.
 const STEADY_MS: u64 = 500;
 /// How long the last backup and unreachable supervisors are waited for, and the bytes per ms that add to it.
-const PATIENCE_MS: u64 = 120_000;
+const SEAL_TIMEOUT_MS: u64 = 120_000;
 const SPEED: u64 = 5 << 10;
 
 /// A hibernation that is desired and not complete at this site.
@@ -187,7 +187,7 @@ impl Controller {
             format!("a backup has revision {}; the followers are stopped first", wanted.any)
         };
         let size = self.observer.statuses.values().map(|status| status.db_size).max().unwrap_or(0);
-        state.until = Some(self.now + PATIENCE_MS + size / SPEED);
+        state.until = Some(self.now + SEAL_TIMEOUT_MS + size / SPEED);
         self.event("Hibernating", text);
     }
 

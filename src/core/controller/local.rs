@@ -19,7 +19,7 @@ use crate::intent::record::Record;
 /// How much later than the answer to a grant the report with its effect may arrive; the two are sent independently.
 const REPORT_MS: u64 = 10_000;
 /// After a failure.
-const AGAIN_MS: u64 = 1_000;
+const ACTION_RETRY_MS: u64 = 1_000;
 /// After so many attempts a loss stands: an older supervisor never takes one back.
 const RESUMES: u8 = 10;
 
@@ -402,7 +402,7 @@ impl Controller {
     }
 
     pub(super) fn fail(&mut self, what: &'static str, failure: Failure) {
-        self.local.again_at = self.now + AGAIN_MS;
+        self.local.again_at = self.now + ACTION_RETRY_MS;
         self.refused(what, failure);
     }
 }

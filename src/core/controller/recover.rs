@@ -16,8 +16,8 @@ use super::{Action, Controller, Question, Reply};
 use crate::federation::observed::{ListedMember, MemberList};
 
 /// Between two rounds of requests.
-const AGAIN_MS: u64 = 2_000;
-const PATIENCE_MS: u64 = 4_000;
+const FETCH_RETRY_MS: u64 = 2_000;
+const REPLY_TIMEOUT_MS: u64 = 4_000;
 
 /// The state of the recovery.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl Controller {
         }
         let now = self.now;
         if !self.rounds.asks(Purpose::Recovery) && now >= self.recovery.again_at {
-            self.ask(Purpose::Recovery, self.others(), &Question::WholeRecord, PATIENCE_MS);
+            self.ask(Purpose::Recovery, self.others(), &Question::WholeRecord, REPLY_TIMEOUT_MS);
         }
         let Some((n, listed_here)) = self.known_voters() else { return };
         let records = self.of_one_federation();
@@ -103,7 +103,7 @@ impl Controller {
             Ok(Reply::WholeRecord(Some(record))) => Some((site, *record)),
             _ => None,
         };
-        self.recovery.again_at = self.now + AGAIN_MS;
+        self.recovery.again_at = self.now + FETCH_RETRY_MS;
         // Only the newest answers count: a record may have changed since the last round.
         self.recovery.records = replies.into_iter().filter_map(record).collect();
     }

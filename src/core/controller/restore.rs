@@ -5,7 +5,7 @@ use super::{Command, Controller, Failure, Loaded, recover};
 use crate::reason::{Code, Reason};
 
 /// After a failed attempt.
-const AGAIN_MS: u64 = 2_000;
+const WRITE_RETRY_MS: u64 = 2_000;
 
 /// What is still to be restored.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Controller {
                 }
             }
             Err(failure) => {
-                self.restoring.again_at = self.now + AGAIN_MS;
+                self.restoring.again_at = self.now + WRITE_RETRY_MS;
                 self.refused(RECORD, failure);
             }
         }

@@ -20,7 +20,7 @@ const RETURN_MS: u64 = 10_000;
 /// Between two attempts to end the alarm.
 const DISARM_MS: u64 = 2_000;
 /// A request is given up after this time without progress, so that it restarts no member long afterwards.
-const PATIENCE_MS: u64 = 15 * 60_000;
+const RECLAIM_TIMEOUT_MS: u64 = 15 * 60_000;
 /// Free pages that are not worth a second restart.
 const LITTLE: u64 = 1 << 20;
 
@@ -110,7 +110,7 @@ impl Controller {
             {
                 Err(reason)
             }
-            blocked if self.now - since >= PATIENCE_MS => Err(blocked
+            blocked if self.now - since >= RECLAIM_TIMEOUT_MS => Err(blocked
                 .or_else(|| possible(view).err())
                 .unwrap_or_else(|| Reason::new(Code::HealthUnproven).site(&view.me).place("no progress"))),
             _ => self.advance_request(view, stage.clone(), since),

@@ -16,8 +16,8 @@ use super::rounds::{Purpose, Replies};
 use super::{Controller, Question, Reply};
 
 /// After a site that did not have it.
-const AGAIN_MS: u64 = 2_000;
-const PATIENCE_MS: u64 = 3_000;
+const FETCH_RETRY_MS: u64 = 2_000;
+const REPLY_TIMEOUT_MS: u64 = 3_000;
 
 /// The requested specs.
 #[derive(Debug, Default)]
@@ -98,8 +98,8 @@ impl Controller {
         };
         let Some((site, _)) = observations.iter().find(has) else { return };
         self.specs.asking = true;
-        self.specs.again_at = now + AGAIN_MS;
-        self.ask(Purpose::Spec(digest), vec![site.clone()], &Question::Spec(digest), PATIENCE_MS);
+        self.specs.again_at = now + FETCH_RETRY_MS;
+        self.ask(Purpose::Spec(digest), vec![site.clone()], &Question::Spec(digest), REPLY_TIMEOUT_MS);
     }
 
     /// Handles the answer to a request for a spec.

@@ -10,7 +10,7 @@ use crate::rotation::Held;
 use crate::trust::{self, Roots};
 
 /// While files or certificates are on their way to a member.
-const AGAIN_MS: u64 = 1_000;
+const DELIVERY_RETRY_MS: u64 = 1_000;
 /// After a supervisor has not answered, as an older one never does; and before certificates are written again.
 const UNANSWERED_MS: u64 = 20_000;
 /// Certificates are renewed at two thirds of ninety days.
@@ -117,7 +117,7 @@ impl Controller {
                 && last.is_none_or(|last| {
                     let age_ms = now.saturating_sub(last.asked_at);
                     let again = match last.answer {
-                        Answer::Held(_) => age_ms >= AGAIN_MS && self.undelivered(&report.slot),
+                        Answer::Held(_) => age_ms >= DELIVERY_RETRY_MS && self.undelivered(&report.slot),
                         Answer::Pending | Answer::Failed => age_ms >= UNANSWERED_MS,
                     };
                     let changed =
@@ -237,7 +237,7 @@ impl Controller {
             return;
         };
         let pause_ms = if self.trusting.failed {
-            AGAIN_MS
+            DELIVERY_RETRY_MS
         } else if self.awaits_roots() {
             UNANSWERED_MS
         } else {

@@ -9,7 +9,7 @@ use crate::id::Slot;
 use super::{Command, Controller};
 
 /// How long to wait for the first observations of other sites after a supervisor has asked; it waits for twice as long.
-const PATIENCE_MS: u64 = 1_000;
+const OBSERVATIONS_TIMEOUT_MS: u64 = 1_000;
 
 /// The requests of supervisors.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl Controller {
         for report in reports {
             let Some(asked) = self.vouching.asked(report, now) else { continue };
             let Some(there) = &report.incarnation else { continue };
-            if !all && now.saturating_sub(asked.since) < PATIENCE_MS {
+            if !all && now.saturating_sub(asked.since) < OBSERVATIONS_TIMEOUT_MS {
                 continue;
             }
             asked.answered = true;

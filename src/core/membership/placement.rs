@@ -40,11 +40,11 @@ pub fn better(view: &View) -> Option<MemberId> {
 
 /// Tracks whether the same voter has been the better leader for long enough.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Patience {
+pub struct Hysteresis {
     since: Option<(u64, MemberId)>,
 }
 
-impl Patience {
+impl Hysteresis {
     /// Records a judgement. Returns the voter that should lead once all judgements of the last `after_ms` named it.
     pub fn note(&mut self, now_ms: u64, after_ms: u64, better: Option<MemberId>) -> Option<MemberId> {
         self.since = better.map(|to| match self.since {
@@ -62,13 +62,13 @@ mod tests {
     #[test]
     fn only_a_steady_judgement_counts() {
         let (one, two) = (MemberId(1), MemberId(2));
-        let mut patience = Patience::default();
-        assert_eq!(patience.note(0, 600, Some(one)), None);
-        assert_eq!(patience.note(500, 600, Some(one)), None);
-        assert_eq!(patience.note(590, 600, Some(two)), None, "another one begins anew");
-        assert_eq!(patience.note(600, 600, Some(two)), None);
-        assert_eq!(patience.note(1_190, 600, Some(two)), Some(two));
-        assert_eq!(patience.note(1_200, 600, None), None);
-        assert_eq!(patience.note(1_300, 600, Some(two)), None);
+        let mut hysteresis = Hysteresis::default();
+        assert_eq!(hysteresis.note(0, 600, Some(one)), None);
+        assert_eq!(hysteresis.note(500, 600, Some(one)), None);
+        assert_eq!(hysteresis.note(590, 600, Some(two)), None, "another one begins anew");
+        assert_eq!(hysteresis.note(600, 600, Some(two)), None);
+        assert_eq!(hysteresis.note(1_190, 600, Some(two)), Some(two));
+        assert_eq!(hysteresis.note(1_200, 600, None), None);
+        assert_eq!(hysteresis.note(1_300, 600, Some(two)), None);
     }
 }

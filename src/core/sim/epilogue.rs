@@ -13,7 +13,7 @@ use crate::federation::spec::Spec;
 /// Percentage of the histories with backups that have an epilogue.
 const SOME: u64 = 25;
 /// How long each part of one may take. Unstable leaders block changes for five minutes.
-const PATIENCE_MS: u64 = 600_000;
+const CONVERGE_TIMEOUT_MS: u64 = 600_000;
 /// After the faults have ended, each site gets the common spec again within this time.
 const HEALED_MS: u64 = 3_000;
 
@@ -70,7 +70,7 @@ impl World {
     }
 
     pub(super) fn until(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) -> Played {
-        let end = self.now + PATIENCE_MS;
+        let end = self.now + CONVERGE_TIMEOUT_MS;
         while !holds(self) {
             if self.now >= end || !self.violations.is_empty() {
                 return Err(what);

@@ -18,7 +18,7 @@ const FAULTS_MS: u64 = 22_000;
 const HEAL_MS: u64 = 28_000;
 /// After the repair the world must reach the desired state within this time: unstable leaders block changes for five
 /// minutes, and the operator may be needed before and after.
-const PATIENCE_MS: u64 = 900_000;
+const CONVERGE_TIMEOUT_MS: u64 = 900_000;
 
 /// The result of a history.
 #[derive(Debug, Clone)]
@@ -108,7 +108,7 @@ pub fn play_with(
     }
     while world.now < BEGIN_MS + HEAL_MS && world.violations.is_empty() && world.step() {}
     heal(&mut world);
-    let end = world.now + PATIENCE_MS;
+    let end = world.now + CONVERGE_TIMEOUT_MS;
     let mut why = unsettled(&world);
     while why.is_some() && world.now < end && world.violations.is_empty() && world.step() {
         why = if world.events.is_multiple_of(8) { unsettled(&world) } else { why };
@@ -186,5 +186,5 @@ fn heal(world: &mut World) {
         }
     }
     world.schedule(10, Event::Space);
-    world.schedule(super::operator::LOOK_MS, Event::Operator);
+    world.schedule(super::operator::POLL_INTERVAL_MS, Event::Operator);
 }

@@ -15,7 +15,7 @@ use crate::reason::{Code, Reason, Rule};
 use crate::remedy::{self, Action, Edit, Fault, Remedy};
 
 /// Between two readings of the statuses.
-pub(super) const LOOK_MS: u64 = 15_000;
+pub(super) const POLL_INTERVAL_MS: u64 = 15_000;
 
 /// An override is the last resort: the operator takes it after the same reason has lasted so long.
 const RELUCTANCE_MS: u64 = 90_000;
@@ -26,7 +26,7 @@ pub(super) type Notes = Vec<Option<(Reason, u64)>>;
 impl World {
     /// Reads all statuses, and follows the first remedy that applies to a reason that it has seen before.
     pub(super) fn operate(&mut self) {
-        self.schedule(LOOK_MS, Event::Operator);
+        self.schedule(POLL_INTERVAL_MS, Event::Operator);
         self.notes.resize(self.sites.len(), None);
         let mut acted = false;
         for s in 0..self.sites.len() {

@@ -28,10 +28,10 @@ impl ClientPort {
         Ok(Self { address, name, tls })
     }
 
-    /// Whether a TLS handshake succeeds within `patience`. Sends no request.
-    pub async fn open(&self, patience: Duration) -> bool {
+    /// Whether a TLS handshake succeeds within `timeout`. Sends no request.
+    pub async fn open(&self, timeout: Duration) -> bool {
         let address = self.address.to_string();
         let dialled = dial::dial(&address, self.name.clone(), self.tls.configs().http);
-        tokio::time::timeout(patience, dialled).await.is_ok_and(|session| session.is_ok())
+        tokio::time::timeout(timeout, dialled).await.is_ok_and(|session| session.is_ok())
     }
 }

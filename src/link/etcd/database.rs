@@ -21,7 +21,7 @@ use super::client::Header;
 use super::error::{Error, from_client};
 
 /// The longest pause in a stream that is not complete. etcd reads from its disk between two parts.
-const SILENCE: Duration = Duration::from_mins(1);
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// Bytes that are read from the file at once.
 const PART: u64 = 1 << 20;
 /// More than a connection can buffer: its windows hold a few MiB. What arrives beyond that was read from the database
@@ -75,10 +75,10 @@ impl Database {
     }
 
     async fn sent(&mut self) -> Result<Option<(Vec<u8>, u64)>, Error> {
-        match tokio::time::timeout(SILENCE, self.stream.message()).await {
+        match tokio::time::timeout(STALL_TIMEOUT, self.stream.message()).await {
             Ok(Ok(part)) => Ok(part.map(|part| (part.0.blob, part.0.remaining_bytes))),
             Ok(Err(error)) => Err(from_client(&error)),
-            Err(_) => Err(Error::deadline(SILENCE)),
+            Err(_) => Err(Error::deadline(STALL_TIMEOUT)),
         }
     }
 

@@ -10,7 +10,7 @@ use super::client::{HashKv, NO_KEY};
 use super::error::{Error, Refused, from_client};
 
 /// etcd reports immediately that a watch starts too early.
-const AT_ONCE: Duration = Duration::from_secs(5);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The revisions of the last two compactions that were observed.
 #[derive(Debug, Default)]
@@ -59,6 +59,8 @@ impl EtcdClient {
             }
             Ok(None)
         };
-        tokio::time::timeout(AT_ONCE, reported).await.unwrap_or_else(|_| Err(Error::deadline(AT_ONCE)))
+        tokio::time::timeout(WATCH_TIMEOUT, reported)
+            .await
+            .unwrap_or_else(|_| Err(Error::deadline(WATCH_TIMEOUT)))
     }
 }

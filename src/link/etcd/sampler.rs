@@ -14,11 +14,11 @@ use super::words::{members, status as seen};
 use crate::clock::Clock;
 
 /// The time limit for a status. etcd answers from memory, so a member that needs longer is unhealthy.
-pub const LOOK: Duration = Duration::from_millis(1_500);
+pub const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The time limit for the linearizable list. With older samples a live agent would seem unreachable.
-pub const LIST: Duration = Duration::from_secs(2);
+pub const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member can become unready without any proposal, so readiness is checked again after this time.
-const READY_AGAIN: Duration = Duration::from_secs(10);
+const READY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A successful poll. While nothing is proposed, the list stays the same and is not requested again.
 struct Good {
@@ -47,12 +47,12 @@ impl Sampler {
 
     /// The status of the member, with the client URLs of all members that it knows; none if it does not answer.
     pub async fn status(&self) -> Option<(Status, Vec<(MemberId, String)>)> {
-        let client = self.client.with_deadline(LOOK);
+        let client = self.client.with_deadline(STATUS_TIMEOUT);
         let status = client.status().await.ok()?;
         if let Some(same) = self.unchanged(&status) {
             return Some((same.status.clone(), same.clients.clone()));
         }
-        let ready = tokio::time::timeout(LOOK, ready(self.health));
+        let ready = tokio::time::timeout(STATUS_TIMEOUT, ready(self.health));
         let (list, ready) = futures::join!(client.member_list(false), ready);
         // A learner refuses this; its list is not needed for any decision.
         let list = list.ok();
@@ -73,7 +73,7 @@ impl Sampler {
         let now = seen(status, None, true);
         let Status { list, db_size, db_in_use, .. } = good.status;
         let same = Status { list, db_size, db_in_use, ..now } == good.status;
-        (same && good.age.elapsed() < READY_AGAIN).then_some(good)
+        (same && good.age.elapsed() < READY_INTERVAL).then_some(good)
     }
 
     /// The linearizable member list, with the term of the answer; none without a quorum.
@@ -86,7 +86,7 @@ impl Sampler {
     pub async fn sample(&self) -> Option<Sample> {
         let (status, clients) = self.status().await?;
         let leading = if status.leader == Some(status.member) {
-            let read = tokio::time::timeout(LIST, self.list()).await.ok().flatten();
+            let read = tokio::time::timeout(LIST_TIMEOUT, self.list()).await.ok().flatten();
             read.filter(|(_, term)| *term == status.term).map(|(list, _)| list)
         } else {
             None

@@ -31,7 +31,7 @@ use super::exchange::exchange;
 
 /// The interval of HTTP/2 pings while there are calls. A gRPC server closes connections that send pings more often than
 /// every five seconds, or without any call.
-const PING: Duration = Duration::from_secs(6);
+const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// How long its answer may take before the connection counts as lost.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -136,7 +136,7 @@ async fn drive(mut connection: Box<Connection<Stream, Bytes>>, calls: Arc<Calls>
     let answers = async {
         let Some(mut pings) = pings else { return };
         loop {
-            tokio::time::sleep(PING).await;
+            tokio::time::sleep(PING_INTERVAL).await;
             if !calls.take_activity() {
                 continue;
             }

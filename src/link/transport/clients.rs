@@ -22,7 +22,7 @@ use crate::tls::verify::reason;
 /// Concurrent connections; further ones are closed.
 const MOST: usize = 64;
 /// The time limit for a handshake, and for the head of a request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The routes for clients.
 pub struct Routes {
@@ -65,7 +65,7 @@ async fn connection(stream: TcpStream, files: &(Pair, PathBuf), routes: &Routes)
     let (leaf, roots) = files;
     let tls = etcd::server(roots, leaf, routes.anonymous.is_some()).map_err(|error| chain(&error))?;
     let handshake = TlsAcceptor::from(tls).accept(stream);
-    let stream = tokio::time::timeout(PATIENCE, handshake).await.map_err(|error| error.to_string())?;
+    let stream = tokio::time::timeout(REQUEST_TIMEOUT, handshake).await.map_err(|error| error.to_string())?;
     let stream = stream.map_err(|error| reason(&error))?;
     let certified = stream.get_ref().1.peer_certificates().is_some();
     let chosen = if certified { Some(&routes.certified) } else { routes.anonymous.as_ref() };
@@ -74,6 +74,6 @@ async fn connection(stream: TcpStream, files: &(Pair, PathBuf), routes: &Routes)
         chosen.clone().oneshot(request.map(axum::body::Body::new))
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
+    builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
     builder.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())
 }

@@ -15,11 +15,11 @@ use super::helper::SUBCOMMAND;
 use crate::itself;
 
 /// How long etcd may take to exit after SIGTERM: enough to transfer leadership and close the database.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long etcd may take to read a database of some GiB and replay the entries after it.
-const READING: Duration = Duration::from_mins(10);
-const LOOK: Duration = Duration::from_millis(100);
+const REPLAY_TIMEOUT: Duration = Duration::from_mins(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why etcd did not reach the expected state.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum Stuck {
     #[error("etcd exited ({0}); see its log")]
     Ended(ExitStatus),
     /// It took too long.
-    #[error("etcd was not ready after {READING:?}")]
+    #[error("etcd was not ready after {REPLAY_TIMEOUT:?}")]
     Late,
     /// Its exit status cannot be read.
     #[error("cannot wait for etcd")]
@@ -90,7 +90,7 @@ impl Child {
         is: impl Fn(&Status) -> bool,
     ) -> Result<Status, Stuck> {
         let clock = Clock::start();
-        while clock.elapsed() < READING {
+        while clock.elapsed() < REPLAY_TIMEOUT {
             if let Ok(status) = client.status().await
                 && is(&status)
             {
@@ -98,7 +98,7 @@ impl Child {
             }
             tokio::select! {
                 status = self.wait() => return Err(Stuck::Ended(status?)),
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
         Err(Stuck::Late)
@@ -110,7 +110,7 @@ impl Child {
         if let Some(pid) = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             rustix::process::kill_process(pid, Signal::TERM)?;
         }
-        match tokio::time::timeout(PATIENCE, self.child.wait()).await {
+        match tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await {
             Ok(status) => status,
             Err(_) => self.kill().await,
         }

@@ -56,7 +56,7 @@ use watch::Seen;
 /// on no disk.
 const TICK: Duration = Duration::from_secs(1);
 /// How often the certificate files are checked for changes.
-const RELOAD: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// An etcd that answers and has run for this long no longer counts as blocked.
 const WELL_MS: u64 = 5_000;
 /// How long a joiner waits until the names of the other members resolve.
@@ -149,7 +149,7 @@ impl Service {
                 (shutdown.clone(), clients.after / 2),
             ));
         }
-        shutdown.spawn(tls.clone().follow(RELOAD, shutdown.child()));
+        shutdown.spawn(tls.clone().follow(RELOAD_INTERVAL, shutdown.child()));
         shutdown.spawn(http::serve(
             http_listener,
             Arc::clone(&options),

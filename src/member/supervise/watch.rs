@@ -14,11 +14,11 @@ use crate::process::probe;
 use crate::volume::Volume;
 
 /// Interval between probes while etcd does not answer.
-const SOON: Duration = Duration::from_millis(100);
+const STARTUP_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between probes while it answers.
-const LATER: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of the TLS handshake with an open client port.
-const HANDSHAKE: Duration = Duration::from_millis(400);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(400);
 /// Every fifth probe also reads the progress: every ten seconds.
 const PROGRESS: u32 = 5;
 
@@ -67,7 +67,7 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
             }
         }
         round = round.wrapping_add(1);
-        tokio::time::sleep(if answers { LATER } else { SOON }).await;
+        tokio::time::sleep(if answers { PROBE_INTERVAL } else { STARTUP_PROBE_INTERVAL }).await;
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn follow_joiner(
     to: mpsc::Sender<Numbered>,
 ) {
     loop {
-        let open = port.open(HANDSHAKE).await;
+        let open = port.open(HANDSHAKE_TIMEOUT).await;
         let observed = if open {
             Some(joiner::JoinerState { open, ..joiner::JoinerState::default() })
         } else {
@@ -90,7 +90,7 @@ pub(super) async fn follow_joiner(
         {
             return;
         }
-        tokio::time::sleep(SOON).await;
+        tokio::time::sleep(STARTUP_PROBE_INTERVAL).await;
     }
 }
 

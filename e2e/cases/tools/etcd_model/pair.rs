@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use quorate_core::id::{MemberId, PeerUrl};
 use quorate_core::sim::etcd::{Answer, At, Cluster, Refusal, Request};
 use quorate_core::sim::rng::Rng;
-use quorate_harness::sites::PATIENCE;
+use quorate_harness::sites::WAIT_TIMEOUT;
 use quorate_link::clock::Clock;
 use serde_json::json;
 
@@ -267,7 +267,7 @@ impl Pair {
         let (model, clock) = (self.model.nodes.iter().filter(|node| node.running).count(), Clock::start());
         loop {
             let real = self.real.members.len() - self.real.ended().len();
-            if real <= model || clock.elapsed() > PATIENCE {
+            if real <= model || clock.elapsed() > WAIT_TIMEOUT {
                 return (model, real);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

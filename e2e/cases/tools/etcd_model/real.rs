@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::sim::etcd::Refusal;
-use quorate_harness::sites::PATIENCE;
+use quorate_harness::sites::WAIT_TIMEOUT;
 use quorate_link::clock::Clock;
 use quorate_plain_etcd::{Flags, free_port};
 use serde_json::{Value, json};
@@ -162,7 +162,7 @@ impl Etcd {
         let clock = Clock::start();
         for (at, member) in self.members.iter().enumerate() {
             while self.status(at).await.is_none() {
-                ensure!(clock.elapsed() < PATIENCE, "{} does not serve", member.name);
+                ensure!(clock.elapsed() < WAIT_TIMEOUT, "{} does not serve", member.name);
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }

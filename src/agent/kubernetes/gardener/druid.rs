@@ -27,7 +27,7 @@ const REPLACED: &str = "quorate.dev/replaced";
 /// The field manager that keeps `spec.version` after the adoption.
 const VERSION_MANAGER: &str = "quorate-gardener-version";
 /// Timeout for the requests to an old member.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where an adoption stands after a pass.
 pub(super) enum Adopted {
@@ -116,7 +116,7 @@ impl Pass<'_> {
             let tls = EtcdTls::foreign(Foreign { roots, leaf, unverified: false });
             let tls = tls.map_err(|error| Fault::from_error(&error))?;
             let read = async {
-                let client = EtcdClient::connect(&endpoints[0], &tls).await?.with_deadline(PATIENCE);
+                let client = EtcdClient::connect(&endpoints[0], &tls).await?.with_deadline(REQUEST_TIMEOUT);
                 futures::future::try_join(client.status(), client.member_list(false)).await
             };
             read.await.map_err(|error| Fault::from_error(&error))

@@ -22,7 +22,7 @@ use super::entry::Entry;
 use super::origin::CONFIRM;
 use super::translate::{self, translate};
 use super::{
-    AGAIN, MANAGER, OPERATION, RESYNC, Refusal, Seed, Stop, fence, network, report, resource, seeds,
+    MANAGER, OPERATION, RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop, fence, network, report, resource, seeds,
 };
 use crate::kubernetes::records::RECORD_KEY;
 use crate::kubernetes::status::now;
@@ -31,9 +31,9 @@ use crate::ports::Fault;
 use crate::store::RECORD;
 
 /// Interval of passes during an adoption: the pods of etcd-druid are not watched.
-const ADOPTING: Duration = Duration::from_secs(3);
+const ADOPTION_INTERVAL: Duration = Duration::from_secs(3);
 /// Timeout for the requests to a bucket.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A bucket with the variables for it.
 type Store = (BTreeMap<String, String>, Bucket);
@@ -42,7 +42,7 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
     let etcds = seed.api(etcd.namespace().as_deref(), &resource("Etcd"));
     if etcd.metadata.deletion_timestamp.is_some() && fence::is_up(&etcd) {
         fence::lift(&etcds, &etcd, None).await?;
-        return Ok(Action::requeue(AGAIN));
+        return Ok(Action::requeue(RECONCILE_RETRY));
     }
     let Some(namespace) = seed.opted_in(&etcd).await? else { return Ok(Action::requeue(RESYNC)) };
     let federations = seed.api(etcd.namespace().as_deref(), &cluster::resource());
@@ -54,13 +54,15 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
             Err(Stop::Refused(refusals)) => {
                 let all: Vec<_> = refusals.into_iter().map(|refusal| refusal.description).collect();
                 let why = format!("site {}: {}", seed.site, all.join("; "));
-                return fence::lift(&etcds, &etcd, Some(why)).await.map(|()| Action::requeue(AGAIN));
+                return fence::lift(&etcds, &etcd, Some(why))
+                    .await
+                    .map(|()| Action::requeue(RECONCILE_RETRY));
             }
             Err(Stop::Failed(error)) => return Err(error),
         }
     }
     if fence::raise(&etcds, &etcd).await? {
-        return Ok(Action::requeue(AGAIN));
+        return Ok(Action::requeue(RECONCILE_RETRY));
     }
     let before = pass.federations.get_opt(&etcd.name_any()).await?;
     let mut adopting = fence::of_druid(&etcd).then(|| "the etcd of etcd-druid is adopted".to_owned());
@@ -82,7 +84,7 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
         pass.apply(before.as_ref()).await.map(Some)
     };
     let (federation, refusals) = match Box::pin(applied).await {
-        Ok(None) => return Ok(Action::requeue(ADOPTING)),
+        Ok(None) => return Ok(Action::requeue(ADOPTION_INTERVAL)),
         Ok(Some(federation)) => (federation, Vec::new()),
         Err(Stop::Refused(refusals)) => (before.filter(|before| pass.owns(before)), refusals),
         Err(Stop::Failed(error)) => return Err(error),
@@ -91,7 +93,7 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
         report::of_etcd(&etcd, federation.as_ref(), &refusals, adopting.as_deref(), &seed.site, &now());
     let written = seed.report("Etcd", &etcd, status).await?;
     if !refusals.is_empty() {
-        return Ok(Action::requeue(AGAIN));
+        return Ok(Action::requeue(RECONCILE_RETRY));
     }
     // Last, and not if gardenlet has changed the object since.
     if written.annotations().contains_key(OPERATION)
@@ -105,7 +107,7 @@ pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
             patched => drop(patched?),
         }
     }
-    Ok(Action::requeue(if adopting.is_some() { ADOPTING } else { RESYNC }))
+    Ok(Action::requeue(if adopting.is_some() { ADOPTION_INTERVAL } else { RESYNC }))
 }
 
 pub(super) struct Pass<'a> {
@@ -256,8 +258,9 @@ impl Pass<'_> {
         bucket: &Bucket,
         work: impl Future<Output = Result<T, Fault>>,
     ) -> Result<T, Refusal> {
-        let done =
-            tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| Err(Fault::new("no answer")));
+        let done = tokio::time::timeout(REQUEST_TIMEOUT, work)
+            .await
+            .unwrap_or_else(|_| Err(Fault::new("no answer")));
         done.map_err(|fault| self.unusable(bucket, &fault))
     }
 

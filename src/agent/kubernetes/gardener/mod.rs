@@ -48,7 +48,7 @@ const OPERATION: &str = "gardener.cloud/operation";
 /// Interval of passes without an event: Secrets are not watched, and namespaces only with the scope of a cluster.
 const RESYNC: Duration = Duration::from_mins(5);
 /// Delay after a failed request or a refusal.
-const AGAIN: Duration = Duration::from_secs(10);
+const RECONCILE_RETRY: Duration = Duration::from_secs(10);
 /// Objects that are reconciled at the same time.
 const AT_ONCE: u16 = 8;
 
@@ -170,8 +170,10 @@ pub(super) async fn run(client: &Client, section: &Kubernetes, config: &SiteConf
 
 async fn follow(controller: Controller<DynamicObject>, reconcile: Reconcile, seed: Arc<Seed>) {
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
-    let (mut results, failing) =
-        (controller.run(reconcile, |_, _, _| Action::requeue(AGAIN), seed).boxed(), Failing::default());
+    let (mut results, failing) = (
+        controller.run(reconcile, |_, _, _| Action::requeue(RECONCILE_RETRY), seed).boxed(),
+        Failing::default(),
+    );
     while let Some(result) = results.next().await {
         match result {
             // The object was deleted.

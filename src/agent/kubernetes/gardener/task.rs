@@ -12,12 +12,12 @@ use quorate_link::clock::Clock;
 use super::bucket::Bucket;
 use super::entry::Entry;
 use super::report::{self, Copied};
-use super::{AGAIN, RESYNC, Refusal, Seed, Stop};
+use super::{RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop};
 use crate::kubernetes::status::now;
 use crate::ports::Fault;
 
 /// Interval of checks for the final snapshot.
-const LOOK: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) async fn reconcile(task: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
     if !task.data["status"]["conditions"].is_null() {
@@ -28,12 +28,12 @@ pub(super) async fn reconcile(task: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
     }
     let copied = match Box::pin(pass(&task, &seed)).await {
         Ok(Some(copied)) => copied,
-        Ok(None) => return Ok(Action::requeue(LOOK)),
+        Ok(None) => return Ok(Action::requeue(POLL_INTERVAL)),
         Err(Stop::Refused(mut refusals)) => Copied::Refused(refusals.swap_remove(0)),
         Err(Stop::Failed(error)) => return Err(error),
     };
     seed.report("EtcdCopyBackupsTask", &task, report::of_copy(&task, &copied, &seed.site, &now())).await?;
-    Ok(Action::requeue(AGAIN))
+    Ok(Action::requeue(RECONCILE_RETRY))
 }
 
 /// Nothing as long as it waits for the final snapshot.

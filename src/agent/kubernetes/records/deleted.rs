@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Secret;
 use quorate_core::id::Digest;
 use quorate_core::intent::record::Record;
 
-use super::{At, PATIENCE, RECORD_KEY, SecretRecords, Sent, State, data, parameters};
+use super::{At, RECORD_KEY, SecretRecords, Sent, State, WRITE_TIMEOUT, data, parameters};
 use crate::kubernetes::cluster::refusal;
 use crate::kubernetes::names;
 use crate::ports::{Fault, Loaded};
@@ -48,7 +48,7 @@ impl SecretRecords {
             // An operator with a copy, or another agent, has written a record first.
             Some(there) if !ours(Digest::of(&there)) => return Err(self.end()),
             Some(_) => true,
-            None => self.record_watch.last(namespace, &name, &at.uid, PATIENCE).await.is_some_and(ours),
+            None => self.record_watch.last(namespace, &name, &at.uid, WRITE_TIMEOUT).await.is_some_and(ours),
         };
         if !newest {
             *state = State { at: Some(at), ..State::default() };
@@ -76,7 +76,7 @@ impl SecretRecords {
                 other => other,
             }
         };
-        match tokio::time::timeout(PATIENCE, made).await {
+        match tokio::time::timeout(WRITE_TIMEOUT, made).await {
             Ok(made) => made.map_err(|error| refusal(&error)),
             Err(_) => Err(Fault::new(format!("no answer to a write of Secret {name}"))),
         }

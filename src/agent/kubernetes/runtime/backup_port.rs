@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use quorate_core::id::Slot;
 
-use super::{AGAIN, KubernetesRuntime};
+use super::{KubernetesRuntime, RECONCILE_RETRY};
 use crate::federation::Handle;
 use crate::http::snapshots;
 use crate::kubernetes::objects::port;
@@ -37,7 +37,7 @@ impl KubernetesRuntime {
             {
                 tracing::debug!(federation = %self.shared.federation, %slot, %error, "cannot serve backup requests");
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RECONCILE_RETRY).await;
         }
     }
 }

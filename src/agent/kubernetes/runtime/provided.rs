@@ -13,14 +13,14 @@ use quorate_link::pki;
 use quorate_link::tls::provided::{Provided, former_roots};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{AGAIN, Shared};
+use super::{RECONCILE_RETRY, Shared};
 use crate::kubernetes::cluster::Described;
 use crate::kubernetes::topology::{Certificate, update};
 use crate::kubernetes::{folder, names};
 use crate::ports::Fault;
 
 /// Interval of checks for changed Secrets.
-const LOOK: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// The usual file with roots.
 const ROOTS: &str = "ca.crt";
 
@@ -110,13 +110,13 @@ impl Shared {
             let permit = self.cache.permit().await;
             let wait = Box::pin(self.check_provided(permit)).await.unwrap_or_else(|error| {
                 tracing::debug!(federation = %self.federation, %error, "cannot check provided certificates");
-                AGAIN
+                RECONCILE_RETRY
             });
             let due = async {
                 tokio::time::sleep(wait).await;
                 // A hibernation may last months, and causes no requests.
                 while self.unsupervised().is_some() && !self.foreign.active() {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RECONCILE_RETRY).await;
                 }
             };
             tokio::select! {
@@ -136,12 +136,12 @@ impl Shared {
         drop(permit);
         if !described.valid() {
             // An object that is created again requests a renewal.
-            return Ok(if described.owner.is_some() { LOOK } else { Duration::MAX });
+            return Ok(if described.owner.is_some() { POLL_INTERVAL } else { Duration::MAX });
         }
         let anonymous = service.backup_port.is_some_and(|port| port.anonymous == Some(true));
         update(&self.topology, |now| now.anonymous = anonymous);
         if service.tls.is_none() && described.client_tls.is_none() {
-            return Ok(if described.peer_ca.is_some() { AGAIN } else { Duration::MAX });
+            return Ok(if described.peer_ca.is_some() { RECONCILE_RETRY } else { Duration::MAX });
         }
         let (reason, message) = match (problem, self.pending().await) {
             (Some(problem), _) => (ClientTlsStatus::INVALID, problem),
@@ -159,7 +159,7 @@ impl Shared {
             }
             self.member_objects.report_tls(&self.federation, status.as_ref()).await?;
         }
-        Ok(if ready { LOOK } else { AGAIN })
+        Ok(if ready { POLL_INTERVAL } else { RECONCILE_RETRY })
     }
 
     fn unsupervised(&self) -> Option<Slot> {

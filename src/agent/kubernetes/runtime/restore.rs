@@ -27,10 +27,10 @@ use crate::kubernetes::{names, trouble};
 use crate::ports::Fault;
 
 /// How long one call waits for the restore, which goes on afterwards: less than an action of the controller may take.
-const CALL: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a pod may take to start. Its images are on the node already.
-const START: Duration = Duration::from_mins(1);
-const LOOK: Duration = Duration::from_secs(1);
+const POD_START_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The grant for the supervisor, and the uid of the pod whose volume has what that grant names.
 type Restored = Arc<(Grant, Option<String>)>;
@@ -80,7 +80,7 @@ impl Shared {
         let place = format!("the data are being restored; see the Job {name}-restore-… in {namespace}");
         let running =
             |_| Err(Fault::host(Reason::new(Code::RestoreRunning).site(&grant.slot.site).place(place)));
-        let restored = tokio::time::timeout(CALL, result).await.unwrap_or_else(running)?;
+        let restored = tokio::time::timeout(CALL_TIMEOUT, result).await.unwrap_or_else(running)?;
         let (grant, uid) = restored.as_ref();
         let pod = self.member_objects.pod(&self.federation, &self.slot_name(&grant.slot)).await?;
         if pod.and_then(|pod| pod.uid()) != *uid {
@@ -127,7 +127,7 @@ impl Shared {
             if next.is_some() && next != pod.uid() {
                 return Ok(Arc::new((grant, next)));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -156,13 +156,13 @@ impl Shared {
                 Some("Succeeded") => return Ok(()),
                 Some("Failed") => return Err(pod.as_ref().and_then(failure).unwrap_or_default()),
                 Some("Running") => ran = Clock::start(),
-                _ if ran.elapsed() > START => {
+                _ if ran.elapsed() > POD_START_TIMEOUT => {
                     let why = pod.as_ref().and_then(trouble::of);
                     return Err(why.unwrap_or_else(|| "no pod of it runs; see its events".to_owned()));
                 }
                 _ => {}
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::kubernetes::clients;
 use crate::kubernetes::users::reconcile::{Pass, Reconciler, Situation};
 
 /// An election, or the start of this agent, is over before that and changes the status of no user.
-const LEADERLESS: Duration = Duration::from_secs(15);
+const LEADERLESS_GRACE: Duration = Duration::from_secs(15);
 
 /// What the rest of the runtime needs to know of the users.
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl KubernetesRuntime {
             let desired = published.effective.as_ref().and_then(|spec| spec.authentication());
             let has_leader = published.status.leader.is_some();
             leaderless = (!has_leader).then(|| leaderless.unwrap_or_else(Clock::start));
-            let patience = leaderless.and_then(|since| LEADERLESS.checked_sub(since.elapsed()));
+            let grace = leaderless.and_then(|since| LEADERLESS_GRACE.checked_sub(since.elapsed()));
             let mut pause = Duration::MAX;
             match objects {
                 None => {
@@ -48,7 +48,7 @@ impl KubernetesRuntime {
                 Some(objects) if objects.is_empty() && desired.is_none() && reconciler.is_none() => {
                     self.publish_users(Published { roots: Some(String::new()), written });
                 }
-                Some(_) if let Some(patience) = patience => pause = patience,
+                Some(_) if let Some(grace) = grace => pause = grace,
                 Some(objects) => {
                     // After a start all federations get here at the same moment.
                     let _permit = if reconciler.is_none() { shared.cache.permit().await } else { None };

@@ -24,7 +24,7 @@ use super::watch::{Namespaces, events_of};
 use crate::registry::Registry;
 
 /// Interval of checks for users without a federation, and for the CRD.
-const CHECK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The objects by namespace and federation, and then by name.
 type Objects = BTreeMap<(String, String), BTreeMap<String, Arc<EtcdUser>>>;
@@ -93,7 +93,7 @@ impl Users {
             match api.list(&ListParams::default().limit(1)).await {
                 Ok(_) | Err(kube::Error::SerdeError(_)) => return,
                 Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => break,
-                Err(_) => tokio::time::sleep(CHECK).await,
+                Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
             }
         }
         self.cache.lock().unserved.insert(api.namespace());
@@ -137,7 +137,7 @@ impl Users {
             })
         };
         loop {
-            tokio::time::sleep(CHECK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let orphans: Vec<_> = {
                 let cache = self.cache.lock();
                 cache

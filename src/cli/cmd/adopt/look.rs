@@ -20,9 +20,9 @@ use crate::cmd::foreign::endpoints;
 use crate::failure::{Exit, Failure};
 
 /// Time limit for a response of a member.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit for HashKV, which reads the whole database.
-const HASH: Duration = Duration::from_mins(2);
+const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 /// The federation's uid in the certificate of the probe, before the federation exists.
 const NOBODY: &str = "00000000-0000-4000-8000-000000000000";
 
@@ -152,7 +152,7 @@ fn foreign(roots: &Path, leaf: Pair) -> Result<EtcdTls, Failure> {
 
 async fn status_of(endpoint: &str, tls: &EtcdTls) -> Result<(EtcdClient, client::Status), String> {
     let client = EtcdClient::connect(endpoint, tls).await.map_err(|error| error.to_string())?;
-    let client = client.with_deadline(PATIENCE);
+    let client = client.with_deadline(REQUEST_TIMEOUT);
     let status = client.status().await.map_err(|error| error.to_string())?;
     Ok((client, status))
 }
@@ -185,7 +185,7 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
         let hash = match known {
             // A member with a large database would apply no writes while it is hashed.
             Some((_, client, status)) if !listed.is_learner && is_small(status) => {
-                client.with_deadline(HASH).hash_kv(revision).await.ok()
+                client.with_deadline(HASH_TIMEOUT).hash_kv(revision).await.ok()
             }
             _ => None,
         };
@@ -227,7 +227,7 @@ async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Fa
     let tls = foreign(&args.peer_ca, shown)?;
     for url in seen.members.iter().filter_map(|m| m.listed.peer_urls.first()) {
         let answer = match PeerPort::new(url, tls.clone()) {
-            Ok(port) => match tokio::time::timeout(PATIENCE, port.probe()).await {
+            Ok(port) => match tokio::time::timeout(REQUEST_TIMEOUT, port.probe()).await {
                 Ok(Ok(found)) if found.cluster_id == seen.cluster => PeerAnswer::Open,
                 Ok(Ok(_)) => PeerAnswer::Closed("another etcd cluster responds there".to_owned()),
                 Ok(Err(peer_port::Error::Connection(_))) if args.peer_ca_key.is_none() => PeerAnswer::Vouched,
@@ -235,7 +235,7 @@ async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Fa
                     error @ (DialError::Tcp { .. } | DialError::Timeout { .. }),
                 ))) => PeerAnswer::Silent(chain(&error)),
                 Ok(Err(error)) => PeerAnswer::Closed(error.to_string()),
-                Err(_) => PeerAnswer::Silent(format!("no answer within {PATIENCE:?}")),
+                Err(_) => PeerAnswer::Silent(format!("no answer within {REQUEST_TIMEOUT:?}")),
             },
             Err(error) => PeerAnswer::Closed(error.to_string()),
         };

@@ -16,7 +16,7 @@ use crate::cmd::foreign::endpoints;
 use crate::failure::{Exit, Failure};
 
 /// Time limit for the status of one endpoint.
-const LOOK: Duration = Duration::from_secs(4);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Selects the member, and the credentials for it.
 #[derive(Debug, clap::Args)]
@@ -91,7 +91,7 @@ impl Member {
                     continue;
                 }
             };
-            let answer = client.with_deadline(LOOK).status().await;
+            let answer = client.with_deadline(STATUS_TIMEOUT).status().await;
             let rank = rank(&answer);
             if rank > best.as_ref().map_or(0, |(rank, _)| *rank) {
                 best = Some((rank, client));

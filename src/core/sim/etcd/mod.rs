@@ -167,7 +167,7 @@ pub struct Node {
     digest: u64,
     users: u64,
     silent_since: Option<u64>,
-    patience: u64,
+    election_timeout: u64,
     quorum_lost_since: Option<u64>,
     progress: Vec<u32>,
     pending_conf: usize,
@@ -368,7 +368,7 @@ impl Cluster {
             digest: 0,
             users: 0,
             silent_since: None,
-            patience: self.election_ms,
+            election_timeout: self.election_ms,
             quorum_lost_since: None,
             progress: Vec::new(),
             pending_conf: 0,
@@ -393,7 +393,7 @@ impl Cluster {
     /// Starts a member's process on its present directory.
     pub fn start(&mut self, at: At) {
         let now = self.now;
-        let patience = self.election_ms + self.rng.below(self.election_ms);
+        let election_timeout = self.election_ms + self.rng.below(self.election_ms);
         let Some(node) = self.nodes.get_mut(at) else {
             return;
         };
@@ -406,7 +406,7 @@ impl Cluster {
         node.started = true;
         node.leader = None;
         node.silent_since = Some(now);
-        node.patience = patience;
+        node.election_timeout = election_timeout;
         node.stops_at = None;
         self.refresh_links();
     }

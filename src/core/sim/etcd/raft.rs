@@ -61,13 +61,13 @@ impl Cluster {
                 continue;
             }
             let enough = self.has_quorum(at);
-            let (now, patience) = (self.now, self.election_ms);
+            let (now, election_timeout) = (self.now, self.election_ms);
             let Some(node) = self.nodes.get_mut(at) else {
                 continue;
             };
             if enough {
                 node.quorum_lost_since = None;
-            } else if now.saturating_sub(*node.quorum_lost_since.get_or_insert(now)) >= patience {
+            } else if now.saturating_sub(*node.quorum_lost_since.get_or_insert(now)) >= election_timeout {
                 node.leader = None;
                 node.silent_since = Some(now);
             }
@@ -95,7 +95,7 @@ impl Cluster {
         };
         if reachable || !node.running {
             node.silent_since = None;
-        } else if now.saturating_sub(*node.silent_since.get_or_insert(now)) >= node.patience {
+        } else if now.saturating_sub(*node.silent_since.get_or_insert(now)) >= node.election_timeout {
             node.leader = None;
         }
     }
@@ -105,12 +105,12 @@ impl Cluster {
         let ready = |n: &Node, at: At, now: u64| {
             n.running
                 && n.conf.is_voter(at)
-                && n.silent_since.is_some_and(|since| now.saturating_sub(since) >= n.patience)
+                && n.silent_since.is_some_and(|since| now.saturating_sub(since) >= n.election_timeout)
         };
         let mut candidates: Vec<(u64, At)> = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {
             if ready(node, at, self.now) {
-                candidates.push((node.silent_since.unwrap_or(0) + node.patience, at));
+                candidates.push((node.silent_since.unwrap_or(0) + node.election_timeout, at));
             }
         }
         candidates.sort_unstable();
@@ -167,11 +167,12 @@ impl Cluster {
                 voter.quorum_lost_since = None;
             }
         }
-        let (count, patience) = (self.nodes.len(), self.election_ms + self.rng.below(self.election_ms));
+        let (count, election_timeout) =
+            (self.nodes.len(), self.election_ms + self.rng.below(self.election_ms));
         if let Some(node) = self.nodes.get_mut(at) {
             node.leader = Some(at);
             node.silent_since = None;
-            node.patience = patience;
+            node.election_timeout = election_timeout;
             node.progress = vec![0; count];
             node.pending_conf = node.log.len();
             node.publishing = 0;

@@ -21,7 +21,7 @@ use crate::identity::{Identity, parse};
 use crate::tls::verify::{Side, require_usage};
 use crate::tls::{crypto, pem};
 
-const EXCHANGE: Duration = Duration::from_secs(10);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts a token: verifies the agent that answers, proves the secret, and trusts the site that invited. Returns the
 /// card of that site.
@@ -42,7 +42,7 @@ pub async fn accept(token: &Token, local: &LocalSite) -> Result<SiteCard, Error>
         let stream = connect(token, Arc::new(verifier)).await?;
         exchange(stream, token, local).await
     };
-    tokio::time::timeout(EXCHANGE, exchange).await.unwrap_or(Err(Error::Timeout))
+    tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await.unwrap_or(Err(Error::Timeout))
 }
 
 pub(super) async fn connect(

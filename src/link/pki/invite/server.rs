@@ -18,7 +18,7 @@ use crate::pki::Root;
 use crate::tls::{crypto, pem};
 
 /// The time limit for one exchange, so that clients without the secret cannot hold connections.
-const EXCHANGE: Duration = Duration::from_secs(10);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent connections, and failed proofs before the invitation is withdrawn.
 const ATTEMPTS: usize = 16;
 
@@ -71,7 +71,7 @@ pub async fn invite(listener: TcpListener, invitation: Invitation) -> Result<Sit
                     let host = host.clone();
                     exchanges.spawn(async move {
                         let mut admitted = false;
-                        let result = tokio::time::timeout(EXCHANGE, host.exchange(stream, &mut admitted)).await;
+                        let result = tokio::time::timeout(EXCHANGE_TIMEOUT, host.exchange(stream, &mut admitted)).await;
                         (source, admitted, result.unwrap_or(Err(Error::Timeout)))
                     });
                 }

@@ -447,9 +447,9 @@ async fn put_back() {
     member.end(Signal::KILL);
 
     // A supervisor waits two seconds for the agents. On a busy machine the answer can be later, which proves nothing.
-    let patience = Clock::start();
+    let since = Clock::start();
     let report = loop {
-        fs::rename(&volume, site.state.path().join(format!("true-{}", patience.now_ms()))).unwrap();
+        fs::rename(&volume, site.state.path().join(format!("true-{}", since.now_ms()))).unwrap();
         copy(&old, &volume);
         let clock = Clock::start();
         member.start();
@@ -457,7 +457,7 @@ async fn put_back() {
         let report = member.vouch(ONE, seen).await.unwrap();
         if report.starts == 0
             || clock.elapsed() < Duration::from_secs(2)
-            || patience.elapsed() > Duration::from_mins(1)
+            || since.elapsed() > Duration::from_mins(1)
         {
             break report;
         }

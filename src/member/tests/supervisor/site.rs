@@ -30,7 +30,7 @@ use tempfile::TempDir;
 pub(crate) const DOMAIN: &str = "quorate.test";
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Generous: the machine may be busy with other tests.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Site {
     pub(crate) state: TempDir,
@@ -235,7 +235,7 @@ impl Member {
     /// Waits for a report that satisfies `wanted`.
     pub(crate) async fn until(&self, what: &str, wanted: impl Fn(&MemberReport) -> bool) -> MemberReport {
         let mut last = None;
-        for _ in 0..PATIENCE.as_millis() / 50 {
+        for _ in 0..WAIT_TIMEOUT.as_millis() / 50 {
             last = self.hello().await;
             if let Some(report) = last.as_ref().filter(|report| wanted(report)) {
                 return report.clone();
