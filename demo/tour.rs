@@ -31,7 +31,7 @@ const FAILOVER: Duration = Duration::from_secs(30);
 /// Between two kills.
 const BETWEEN: Duration = Duration::from_secs(1);
 /// Longer than the minimum time between two changes, so that each loss is measured in an idle cluster.
-const CALM: Duration = Duration::from_secs(6);
+const STABLE: Duration = Duration::from_secs(6);
 /// A response that was sent before the leader was killed can still arrive during this time.
 const IN_FLIGHT: Duration = Duration::from_millis(300);
 
@@ -199,7 +199,7 @@ impl<'a> Tour<'a> {
     async fn wipe(&mut self, leader: bool) -> Result<()> {
         let word = if leader { "leader" } else { "follower" };
         self.stage.story.chapter(&format!("the {word}'s data directory is lost"));
-        self.calm(&self.application.writer, CALM).await?;
+        self.stable(&self.application.writer, STABLE).await?;
         let leading = self.leader().await?.name.clone();
         let follower = self.stage.sites.iter().find(|site| **site != leading).context("no follower")?;
         let name = if leader { &leading } else { follower };
@@ -291,7 +291,7 @@ impl<'a> Tour<'a> {
     async fn kill_site(&self) -> Result<(String, Gap)> {
         let mesh = &self.stage.mesh;
         let site = self.leader().await?;
-        self.calm(&self.application.writer, BETWEEN).await?;
+        self.stable(&self.application.writer, BETWEEN).await?;
         let old = member_ids(&self.watch.statuses(), &site.name);
         let at = self.now();
         mesh.run.kill_site(&site.name)?;
@@ -320,7 +320,7 @@ impl<'a> Tour<'a> {
     async fn kill_bare(&self, bare: &Bare, writer: &Writer) -> Result<(u8, Gap)> {
         let run = &self.stage.mesh.run;
         let number = bare.healthy(FAILOVER).await?;
-        self.calm(writer, BETWEEN).await?;
+        self.stable(writer, BETWEEN).await?;
         let at = self.now();
         bare.kill(run, number);
         bare.gone(run, number, FAILOVER).await?;
@@ -331,7 +331,7 @@ impl<'a> Tour<'a> {
     }
 
     /// Waits for some time of undisturbed writes, so that events do not overlap.
-    async fn calm(&self, writer: &Writer, time: Duration) -> Result<()> {
+    async fn stable(&self, writer: &Writer, time: Duration) -> Result<()> {
         self.acknowledged(writer, self.now() + time, FAILOVER).await
     }
 

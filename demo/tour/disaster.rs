@@ -103,7 +103,7 @@ impl Tour<'_> {
         self.three(&sites, "", old.epoch).await?;
 
         let writer = Writer::start(self.home.voters(VOTERS, FAILOVER).await?, self.stage.clock);
-        self.calm(&writer, super::CALM).await?;
+        self.stable(&writer, super::STABLE).await?;
         // Everything that is acknowledged by now is backed up first, and must exist after the restore.
         let survivor = self.client_of(third).await?;
         let (promised, revision) =

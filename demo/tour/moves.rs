@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use quorate_core::condition::ConditionType;
 
-use super::{CALM, SETTLED, Tour, VOTERS, ms};
+use super::{SETTLED, STABLE, Tour, VOTERS, ms};
 use crate::FEDERATION;
 use quorate_harness::mesh::{self, Site};
 use quorate_harness::process::Kind;
@@ -22,7 +22,7 @@ impl Tour<'_> {
         let [first, leaves, third] = self.sites()?;
         let comes = self.stage.spare.clone();
         self.stage.story.chapter(&format!("a site is replaced: {leaves} by {comes}"));
-        self.calm(&self.application.writer, CALM).await?;
+        self.stable(&self.application.writer, STABLE).await?;
         let at = self.now();
         self.shape(&[(&first, 1), (&third, 1), (&comes, 1)]).await?;
         self.left(&leaves).await?;
@@ -45,7 +45,7 @@ impl Tour<'_> {
         self.stage.story.chapter(&format!(
             "everything moves from two sites to two others: from {first} and {fourth} to {third} and {second}"
         ));
-        self.calm(&self.application.writer, CALM).await?;
+        self.stable(&self.application.writer, STABLE).await?;
         let at = self.now();
         // The applications of a site that stays in the spec keep their certificates.
         self.shape(&[(&first, 2), (&fourth, 1), (&third, 0)]).await?;
@@ -56,7 +56,7 @@ impl Tour<'_> {
         self.show_members();
         self.print_risk();
 
-        self.calm(&self.application.writer, CALM).await?;
+        self.stable(&self.application.writer, STABLE).await?;
         let at = self.now();
         let balanced = self.shape(&[(&third, 2), (&second, 1)]).await?;
         for site in [&first, &fourth] {

@@ -90,7 +90,7 @@ impl ExternalEtcd {
         let flags = Flags { cluster, token: NAME.to_owned(), tls, ..alone };
         let log = log_file(&self.folder.join(format!("{own}.log")))?;
         let site = sites.mesh.sites.first().context("no sites")?;
-        let mut command = sites.mesh.stranger(NAME, site, Some(&self.network), program);
+        let mut command = sites.mesh.spawn_other(NAME, site, Some(&self.network), program);
         command.args(flags.args());
         command.stdout(log.try_clone()?).stderr(log).spawn().context("cannot start etcd")?;
         Ok(())

@@ -361,7 +361,7 @@ impl Mesh {
     }
 
     /// Runs another program in this run, with the host names of `site`. `name` identifies its processes.
-    pub fn stranger(&self, name: &str, site: &Site, network: Option<&Path>, program: &Path) -> Command {
+    pub fn spawn_other(&self, name: &str, site: &Site, network: Option<&Path>, program: &Path) -> Command {
         self.namespace.command(&self.run, name, network, &site.hosts(), program)
     }
 

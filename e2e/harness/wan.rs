@@ -66,10 +66,10 @@ impl Wan {
         let proxies = Proxies { clock: Clock::start(), links: Arc::default(), shutdown: Shutdown::new() };
         for from in sites {
             let namespace = net.path(from)?;
-            let mut doors = Vec::new();
+            let mut ports = Vec::new();
             for (number, to) in (1..).zip(sites) {
                 if to != from {
-                    doors.push((door(number), to.clone(), net.address(to)?));
+                    ports.push((proxy_address(number), to.clone(), net.address(to)?));
                 }
             }
             let (proxies, from) = (proxies.clone(), from.clone());
@@ -78,7 +78,7 @@ impl Wan {
                 let run = || -> Result<()> {
                     enter(&namespace)?;
                     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-                    runtime.block_on(proxies.serve(from, doors, &ready))
+                    runtime.block_on(proxies.serve(from, ports, &ready))
                 };
                 if let Err(error) = run() {
                     let _ = ready.send(Err(error));
@@ -90,8 +90,8 @@ impl Wan {
     }
 
     /// The address at which the other sites reach site `number` (from 1).
-    pub const fn door(number: u8) -> Ipv4Addr {
-        door(number)
+    pub const fn proxy_address(number: u8) -> Ipv4Addr {
+        proxy_address(number)
     }
 
     /// Sets one direction of a link.
@@ -134,12 +134,12 @@ impl Proxies {
     async fn serve(
         self,
         from: String,
-        doors: Vec<(Ipv4Addr, String, Ipv4Addr)>,
+        ports: Vec<(Ipv4Addr, String, Ipv4Addr)>,
         ready: &std::sync::mpsc::Sender<Result<()>>,
     ) -> Result<()> {
-        for (door, to, address) in doors {
+        for (proxy_address, to, address) in ports {
             for port in PORTS {
-                let listener = TcpListener::bind((door, port)).await?;
+                let listener = TcpListener::bind((proxy_address, port)).await?;
                 let target = SocketAddr::from((address, port));
                 self.shutdown.spawn_until(self.clone().accept(listener, from.clone(), to.clone(), target));
             }
@@ -217,6 +217,6 @@ impl Drop for Wan {
     }
 }
 
-const fn door(number: u8) -> Ipv4Addr {
+const fn proxy_address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, number, 1)
 }

@@ -212,12 +212,12 @@ pub fn describe(status: &Status) -> String {
         "{}: {}; voters {}, alive {}, quorum {}, margin {}",
         status.observed_from, status.decision, now.voters, now.alive, now.quorum, now.margin
     );
-    let troubles = status.conditions.iter().filter(|condition| is_trouble(condition));
-    let troubles = troubles.map(|c| format!("\n    {:?}={:?} {}: {}", c.kind, c.status, c.reason, c.message));
-    head + &troubles.collect::<String>() + &table(status)
+    let problems = status.conditions.iter().filter(|condition| is_problem(condition));
+    let problems = problems.map(|c| format!("\n    {:?}={:?} {}: {}", c.kind, c.status, c.reason, c.message));
+    head + &problems.collect::<String>() + &table(status)
 }
 
-fn is_trouble(condition: &Condition) -> bool {
+fn is_problem(condition: &Condition) -> bool {
     use ConditionType as T;
     match condition.kind {
         T::Ready | T::Quorate | T::SpecAgreed | T::PeersReachable | T::AllMembersReady => {

@@ -18,7 +18,7 @@ use quorate_link::etcd::remembered::Compactions;
 use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::words::status as seen;
 use quorate_link::etcd::{EtcdClient, Sampler};
-use quorate_link::pki::{ForeignPeers, Leaf, Pair, Root, Scope, SitePki};
+use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, Foreign};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
@@ -54,9 +54,9 @@ pub struct Listen {
 
 /// Access to the members of an external etcd.
 #[derive(Debug, Clone)]
-pub struct Abroad {
+pub struct ExternalAccess {
     /// Certificates and roots for their peer ports.
-    pub peers: ForeignPeers,
+    pub peers: ExternalPeers,
     /// The folder with `ca.crt`, `client.crt` and `client.key` for their client ports.
     pub credentials: PathBuf,
 }
@@ -65,18 +65,18 @@ pub struct Abroad {
 pub struct EtcdPorts {
     federation: FederationKey,
     pki: SitePki,
-    abroad: Abroad,
+    external_access: ExternalAccess,
     /// Where members of other sites may be; none = anywhere.
     permits: Option<Permits>,
     /// Clients of external members by URL, before it is known which member answers there.
-    strangers: Mutex<BTreeMap<String, EtcdClient>>,
+    by_url: Mutex<BTreeMap<String, EtcdClient>>,
     /// The folder with the probe certificates of this federation.
     folder: PathBuf,
     listens: Listens,
     local: Mutex<BTreeMap<Slot, LocalClient>>,
     idle_permits: Arc<Semaphore>,
     /// Clients of external members that have answered.
-    foreign: Mutex<BTreeMap<Slot, EtcdClient>>,
+    external: Mutex<BTreeMap<Slot, EtcdClient>>,
     /// By URL, whether an external CA is trusted, and the sponsor of the member.
     peer_ports: Mutex<BTreeMap<PortKey, Arc<PeerPort>>>,
     /// The certificate for probes, while a sponsor signs it.
@@ -125,21 +125,21 @@ impl EtcdPorts {
         pki: SitePki,
         folder: PathBuf,
         listens: Listens,
-        abroad: Abroad,
+        external_access: ExternalAccess,
         permits: Option<Permits>,
         idle_permits: Arc<Semaphore>,
     ) -> Self {
         Self {
             federation,
             pki,
-            abroad,
+            external_access,
             permits,
-            strangers: Mutex::default(),
+            by_url: Mutex::default(),
             folder,
             listens,
             local: Mutex::default(),
             idle_permits,
-            foreign: Mutex::default(),
+            external: Mutex::default(),
             peer_ports: Mutex::default(),
             sponsored: Mutex::default(),
             endpoints: Mutex::default(),
@@ -149,7 +149,7 @@ impl EtcdPorts {
 
     pub(crate) async fn client(&self, slot: &Slot) -> Option<EtcdClient> {
         if slot.is_external() {
-            return self.foreign.lock().get(slot).cloned(); // none: it has not answered on any declared URL yet
+            return self.external.lock().get(slot).cloned(); // none: it has not answered on any declared URL yet
         }
         Some(self.sampler(slot).await?.client().clone())
     }
@@ -207,12 +207,12 @@ impl EtcdPorts {
     }
 
     fn peer_port(&self, target: &Target) -> Option<Arc<PeerPort>> {
-        let foreign = self.abroad.peers.active();
-        let key = (target.peer_url.clone(), foreign, target.sponsor.clone());
+        let external = self.external_access.peers.active();
+        let key = (target.peer_url.clone(), external, target.sponsor.clone());
         if let Some(port) = self.peer_ports.lock().get(&key) {
             return Some(Arc::clone(port));
         }
-        let port = self.open(target, foreign);
+        let port = self.open(target, external);
         let port = port.map(|port| match &self.permits {
             Some(permits) if target.site.as_str() != self.pki.site() => port.only(Arc::clone(permits)),
             _ => port,
@@ -230,14 +230,14 @@ impl EtcdPorts {
         }
     }
 
-    fn open(&self, target: &Target, foreign: bool) -> Result<PeerPort, String> {
+    fn open(&self, target: &Target, external: bool) -> Result<PeerPort, String> {
         let Target { uid, site, sponsor, peer_url: url, .. } = target;
-        if foreign {
+        if external {
             // While an etcd is adopted, its CA signs the probe certificate and is trusted for local members too.
-            let Abroad { peers, .. } = &self.abroad;
+            let ExternalAccess { peers, .. } = &self.external_access;
             let roots = peers.site_roots(site.as_str()).map_err(|error| crate::chain(&error))?;
             let files = Foreign { roots: Some(roots), leaf: Some(peers.probe_pair()), unverified: false };
-            let tls = EtcdTls::foreign(files).map_err(|error| crate::chain(&error))?;
+            let tls = EtcdTls::external(files).map_err(|error| crate::chain(&error))?;
             return PeerPort::new(&url.0, tls).map_err(|error| crate::chain(&error));
         }
         let pair = Pair::at(&self.folder, "probe");
@@ -262,20 +262,20 @@ impl EtcdPorts {
     }
 
     /// A client of the external member behind a URL.
-    async fn stranger(&self, endpoint: &str) -> Option<EtcdClient> {
-        if let Some(client) = self.strangers.lock().get(endpoint) {
+    async fn external_client(&self, endpoint: &str) -> Option<EtcdClient> {
+        if let Some(client) = self.by_url.lock().get(endpoint) {
             return Some(client.clone());
         }
-        let folder = &self.abroad.credentials;
+        let folder = &self.external_access.credentials;
         let (roots, leaf) = (Some(folder.join("ca.crt")), Some(Pair::at(folder, "client")));
-        let tls = EtcdTls::foreign(Foreign { roots, leaf, unverified: false });
+        let tls = EtcdTls::external(Foreign { roots, leaf, unverified: false });
         let connected = match tls {
             Ok(tls) => EtcdClient::connect(endpoint, &tls).await.map_err(|error| error.to_string()),
             Err(error) => Err(crate::chain(&error)),
         };
         match connected {
             Ok(client) => {
-                self.strangers.lock().insert(endpoint.to_owned(), client.clone());
+                self.by_url.lock().insert(endpoint.to_owned(), client.clone());
                 Some(client)
             }
             Err(error) => {
@@ -440,12 +440,12 @@ impl EtcdPorts {
     }
 
     /// The statuses of the external members at these client URLs; from then on the other calls accept their slots.
-    pub async fn foreign(&self, site: &SiteName, endpoints: &[String]) -> Vec<(Slot, Status)> {
+    pub async fn external(&self, site: &SiteName, endpoints: &[String]) -> Vec<(Slot, Status)> {
         let polls = endpoints.iter().map(|endpoint| async move {
-            let client = self.stranger(endpoint).await?;
+            let client = self.external_client(endpoint).await?;
             let status = Self::external_status(&client).await?;
             let slot = Slot::external(site, status.member);
-            self.foreign.lock().insert(slot.clone(), client);
+            self.external.lock().insert(slot.clone(), client);
             Some((slot, status))
         });
         futures::future::join_all(polls).await.into_iter().flatten().collect()

@@ -16,12 +16,12 @@ use tokio::sync::Semaphore;
 
 use crate::backup::Backups;
 use crate::backup::vault::LocalBackups;
-use crate::etcd::{Abroad, EtcdPorts, Listens};
+use crate::etcd::{EtcdPorts, ExternalAccess, Listens};
 use crate::federation::{Federation, Handle, Names, Ports, Settings};
 use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
 use crate::ports::{Records, Runtime};
-use crate::process::{ProcessAdoption, credentials, foreign_peers};
+use crate::process::{ProcessAdoption, credentials, external_peers};
 use crate::rotation::{Local, Members, Rotator};
 use crate::sponsorship::Sponsored;
 use crate::store;
@@ -98,23 +98,23 @@ impl Site {
         } = self;
         let folder = store::folder(&config.state_dir, federation);
         let local_backups = LocalBackups::of(config, federation, executable.clone());
-        let foreign = foreign_peers(pki, &folder);
+        let external = external_peers(pki, &folder);
         let credentials = credentials(&config.state_dir, federation);
-        let abroad = Abroad { peers: foreign.clone(), credentials: credentials.clone() };
+        let external_access = ExternalAccess { peers: external.clone(), credentials: credentials.clone() };
         let ports: Ports<T, R> = Ports {
             etcd: Arc::new(EtcdPorts::new(
                 federation.clone(),
                 pki.clone(),
                 folder.join("pki"),
                 listens,
-                abroad,
+                external_access,
                 permits,
                 Arc::clone(idle_permits),
             )),
             runtime: Arc::clone(&runtime),
             sponsored: Sponsored::new(pki, federation, &folder, runtime.certificates()),
             adoption: ProcessAdoption::new(
-                foreign,
+                external,
                 federation.clone(),
                 &folder,
                 runtime.certificates(),

@@ -8,7 +8,7 @@ use std::future::Future;
 use futures::stream::BoxStream;
 use quorate_core::controller::Failure;
 pub use quorate_core::controller::{
-    DataHash, Loaded, Others, Parting, Publication, Sender, Serving, Supervised, Target,
+    DataHash, Loaded, Others, Publication, RemovalNotice, Sender, Serving, Supervised, Target,
 };
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
@@ -158,28 +158,28 @@ pub trait Records: Send + Sync + 'static {
 pub struct Fault {
     text: String,
     /// The host problem that caused it, if there is one; without the site.
-    pub trouble: Option<Reason>,
+    pub problem: Option<Reason>,
 }
 
 impl Fault {
     /// From a text.
     pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), trouble: None }
+        Self { text: text.into(), problem: None }
     }
 
     /// From an error, with its causes.
     pub fn from_error(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self { text: crate::chain(error), trouble: quorate_link::host::trouble(error) }
+        Self { text: crate::chain(error), problem: quorate_link::host::problem(error) }
     }
 
     /// From a host problem.
-    pub fn host(trouble: Reason) -> Self {
-        Self { text: trouble.to_string(), trouble: Some(trouble) }
+    pub fn host(problem: Reason) -> Self {
+        Self { text: problem.to_string(), problem: Some(problem) }
     }
 }
 
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
-        Self { text: fault.text, trouble: fault.trouble }
+        Self { text: fault.text, problem: fault.problem }
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_core::adopt::CertificateRequest;
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
-use quorate_link::pki::{ForeignPeers, Pair, Scope, SitePki};
+use quorate_link::pki::{ExternalPeers, Pair, Scope, SitePki};
 
 use crate::ports::Fault;
 use crate::process::{ProcessAdoption, kinds_of};
@@ -14,7 +14,7 @@ use crate::process::{ProcessAdoption, kinds_of};
 pub struct Sponsored {
     pki: SitePki,
     federation: FederationKey,
-    peers: ForeignPeers,
+    peers: ExternalPeers,
     /// The requests and certificates of the local slots.
     pub certificates: ProcessAdoption,
 }
@@ -28,7 +28,7 @@ impl Sponsored {
     /// `folder` is that of the federation, `certificates` that within a slot's.
     pub fn new(pki: &SitePki, federation: &FederationKey, folder: &Path, certificates: &'static str) -> Self {
         let own = folder.join("sponsor");
-        let peers = ForeignPeers::new(pki.clone(), own.clone());
+        let peers = ExternalPeers::new(pki.clone(), own.clone());
         let certificates = ProcessAdoption::new(peers.clone(), federation.clone(), folder, certificates, own);
         Self { pki: pki.clone(), federation: federation.clone(), peers, certificates }
     }

@@ -85,7 +85,7 @@ pub fn desired(mode: AdoptMode, layout: &[Slot], view: Option<&View>) -> Vec<Slo
         AdoptMode::Extend => 2,
         AdoptMode::Return => 0,
     };
-    let external = view.into_iter().flat_map(View::voters).filter(|m| m.external() && !m.life.dead());
+    let external = view.into_iter().flat_map(View::voters).filter(|m| m.external() && !m.liveness.dead());
     let mut slots: Vec<Slot> = external.filter_map(|m| m.slot.clone()).collect();
     let own = if slots.is_empty() { layout.len() } else { own };
     slots.extend(layout.iter().take(own).cloned());

@@ -11,7 +11,7 @@ pub use crate::federation::status::{
     ArithmeticStatus, BackupStatus, HibernatedStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus,
     TimingStatus, WorkStatus,
 };
-use crate::federation::view::{Desired, Life, View};
+use crate::federation::view::{Desired, Liveness, View};
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::isolation::IsolationStatus;
 use crate::membership::plan::{self, Planned};
@@ -251,7 +251,7 @@ pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
         // A site whose voters are all missing is lost already.
         let mut names: Vec<String> = view
             .voters()
-            .filter(|m| m.life.alive())
+            .filter(|m| m.liveness.alive())
             .filter_map(|m| m.slot.as_ref())
             .map(|slot| if zones { format!("{}/{}", slot.site, slot.zone) } else { slot.site.to_string() })
             .filter(|name| now.margin() >= 0 && !risky.iter().any(|(d, _)| d.to_string() == *name))
@@ -317,9 +317,9 @@ pub fn conditions(
     all.push(members_updated(view, desired));
     let ready =
         quorate && all.iter().any(|c| c.kind == T::AllMembersReady && c.status == ConditionStatus::True);
-    let hindered = hindrance(view).map(|reason| reason.code.name());
+    let blocked = blocker(view).map(|reason| reason.code.name());
     let waits = decision.reason().map(|reason| reason.code.name());
-    let why = if ready { Code::AsWished.name() } else { hindered.or(waits).unwrap_or("Progressing") };
+    let why = if ready { Code::AsWished.name() } else { blocked.or(waits).unwrap_or("Progressing") };
     all.push(condition(T::Ready, ready, why, now.to_string()));
     all.sort_by_key(|c| c.kind);
     all
@@ -337,8 +337,8 @@ fn trust_ready(view: &View, desired: &Desired) -> Condition {
 
 /// The missing members, and what their sites report about them.
 fn missing(view: &View, arithmetic: String) -> String {
-    let listed = view.members.iter().filter(|m| !m.life.alive()).map(|m| {
-        let (state, reason) = life_words(m.life);
+    let listed = view.members.iter().filter(|m| !m.liveness.alive()).map(|m| {
+        let (state, reason) = liveness_words(m.liveness);
         let site = m.site().map(|site| format!(" at {site}")).unwrap_or_default();
         format!("member {}{site}: {state}{}", m.id, reason.map(|r| format!(" ({r})")).unwrap_or_default())
     });
@@ -373,26 +373,26 @@ fn process_words(process: &Process) -> String {
 }
 
 /// A fault of some site's host that blocks a member, as its agent reports it now.
-fn hindrance(view: &View) -> Option<&Reason> {
+fn blocker(view: &View) -> Option<&Reason> {
     let reachable =
         view.sites.iter().filter(|site| site.reachable()).filter_map(|site| site.observation.as_ref());
-    reachable.flat_map(|o| &o.hindered).map(|hindrance| &hindrance.reason).next()
+    reachable.flat_map(|o| &o.blocked).map(|blocker| &blocker.reason).next()
 }
 
 fn members_ready(view: &View, desired: &Desired) -> Condition {
     use ConditionType::AllMembersReady;
-    if let Some(reason) = hindrance(view) {
+    if let Some(reason) = blocker(view) {
         return from_reason(AllMembersReady, false, reason);
     }
-    if let Some(m) = view.members.iter().find(|m| !m.life.alive()) {
-        let reason = match m.life {
-            Life::DeadAttested | Life::DeadDeclared => {
+    if let Some(m) = view.members.iter().find(|m| !m.liveness.alive()) {
+        let reason = match m.liveness {
+            Liveness::DeadAttested | Liveness::DeadDeclared => {
                 Reason::new(Code::MemberLost).member(m.id).maybe_site(m.site())
             }
-            Life::Unknown(Code::QuorumLost) => {
+            Liveness::Unknown(Code::QuorumLost) => {
                 safety::i11_quorum_lost_hands_off(view).err().unwrap_or_else(|| plan::missing(view, m))
             }
-            Life::Alive | Life::Unknown(_) => plan::missing(view, m),
+            Liveness::Alive | Liveness::Unknown(_) => plan::missing(view, m),
         };
         return from_reason(AllMembersReady, false, &reason);
     }
@@ -569,12 +569,12 @@ fn slow_failover(desired: &Desired) -> Condition {
 }
 
 /// The state of a member and the reason.
-pub fn life_words(life: Life) -> (&'static str, Option<&'static str>) {
-    match life {
-        Life::Alive => ("alive", None),
-        Life::Unknown(code) => ("unknown", Some(code.name())),
-        Life::DeadAttested => ("dead", Some("Attested")),
-        Life::DeadDeclared => ("dead", Some("Declared")),
+pub fn liveness_words(liveness: Liveness) -> (&'static str, Option<&'static str>) {
+    match liveness {
+        Liveness::Alive => ("alive", None),
+        Liveness::Unknown(code) => ("unknown", Some(code.name())),
+        Liveness::DeadAttested => ("dead", Some("Attested")),
+        Liveness::DeadDeclared => ("dead", Some("Declared")),
     }
 }
 

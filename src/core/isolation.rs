@@ -163,7 +163,7 @@ pub struct IsolationStatus {
 
 /// The sites with members, each with its observation if that is recent.
 fn hosts(view: &View) -> impl Iterator<Item = (&SiteName, Option<&SiteObservation>)> {
-    let members = view.members.iter().filter(|m| !m.life.dead() && !m.external());
+    let members = view.members.iter().filter(|m| !m.liveness.dead() && !m.external());
     members.filter_map(|m| m.site()).map(|site| (site, view.reachable(site)))
 }
 

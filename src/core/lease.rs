@@ -7,7 +7,7 @@
 
 /// A claim that was not renewed for so long may be taken: long enough for an API server to restart, short enough for
 /// the failure of a node. Kubernetes' own controllers use the same value.
-pub const LIFE_MS: u64 = 15_000;
+pub const LEASE_DURATION_MS: u64 = 15_000;
 /// Between two renewals.
 pub const RENEW_MS: u64 = 2_000;
 
@@ -49,11 +49,7 @@ impl Watcher {
         };
         match &self.seen {
             Some((seen, since)) if *seen == claim => {
-                if free || now.saturating_sub(*since) >= LIFE_MS {
-                    Move::Take
-                } else {
-                    Move::Wait
-                }
+                if free || now.saturating_sub(*since) >= LEASE_DURATION_MS { Move::Take } else { Move::Wait }
             }
             Some(_) | None => {
                 self.seen = Some((claim, now));
@@ -78,10 +74,10 @@ mod tests {
         assert_eq!(watcher.judge(None, "a", 0), Move::Take, "nobody made it");
         let mut judge = |holder, version, now| judge(&mut watcher, holder, version, now);
         assert_eq!(judge(Some("b"), 1, 100), Move::Wait, "just seen, however old it says it is");
-        assert_eq!(judge(Some("b"), 1, 100 + LIFE_MS - 1), Move::Wait);
-        assert_eq!(judge(Some("b"), 2, 100 + LIFE_MS), Move::Wait, "renewed");
-        assert_eq!(judge(Some("b"), 2, 100 + 2 * LIFE_MS), Move::Take);
-        assert_eq!(judge(None, 3, 200 + 2 * LIFE_MS), Move::Take, "given back");
-        assert_eq!(judge(Some("a"), 4, 300 + 2 * LIFE_MS), Move::Take, "one's own");
+        assert_eq!(judge(Some("b"), 1, 100 + LEASE_DURATION_MS - 1), Move::Wait);
+        assert_eq!(judge(Some("b"), 2, 100 + LEASE_DURATION_MS), Move::Wait, "renewed");
+        assert_eq!(judge(Some("b"), 2, 100 + 2 * LEASE_DURATION_MS), Move::Take);
+        assert_eq!(judge(None, 3, 200 + 2 * LEASE_DURATION_MS), Move::Take, "given back");
+        assert_eq!(judge(Some("a"), 4, 300 + 2 * LEASE_DURATION_MS), Move::Take, "one's own");
     }
 }

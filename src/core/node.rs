@@ -319,10 +319,10 @@ pub fn grant(l: Local<'_>, i: &Incarnation, url: &PeerUrl, kind: GrantKind) -> O
         GrantKind::Join => {
             let (list, _) = l.list?;
             // etcd compares the URLs, and only the local name. External members may share a name or have none.
-            let foreign = |m: &ListedMember| m.peer_url.slot(&l.federation.name).is_none();
+            let external = |m: &ListedMember| m.peer_url.slot(&l.federation.name).is_none();
             let named = |m: &ListedMember| match m {
                 own if Some(own.id) == i.member => name.clone(),
-                other if foreign(other) => format_smolstr!("external-{}", other.id),
+                other if external(other) => format_smolstr!("external-{}", other.id),
                 other => other.name.clone(),
             };
             list.iter().map(|m| (named(m), m.peer_url.clone())).collect()
@@ -473,7 +473,7 @@ mod tests {
             last_words: None,
             archived: vec![],
             left: None,
-            hindered: None,
+            blocked: None,
             asks: false,
             granted: None,
         }
@@ -498,7 +498,7 @@ mod tests {
         r.incarnations.extend(i);
         r
     }
-    fn life(state: IncarnationState, member: u64, mark: Mark, granted: bool) -> Incarnation {
+    fn incarnation(state: IncarnationState, member: u64, mark: Mark, granted: bool) -> Incarnation {
         Incarnation {
             slot: slot("west"),
             id: IncarnationId(5),
@@ -541,7 +541,7 @@ mod tests {
     #[test]
     fn a_voter_is_never_joined_again_under_its_id() {
         let mark = Mark { term: Term(5), index: Index(500) };
-        let i = life(IncarnationState::Voter, 2, mark, false);
+        let i = incarnation(IncarnationState::Voter, 2, mark, false);
         let l = list(&[(1, "east", false), (2, "west", false), (3, "north", false)]);
         let reports = [report(&slot("west"), Process::AwaitingGrant, None, Some(DirFacts::Empty))];
         let action = run(&record(Some(i.clone())), &["east", "north", "west"], Some((&l, Term(5))), &reports);
@@ -586,7 +586,7 @@ mod tests {
     fn what_is_deleted_is_stopped_and_goes_on_where_it_was() {
         let names = ["east", "north", "west"];
         let l = list(&[(1, "east", false), (2, "west", false), (3, "north", false)]);
-        let i = life(IncarnationState::Voter, 2, Mark::default(), true);
+        let i = incarnation(IncarnationState::Voter, 2, Mark::default(), true);
         let running = [report(&slot("west"), Process::Running, Some(i.clone()), None)];
         let mut record = record(Some(i));
         record.deleted = true;
@@ -606,7 +606,7 @@ mod tests {
     fn a_voter_that_no_list_names_is_removed_and_a_learner_only_by_a_later_term() {
         let l = list(&[(1, "east", false), (3, "north", false)]);
         let removed = |state, term| {
-            let i = life(state, 2, Mark { term: Term(5), index: Index(500) }, true);
+            let i = incarnation(state, 2, Mark { term: Term(5), index: Index(500) }, true);
             let report = report(&slot("west"), Process::Exited, Some(i.clone()), None);
             let names = ["east", "north", "west"];
             let action = run(&record(Some(i.clone())), &names, Some((&l, Term(term))), &[report]);
@@ -621,7 +621,7 @@ mod tests {
     #[test]
     fn what_ended_in_an_unwanted_slot_is_stopped_after_a_restart() {
         for state in [IncarnationState::Removed, IncarnationState::Lost] {
-            let i = life(state, 2, Mark::default(), true);
+            let i = incarnation(state, 2, Mark::default(), true);
             let l = list(&[(1, "east", false), (3, "north", false)]);
             let action = run(&record(Some(i)), &["east", "north", "south"], Some((&l, Term(5))), &[]);
             assert!(action.is_some(), "{state:?}: nobody stops or archives it");

@@ -44,10 +44,10 @@ pub fn status(
             version: None,
             done: view
                 .voters()
-                .filter(|m| m.life.alive() && left().all(|restart| restart.member != m.id))
+                .filter(|m| m.liveness.alive() && left().all(|restart| restart.member != m.id))
                 .count(),
             of: view.voters().count(),
-            member: view.voters().find(|m| !m.life.alive()).or_else(first).map(|m| name(key, m)),
+            member: view.voters().find(|m| !m.liveness.alive()).or_else(first).map(|m| name(key, m)),
             waits_for: waits.as_ref().or(refused).map(ToString::to_string),
         }
     };

@@ -237,12 +237,12 @@ fn survivor(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
         s.layout.slots.iter().any(|slot| (&slot.site, &slot.zone) == (&left.slot.site, &left.slot.zone))
     };
     left.sort_by_key(|left| (left.reach(), desired(left)));
-    let furthest = left.pop().ok_or(Code::NothingSurvives)?;
+    let most_recent = left.pop().ok_or(Code::NothingSurvives)?;
     // Only its volume has these data.
-    if !desired(furthest) {
-        return Err(Reason::new(Code::SurvivorLeftOut).site(&furthest.slot.site));
+    if !desired(most_recent) {
+        return Err(Reason::new(Code::SurvivorLeftOut).site(&most_recent.slot.site));
     }
-    Ok((furthest.slot.clone(), Source::Survivor(furthest.clone())))
+    Ok((most_recent.slot.clone(), Source::Survivor(most_recent.clone())))
 }
 
 /// Whether a site may vote for a ballot as far as restores are concerned; see [`crate::ballot::vote`] for the rest.

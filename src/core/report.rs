@@ -75,8 +75,8 @@ pub struct PeerReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<u64>,
     /// Why the last connection to it failed; none while it is connected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble", skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
     /// The agents from which it receives messages, as it reports.
     #[serde(rename = "hears")]
     pub inbound: Vec<InboundLink>,

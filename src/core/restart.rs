@@ -82,7 +82,7 @@ pub fn queue(view: &View, desired: &Desired) -> Vec<Restart> {
         restart.blocked_by = view.member(restart.member).and_then(|m| behind_alarm(view, desired, m));
     }
     // A voter that is not alive is interrupted at no cost, and may need just that restart.
-    let alive = |restart: &Restart| view.member(restart.member).is_some_and(|m| m.life.alive());
+    let alive = |restart: &Restart| view.member(restart.member).is_some_and(|m| m.liveness.alive());
     all.sort_by_key(|r| (r.postponed(), view.leader == Some(r.member), !r.urgent, r.cause, alive(r)));
     all
 }
@@ -119,7 +119,7 @@ fn is_worth_a_pause(view: &View, desired: &Desired, m: &MemberView) -> bool {
 
 /// Under NOSPACE no voter joins, so a restart that needs the margin has to let those pass that gain space.
 fn behind_alarm(view: &View, desired: &Desired, m: &MemberView) -> Option<Reason> {
-    let needs_margin = m.life.alive() && view.voters().count() > 1 && !is_worth_a_pause(view, desired, m);
+    let needs_margin = m.liveness.alive() && view.voters().count() > 1 && !is_worth_a_pause(view, desired, m);
     let raised = space::alarms(view).next().filter(|_| needs_margin && arithmetic(view).margin() <= 0)?;
     Some(alarm::reason(view, *raised))
 }

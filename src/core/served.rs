@@ -36,9 +36,10 @@ pub fn kept(
     proven: impl Fn(&MemberView) -> bool,
 ) -> Option<Served> {
     let local = |m: &MemberView| m.site() == Some(&view.me) && !m.external();
-    let hosts = view.voters().any(|m| local(m) && !m.life.dead());
-    let voters = || view.voters().filter(|m| if hosts { local(m) && !m.life.dead() } else { m.life.alive() });
-    let runs = |m: &MemberView| m.options.as_ref().filter(|_| m.life.alive()).map(common);
+    let hosts = view.voters().any(|m| local(m) && !m.liveness.dead());
+    let voters =
+        || view.voters().filter(|m| if hosts { local(m) && !m.liveness.dead() } else { m.liveness.alive() });
+    let runs = |m: &MemberView| m.options.as_ref().filter(|_| m.liveness.alive()).map(common);
     let works = |m: &MemberView| runs(m).as_ref() == Some(effective) && (!hosts || proven(m));
     let options = match voters().filter_map(runs).find(|options| options != effective) {
         Some(options) => options,
@@ -70,7 +71,7 @@ pub fn accepted(view: &View) -> Result<(), Reason> {
 /// The options for a member that starts beside running voters. A quota or a flag that none of them has yet reaches it in
 /// its turn, through the restart queue and its checks.
 pub fn for_new_member(view: &View, desired: &Desired, m: &MemberView) -> Option<EtcdOptions> {
-    let running = || view.voters().filter(|m| m.life.alive()).filter_map(|m| m.options.as_ref());
+    let running = || view.voters().filter(|m| m.liveness.alive()).filter_map(|m| m.options.as_ref());
     let accepted = accepted(view).is_ok();
     let wanted = &desired.options;
     let other = running().find(|own| own.flags != wanted.flags);
@@ -132,7 +133,7 @@ pub fn attempt(
     failing: Failing<'_>,
 ) -> Option<Attempt> {
     let other = |options: &EtcdOptions| failing.options.is_none_or(|own| common(own) != *options);
-    let alive = view.voters().filter(|m| m.life.alive() && m.id != failing.member);
+    let alive = view.voters().filter(|m| m.liveness.alive() && m.id != failing.member);
     let format = alive.filter_map(|m| m.storage).map(|storage| storage.minor).max();
     let back = served.map(|served| {
         let converted = format > Some(upgrade::minor(&served.options.version));

@@ -50,7 +50,7 @@ impl Roots {
 
 /// The members to which those of a site have to connect.
 fn peers(view: &View) -> impl Iterator<Item = &MemberView> {
-    view.voters().filter(|m| !m.life.dead() && !m.external())
+    view.voters().filter(|m| !m.liveness.dead() && !m.external())
 }
 
 /// A voter that has not read the peer root of a site.
@@ -67,7 +67,7 @@ pub fn trusted_by_all(view: &View, site: &SiteName) -> bool {
 /// The members of other sites to which the applications of a site are led while no local one serves. Those of a site
 /// whose roots a voter has not read come last: the applications have hardly read these roots either.
 pub fn fallbacks(view: &View, own: &SiteName) -> Vec<Slot> {
-    let alive = view.voters().filter(|m| m.life.alive() && !m.external()).filter_map(|m| m.slot.clone());
+    let alive = view.voters().filter(|m| m.liveness.alive() && !m.external()).filter_map(|m| m.slot.clone());
     let (known, new): (Vec<_>, _) =
         alive.filter(|slot| slot.site != *own).partition(|slot| distrusting(view, &slot.site).is_none());
     if known.is_empty() { new } else { known }
@@ -91,7 +91,7 @@ pub fn sponsors<'a>(
 /// listed name, and only while a voter needs that.
 pub fn signs(view: &View, site: &SiteName, kind: &CertificateKind) -> bool {
     let mut members =
-        view.members.iter().filter(|m| m.site() == Some(site) && !m.life.dead() && !m.external());
+        view.members.iter().filter(|m| m.site() == Some(site) && !m.liveness.dead() && !m.external());
     let listed = members.any(|m| match kind {
         CertificateKind::PeerServer { slot, host } => {
             m.slot.as_ref() == Some(slot) && m.peer_url.host() == host

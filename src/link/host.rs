@@ -11,7 +11,7 @@ use quorate_core::reason::{Code, Reason};
 use crate::causes::chain;
 
 /// The host fault behind an error; none if the operating system did not cause it.
-pub fn trouble(error: &(dyn Error + 'static)) -> Option<Reason> {
+pub fn problem(error: &(dyn Error + 'static)) -> Option<Reason> {
     let mut cause = Some(error);
     while let Some(this) = cause {
         if let Some(refusal) = this.downcast_ref::<io::Error>() {
@@ -78,7 +78,7 @@ mod tests {
     fn a_full_or_read_only_disk_is_told_with_its_place() {
         let refused = |kind: io::ErrorKind| {
             let path = std::path::PathBuf::from("/state/record.json");
-            trouble(&durable::Error::Io { action: "write", path, source: kind.into() })
+            problem(&durable::Error::Io { action: "write", path, source: kind.into() })
         };
         let full = refused(io::ErrorKind::StorageFull).unwrap();
         assert_eq!(full.code, Code::DiskFull);
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(refused(io::ErrorKind::Other).unwrap().code, Code::HostFault);
         let reason = super::refused("cannot open /x", &io::ErrorKind::PermissionDenied.into());
         assert!(reason.to_string().contains("cannot open /x: "), "{reason}");
-        assert_eq!(trouble(&durable::Error::Checksum { path: "/x".into() }), None);
+        assert_eq!(problem(&durable::Error::Checksum { path: "/x".into() }), None);
         let words = r#"{"level":"fatal","error":"write /v/0.wal: no space left on device"}"#;
         assert_eq!(last_words(words, "/v").unwrap().code, Code::DiskFull);
         assert_eq!(last_words("shutting down", "/v"), None);

@@ -180,8 +180,8 @@ impl Validity {
 
     /// When to renew: after two thirds of the validity period.
     pub fn renewal(&self) -> SystemTime {
-        let life = self.not_after.duration_since(self.not_before).unwrap_or_default();
-        self.not_before + life * 2 / 3
+        let validity = self.not_after.duration_since(self.not_before).unwrap_or_default();
+        self.not_before + validity * 2 / 3
     }
 }
 

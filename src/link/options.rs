@@ -144,8 +144,8 @@ pub struct Options {
     /// The certificates.
     pub certificates: Certificates,
     /// Whether to accept peers of an external etcd, whose certificates have other common names than those of quorate.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub foreign_peers: bool,
+    #[serde(rename = "foreign_peers", default, skip_serializing_if = "std::ops::Not::not")]
+    pub external_peers: bool,
     /// The trust domain of the mesh.
     pub trust_domain: String,
     /// The high-water mark from outside the volume.

@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    struct Bed {
+    struct Fixture {
         etcd: TcpListener,
         address: SocketAddr,
         report: watch::Sender<MemberReport>,
@@ -174,7 +174,7 @@ mod tests {
         shutdown: Shutdown,
     }
 
-    async fn bed(process: Process) -> Bed {
+    async fn fixture(process: Process) -> Fixture {
         let [etcd, listener] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0"));
         let (etcd, listener) = (etcd.await.unwrap(), listener.await.unwrap());
         let slot = Slot { site: SiteName::new("west").unwrap(), ordinal: 0, zone: default_zone() };
@@ -188,21 +188,21 @@ mod tests {
             release.subscribe(),
             (shutdown.clone(), Duration::ZERO),
         ));
-        Bed { etcd, address, report, release, shutdown }
+        Fixture { etcd, address, report, release, shutdown }
     }
 
     #[tokio::test]
     async fn a_connection_ends_after_the_answer_and_not_before() {
-        let bed = bed(Process::Running).await;
-        let mut application = TcpStream::connect(bed.address).await.unwrap();
-        let (mut etcd, _) = bed.etcd.accept().await.unwrap();
+        let fixture = fixture(Process::Running).await;
+        let mut application = TcpStream::connect(fixture.address).await.unwrap();
+        let (mut etcd, _) = fixture.etcd.accept().await.unwrap();
         let mut text = [0; 100];
         application.write_all(&[1; 100]).await.unwrap();
         etcd.read_exact(&mut text).await.unwrap();
         // A control frame of HTTP/2, not an answer.
         etcd.write_all(&[2; 30]).await.unwrap();
         application.read_exact(&mut text[..30]).await.unwrap();
-        bed.release.send_modify(|count| *count += 1);
+        fixture.release.send_modify(|count| *count += 1);
         // The request is pending for much longer than the quiet period.
         let early = tokio::time::timeout(Duration::from_millis(150), application.read(&mut text)).await;
         assert!(early.is_err(), "ended without the answer");
@@ -212,13 +212,13 @@ mod tests {
         let end = tokio::time::timeout(Duration::from_secs(5), application.read(&mut text)).await;
         assert_eq!(end.unwrap().unwrap(), 0);
         // A later connection stays open.
-        let mut next = TcpStream::connect(bed.address).await.unwrap();
-        let (mut etcd, _) = bed.etcd.accept().await.unwrap();
+        let mut next = TcpStream::connect(fixture.address).await.unwrap();
+        let (mut etcd, _) = fixture.etcd.accept().await.unwrap();
         etcd.write_all(&[4; 100]).await.unwrap();
         next.read_exact(&mut text).await.unwrap();
         let stays = tokio::time::timeout(Duration::from_millis(150), next.read(&mut text)).await;
         assert!(stays.is_err());
-        assert_eq!(bed.shutdown.finish(Duration::from_secs(5)).await, 0);
+        assert_eq!(fixture.shutdown.finish(Duration::from_secs(5)).await, 0);
     }
 
     #[test]
@@ -228,12 +228,12 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_is_let_in_before_etcd_serves() {
-        let bed = bed(Process::Starting).await;
+        let fixture = fixture(Process::Starting).await;
         let mut text = [0; 1];
-        let mut early = TcpStream::connect(bed.address).await.unwrap();
+        let mut early = TcpStream::connect(fixture.address).await.unwrap();
         assert!(early.read(&mut text).await.map_or(true, |length| length == 0));
-        bed.report.send_modify(|report| report.process = Process::Running);
-        let _application = TcpStream::connect(bed.address).await.unwrap();
-        bed.etcd.accept().await.unwrap();
+        fixture.report.send_modify(|report| report.process = Process::Running);
+        let _application = TcpStream::connect(fixture.address).await.unwrap();
+        fixture.etcd.accept().await.unwrap();
     }
 }

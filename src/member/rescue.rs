@@ -87,8 +87,8 @@ pub(crate) async fn replayed(
     let last = facts.ok_or_else(|| failed("it has no log".to_owned()))?.index;
     let Program { path: etcd, minor, .. } = program::find(&options.etcd_dir, &permit.grant.settings.version)
         .await
-        .map_err(|error| error.trouble())?;
-    let args = command::arguments(options, &scratch.0, minor, permit).map_err(|error| error.trouble())?;
+        .map_err(|error| error.problem())?;
+    let args = command::arguments(options, &scratch.0, minor, permit).map_err(|error| error.problem())?;
     let client = free().map_err(|error| failed(error.to_string()))?;
     let peer = free().map_err(|error| failed(error.to_string()))?;
     let child = Child::spawn(&etcd, &alone(args, client, peer), log)

@@ -29,7 +29,7 @@ use crate::{itself, rescue};
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Reason {
     let other = || Reason::new(Code::HostFault).place(format!("cannot restore: {}", chain(error)));
-    host::trouble(error).unwrap_or_else(other)
+    host::problem(error).unwrap_or_else(other)
 }
 
 /// Makes the data directory for a grant that its supervisor has not got yet. Call it where [`crate::Service::run`] may be.

@@ -49,8 +49,8 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
     let Some(safe) = chains.iter().rposition(verified) else { return Vec::new() };
     // Incremental backups continue during a full snapshot, so the newest set may not have caught up yet.
     let end = |chain: &Chain<'_>| (chain.epoch, chain.segments.iter().map(|segment| segment.last_rev).max());
-    let furthest = chains.iter().enumerate().max_by_key(|(_, chain)| end(chain));
-    let safe = furthest.map_or(safe, |(number, _)| number.min(safe));
+    let most_recent = chains.iter().enumerate().max_by_key(|(_, chain)| end(chain));
+    let safe = most_recent.map_or(safe, |(number, _)| number.min(safe));
     let (mut taken, mut gone) = (BTreeSet::new(), BTreeSet::new());
     for (number, chain) in chains.iter().enumerate().rev() {
         let (whole, full) = match keep {

@@ -119,8 +119,8 @@ fn given_back(minor: Minor) -> Result<Outcome> {
 /// A dry run reports what is missing, or what would be done, and changes nothing. So does a refused run.
 async fn dry_run(federation: &TestFederation, external: &ExternalEtcd) -> Result<()> {
     let (site, ca) = (federation.site("west")?, external.ca());
-    let stranger = SitePki::init(&federation.folder().join("stranger"), "x", "x.test")?;
-    let wrong = Pair::at(stranger.folder(), "peer-ca");
+    let outsider = SitePki::init(&federation.folder().join("stranger"), "x", "x.test")?;
+    let wrong = Pair::at(outsider.folder(), "peer-ca");
     let key = wrong.key.display().to_string();
     let refused = external.adopt(site, &wrong.cert, &["--peer-ca-key", &key, "--yes"]).await?;
     let reported = report(&refused)?;

@@ -257,7 +257,7 @@ fn s07(minor: Minor) -> Result<Outcome> {
         }
         federation.expect_external_cluster();
         external.spawn().context("starting the external etcd")?;
-        let stranger = federation.etcd_at(&site).await?;
+        let outsider = federation.etcd_at(&site).await?;
         let before = federation.observer.calls().await;
         federation.watch.from_now();
         federation.start(&site).await?;
@@ -289,7 +289,7 @@ fn s07(minor: Minor) -> Result<Outcome> {
             ensure!(status.members.len() == 3, "{:?}", status.members);
         }
         federation.observer.untouched_since(&before).await?;
-        quorate_harness::process::kill(stranger.pid);
+        quorate_harness::process::kill(outsider.pid);
         federation.settled(&THREE).await?;
         ensure!(federation.member(&site)? == id, "the member was replaced");
         federation.end(&THREE, 0..).await

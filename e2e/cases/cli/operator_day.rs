@@ -29,7 +29,7 @@ pub(super) const CASES: Cases = Cases::of(
 const MISSED: Duration = Duration::from_mins(1);
 
 /// A command line at one site.
-struct Desk<'a> {
+struct Terminal<'a> {
     sites: &'a Arc<Sites>,
     site: &'static str,
 }
@@ -47,7 +47,7 @@ impl Printed {
     }
 }
 
-impl Desk<'_> {
+impl Terminal<'_> {
     async fn run(&self, args: &[&str]) -> Result<Printed> {
         let site = self.sites.site(self.site)?;
         let mut command = self.sites.mesh.command(site);
@@ -108,8 +108,8 @@ fn a_day_on_the_command_line(minor: Minor) -> Result<Outcome> {
     })
 }
 
-fn desk<'a>(sites: &'a Arc<Sites>, site: &'static str) -> Desk<'a> {
-    Desk { sites, site }
+fn terminal<'a>(sites: &'a Arc<Sites>, site: &'static str) -> Terminal<'a> {
+    Terminal { sites, site }
 }
 
 /// The first manifest: a dry run, a refusal without `--yes`, and `apply` at three sites until it is effective.
@@ -117,7 +117,7 @@ async fn bootstrap(sites: &Arc<Sites>) -> Result<()> {
     sites.start_all().await?;
     let three = sites.spec(&["east", "west", "north"], &[]);
     let main = file(sites.folder(), "main.yaml", &three)?;
-    let east = desk(sites, "east");
+    let east = terminal(sites, "east");
     let manifests = sites.site("east")?.manifests();
 
     let dry = east.expect(0, &["apply", "-f", &main, "--dry-run"]).await?;
@@ -151,8 +151,9 @@ async fn bootstrap(sites: &Arc<Sites>) -> Result<()> {
     sites.reported(&["WaitingForClusters"]).await?;
     let late = east.expect(5, &["apply", "-f", &main, "--yes", "--timeout", "3"]).await?;
     contains(&late.err, &["timed out after 3 s", "WaitingForClusters"])?;
-    desk(sites, "west").expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;
-    let done = desk(sites, "north").expect(0, &["apply", "-f", &main, "--yes", "--timeout", "120"]).await?;
+    terminal(sites, "west").expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;
+    let done =
+        terminal(sites, "north").expect(0, &["apply", "-f", &main, "--yes", "--timeout", "120"]).await?;
     contains(
         &done.out,
         &["written: ", "demo.main.yaml", "demo/main: generation 1 is effective, 3 of 3 voters alive"],
@@ -169,7 +170,7 @@ async fn bootstrap(sites: &Arc<Sites>) -> Result<()> {
 
 /// Lists the endpoints for clients, and prints the variables with which etcdctl reaches every member.
 async fn connect(sites: &Arc<Sites>) -> Result<()> {
-    let east = desk(sites, "east");
+    let east = terminal(sites, "east");
     let list = east.expect(0, &["endpoints"]).await?.out;
     let urls: Vec<&str> = list.lines().collect();
     assert_eq!(urls.len(), 3, "{list}");
@@ -180,7 +181,7 @@ async fn connect(sites: &Arc<Sites>) -> Result<()> {
 
     let variables = east.expect(0, &["endpoints", "--shell"]).await?.out;
     let site = sites.site("east")?;
-    let mut shell = sites.mesh.stranger("operator", site, site.network.as_deref(), Path::new("sh"));
+    let mut shell = sites.mesh.spawn_other("operator", site, site.network.as_deref(), Path::new("sh"));
     shell
         .args(["-c", "eval \"$0\" && \"$1\" member list && \"$1\" endpoint health", &variables])
         .arg(etcd(Minor::V3_6)?.join("etcdctl"));
@@ -192,7 +193,7 @@ async fn connect(sites: &Arc<Sites>) -> Result<()> {
 
 /// Without an agent etcd itself is asked for the list.
 async fn without_agent(sites: &Arc<Sites>) -> Result<()> {
-    let east = desk(sites, "east");
+    let east = terminal(sites, "east");
     let list = east.expect(0, &["endpoints"]).await?.out;
     sites.mesh.run.kill("east", Kind::Agent);
     sites.gone("east", &[Kind::Agent], MISSED).await?;
@@ -204,7 +205,7 @@ async fn without_agent(sites: &Arc<Sites>) -> Result<()> {
 
 /// The plan of a change, and the simulation of a loss: neither changes anything.
 async fn foresee(sites: &Arc<Sites>) -> Result<()> {
-    let east = desk(sites, "east");
+    let east = terminal(sites, "east");
     let before = sites.watch.statuses();
     let swapped = file(sites.folder(), "swap.yaml", &sites.spec(&["east", "north", "south"], &[]))?;
     let dry = east.expect(0, &["apply", "-f", &swapped, "--dry-run"]).await?;
@@ -263,7 +264,7 @@ async fn foresee(sites: &Arc<Sites>) -> Result<()> {
 /// A healthy mesh has no errors, and each site has measured the round-trip time to every other one.
 async fn examine(sites: &Arc<Sites>) -> Result<()> {
     for site in ["east", "west", "south"] {
-        let printed = desk(sites, site).run(&["doctor", "-o", "json"]).await?;
+        let printed = terminal(sites, site).run(&["doctor", "-o", "json"]).await?;
         let doctor = printed.json()?;
         let errors: Vec<String> =
             findings(&doctor, "error").into_iter().filter(|text| !text.starts_with("disk")).collect();
@@ -289,7 +290,7 @@ async fn examine(sites: &Arc<Sites>) -> Result<()> {
             assert_eq!(doctor["federations"][0]["links"].as_array().map(Vec::len), Some(9), "{doctor}");
         }
     }
-    let text = desk(sites, "east").run(&["doctor"]).await?;
+    let text = terminal(sites, "east").run(&["doctor"]).await?;
     contains(&text.out, &["AGENT REACHES", "REACHES PEER PORT", "HOLDS SPEC", "state folder", "3.6."])?;
     Ok(())
 }
@@ -301,9 +302,9 @@ async fn swap(sites: &Arc<Sites>) -> Result<Outcome> {
     let spec = sites.spec(&["east", "north", "south"], &[]);
     let swapped = file(sites.folder(), "swap.yaml", &spec)?;
     for site in ["east", "north", "west"] {
-        desk(sites, site).expect(0, &["apply", "-f", &swapped, "--yes", "--wait=false"]).await?;
+        terminal(sites, site).expect(0, &["apply", "-f", &swapped, "--yes", "--wait=false"]).await?;
     }
-    let done = desk(sites, "south")
+    let done = terminal(sites, "south")
         .expect(0, &["apply", "-f", &swapped, "--yes", "--timeout", "180", "-o", "json"])
         .await?;
     assert_eq!(done.json()?[0]["done"], true);
@@ -323,7 +324,7 @@ async fn lose(sites: &Arc<Sites>) -> Result<()> {
             now.get("east").is_some_and(|status| status.arithmetic.alive == 2 && status.reason.is_some())
         })
         .await?;
-    let east = desk(sites, "east");
+    let east = terminal(sites, "east");
     // A link is down once three probes in a row have failed.
     let words = [
         "mesh south to east: last message from south",
@@ -389,7 +390,7 @@ fn read_all(folder: &Path, into: &mut Vec<(PathBuf, Vec<u8>)>) -> Result<()> {
 /// The support bundle contains all of a real site, but no line of its private keys and no key of the writer.
 async fn bundle(sites: &Arc<Sites>) -> Result<()> {
     let to = sites.folder().join("bundle");
-    desk(sites, "east").expect(0, &["support-bundle", "-o", &to.display().to_string()]).await?;
+    terminal(sites, "east").expect(0, &["support-bundle", "-o", &to.display().to_string()]).await?;
     let mut files = Vec::new();
     read_all(&to, &mut files)?;
     let names: Vec<String> = files
@@ -427,7 +428,7 @@ async fn bundle(sites: &Arc<Sites>) -> Result<()> {
         assert!(!text.contains(&prefix), "a key of a user is in {}", path.display());
     }
     let archive = sites.folder().join("east.tar.zst").display().to_string();
-    desk(sites, "east").expect(0, &["support-bundle", "-o", &archive]).await?;
+    terminal(sites, "east").expect(0, &["support-bundle", "-o", &archive]).await?;
     assert!(std::fs::metadata(&archive)?.len() > 10_000);
     Ok(())
 }

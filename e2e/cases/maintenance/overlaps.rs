@@ -80,9 +80,9 @@ fn s50(minor: Minor) -> Result<Outcome> {
         let (east, members) = (federation.site("east")?, federation.members());
         let uid =
             federation.until_executor("a uid", |status| status.uid.is_some()).await?.uid.context("no uid")?;
-        let stranger = SitePki::init(&federation.folder().join("stranger"), "east", TRUST_DOMAIN)?;
-        let joiner = Pair::at(stranger.folder(), "joiner");
-        stranger
+        let outsider = SitePki::init(&federation.folder().join("stranger"), "east", TRUST_DOMAIN)?;
+        let joiner = Pair::at(outsider.folder(), "joiner");
+        outsider
             .ensure(&Leaf::PeerClient { uid: uid.to_string(), slot: "main-east-1".to_owned() }, &joiner)?;
         let certs = async |args: &[&str]| quorate(&federation, "east", &[&["certs"], args].concat()).await;
         certs(&["rotate", "--timeout", "1"]).await?;

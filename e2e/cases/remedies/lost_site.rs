@@ -187,10 +187,10 @@ fn same_name(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let (federation, old) = lose_north(sites).await?;
         let config = federation.site("east")?.config().display().to_string();
-        let living =
+        let live =
             quorate(&federation, "east", &["mesh", "invite", "--config", &config, "--replace", "west"])
                 .await?;
-        ensure!(living.status.code() == Some(3), "a site that answers can be replaced: {living:?}");
+        ensure!(live.status.code() == Some(3), "a site that answers can be replaced: {live:?}");
         set_up(&federation, "north").await?;
         federation.site("north")?.apply(FEDERATION, &federation.one_voter_each(&THREE))?;
         let mut named = None;

@@ -89,12 +89,12 @@ impl Attacker {
     /// Sends the same false observation to both, repeatedly.
     pub(crate) async fn publish(&self, lie: &SiteObservation, times: u64) -> Result<()> {
         let body = serde_json::to_vec(lie)?;
-        let doors = [self.impostor(&self.honest[0])?, self.impostor(&self.honest[1])?];
+        let ports = [self.impostor(&self.honest[0])?, self.impostor(&self.honest[1])?];
         for version in 0..times {
             let send =
-                |door: &Impostor| Impostor::view(door.next(), format::OBSERVATION, &body, 1_000 + version);
-            for door in &doors {
-                let end = door.stream(vec![send(door)], Duration::from_millis(400)).await;
+                |port: &Impostor| Impostor::view(port.next(), format::OBSERVATION, &body, 1_000 + version);
+            for port in &ports {
+                let end = port.stream(vec![send(port)], Duration::from_millis(400)).await;
                 ensure!(end.is_none(), "the message was refused: {end:?}");
             }
         }

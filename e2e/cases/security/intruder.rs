@@ -97,8 +97,8 @@ fn unknown_certificates_garbage_and_old_tls_are_refused(minor: Minor) -> Result<
 
         // The same names, from another mesh.
         let external = tempfile::tempdir()?;
-        let stranger = SitePki::init(external.path(), "west", TRUST_DOMAIN)?;
-        let refused = handshake(&mesh, tls13, &agent_roots(east)?, &stranger.agent_pair()).await;
+        let outsider = SitePki::init(external.path(), "west", TRUST_DOMAIN)?;
+        let refused = handshake(&mesh, tls13, &agent_roots(east)?, &outsider.agent_pair()).await;
         assert!(refused.is_err(), "an agent of another mesh was let in: {refused:?}");
 
         // TLS 1.2, with certificates that are good.

@@ -45,11 +45,11 @@ fn certificates(minor: Minor) -> Result<Outcome> {
 
         // The same names, from another mesh.
         let elsewhere = folder.path().join("elsewhere");
-        let stranger = SitePki::init(&elsewhere, "west", TRUST_DOMAIN)?;
+        let outsider = SitePki::init(&elsewhere, "west", TRUST_DOMAIN)?;
         refused(
             &neighbours,
             "the agent of another mesh",
-            &stranger.agent_pair(),
+            &outsider.agent_pair(),
             &["connection refused", "agent of west", "quorate mesh accept"],
         )
         .await?;

@@ -47,7 +47,7 @@ async fn client(federation: &TestFederation, folder: &str) -> Result<EtcdClient>
         .zip(fs::read_to_string(folder.join("password")).ok());
     // The member may not have applied the last change yet.
     federation.client("north").await?.barrier().await?;
-    Ok(EtcdClient::foreign(&url, Some(&tls), login).await?)
+    Ok(EtcdClient::external(&url, Some(&tls), login).await?)
 }
 
 /// For /a/, /b/ and /ab: `r` if a key can be read, and `w` if it can be written.

@@ -16,7 +16,7 @@ impl Sites {
         let wan = Wan::start(self.net()?, &self.names)?;
         for (own, site) in (1..).zip(&self.mesh.sites) {
             let seen = |number: u8, other: &Site| {
-                if number == own { other.address } else { Wan::door(number) }
+                if number == own { other.address } else { Wan::proxy_address(number) }
             };
             let others = (1..).zip(&self.mesh.sites).map(|(number, other)| (other, seen(number, other)));
             site.name_members(others.clone())?;

@@ -26,7 +26,7 @@ async fn ask(cluster: &Cluster, args: &[&str]) -> Result<Value> {
 }
 
 /// Creates an etcd, backs it up, and deletes it with its volume and record. Returns its uid and its full snapshot.
-async fn life(here: &[Cluster]) -> Result<(Value, Value)> {
+async fn liveness(here: &[Cluster]) -> Result<(Value, Value)> {
     let (cluster, single) = (&here[0], json!({"members": 1, "allowSingleVoter": true}));
     cluster.apply(&mesh::federation(NAME, here, &single).to_string()).await?;
     mesh::until_settled(here, NAME, 1, SOON).await?;
@@ -47,7 +47,7 @@ async fn life(here: &[Cluster]) -> Result<(Value, Value)> {
 /// The agent keeps running all the time.
 fn same_name(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let (first, second) = (life(&clusters[..1]).await?, life(&clusters[..1]).await?);
+        let (first, second) = (liveness(&clusters[..1]).await?, liveness(&clusters[..1]).await?);
         ensure!(first.0 != second.0 && first.1 != second.1, "{first:?} and {second:?}");
         until("an agent that has forgotten the federation", SOON, async || {
             let text =

@@ -338,7 +338,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         let authority = company.self_signed(&key)?.pem();
         let leaf = CertificateParams::new([address.clone()])?.signed_by(&own, &Issuer::new(company, key))?;
         std::fs::write(files.path().join("server.pem"), leaf.pem() + &own.serialize_pem())?;
-        let mut door = Command::new("nsenter")
+        let mut port = Command::new("nsenter")
             .arg(format!("--net={}", home.network().display()))
             .args([
                 "socat",
@@ -367,7 +367,7 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         bucket.stored(COMPANY, done.revision).await?;
         let measured = done.kept().await?;
         gone(north, "company").await?;
-        door.kill().await?;
+        port.kill().await?;
         Ok(measured)
     }
     .boxed_local()

@@ -19,7 +19,7 @@ use crate::writes::Writes;
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("users::have_access_as_long_as_their_objects_exist", life),
+    Case::alone("users::have_access_as_long_as_their_objects_exist", liveness),
     Case::shared("users::get_the_layouts_of_their_consumers", layouts),
 ];
 
@@ -33,7 +33,7 @@ async fn delete(cluster: &Cluster, name: &str) -> Result<()> {
     cluster.kubectl(&["delete", "etcduser", name, "-n", namespace()]).await.map(drop)
 }
 
-fn life(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+fn liveness(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let east = &clusters[0];
         let apply =

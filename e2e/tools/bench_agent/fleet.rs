@@ -296,7 +296,7 @@ impl Federation {
             }],
             links: self.members.iter().map(link).collect(),
             leader: leads,
-            attention,
+            active: attention,
             has_data: true,
             seen: others().map(seen).collect(),
             endpoints: vec![MemberEndpoint {

@@ -118,12 +118,12 @@ async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Du
     loop {
         tokio::time::sleep(Duration::from_secs(10).min(settle)).await;
         agent.check()?;
-        let (calm, other) = shown.calm();
+        let (idle, other) = shown.idle();
         let (seconds, cpu, rss) = (clock.elapsed().as_secs(), agent.cpu_seconds()?, agent.rss_mib()?);
         let other = other.unwrap_or_default();
-        eprintln!("{seconds} s: {calm} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
+        eprintln!("{seconds} s: {idle} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
         if clock.elapsed() >= settle {
-            ensure!(calm == options.federations, "after {seconds} s only {calm} are idle; {other}");
+            ensure!(idle == options.federations, "after {seconds} s only {idle} are idle; {other}");
             return Ok(());
         }
     }

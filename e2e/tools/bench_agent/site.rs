@@ -102,7 +102,7 @@ impl Peer {
                 true_at: clock.now_ms(),
                 sites: vec![SiteName::new(SITES[0])?],
                 version: 1,
-                partings: Vec::new(),
+                removal_notices: Vec::new(),
             };
             publications.push((FederationPeers::new(Arc::clone(&mesh), key), publication));
         }
@@ -136,7 +136,7 @@ async fn poll(
             let attention = !federation.members.iter().all(runs);
             let member = publication.observation.members.first();
             let shown = member.is_some_and(|member| member.status.is_some());
-            let changed = attention != publication.observation.attention
+            let changed = attention != publication.observation.active
                 || shown != federation.members.get(site).is_some_and(runs);
             if changed {
                 publication.observation = Arc::new(federation.observation(number, site));

@@ -40,9 +40,9 @@ impl Shown {
     }
 
     /// Number of idle federations with all voters, and what the first other one waits for.
-    pub(crate) fn calm(&self) -> (usize, Option<String>) {
+    pub(crate) fn idle(&self) -> (usize, Option<String>) {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        let calm = |status: &Status| {
+        let idle = |status: &Status| {
             let good = status.arithmetic.voters == 3 && status.arithmetic.alive == 3;
             let ready = status
                 .conditions
@@ -50,9 +50,9 @@ impl Shown {
                 .any(|c| c.kind == ConditionType::Ready && c.status == ConditionStatus::True);
             good && ready && status.plan.is_empty()
         };
-        let other = all.iter().find(|(_, status)| !calm(status));
+        let other = all.iter().find(|(_, status)| !idle(status));
         let reported = other.map(|(name, status)| format!("{name}: {}", status.decision));
-        (all.values().filter(|status| calm(status)).count(), reported)
+        (all.values().filter(|status| idle(status)).count(), reported)
     }
 
     /// Waits until a member is reported as alive, or as not alive. Returns the time in milliseconds.

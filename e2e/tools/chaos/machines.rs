@@ -42,7 +42,7 @@ impl Machines {
     /// Starts the agent of a site.
     pub(crate) fn start(&self, field: &Sites, site: &Site) -> Result<()> {
         let mesh = &field.mesh;
-        let mut agent = mesh.stranger(&site.name, site, site.network.as_deref(), &program_of(site));
+        let mut agent = mesh.spawn_other(&site.name, site, site.network.as_deref(), &program_of(site));
         agent.args(["agent", "--config"]).arg(site.config());
         self.skew.rule(&site.name, &mut agent);
         let log = log_file(&site.log())?;

@@ -20,7 +20,7 @@ pub(crate) fn forbidden(site: &SiteName, url: &str, why: &str) -> Fault {
 
 /// Whether a fault is such a refusal, which does not pass by itself.
 pub(super) fn is_forbidden(fault: &Fault) -> bool {
-    fault.trouble.as_ref().is_some_and(|reason| reason.code == Code::StoreForbidden)
+    fault.problem.as_ref().is_some_and(|reason| reason.code == Code::StoreForbidden)
 }
 
 /// What the operator of a site permits to one namespace.

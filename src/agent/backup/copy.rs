@@ -47,8 +47,8 @@ impl<R: Runtime> Backups<R> {
         let Attempts { site, place, good, wait } = attempts;
         tracing::debug!(federation = %self.names.federation, to = place, %fault, "backup not copied yet");
         if at_once || good.elapsed() > REPORT_AFTER {
-            let trouble = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
-            self.local_backups.set_problem(place, Some(trouble));
+            let problem = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
+            self.local_backups.set_problem(place, Some(problem));
         }
         tokio::time::sleep(wait.pause()).await;
     }

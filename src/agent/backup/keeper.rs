@@ -153,8 +153,8 @@ mod tests {
 
         let offer = Offer { files: vec![FileId(1)], most: 1 << 20, ..Offer::default() };
         let from = Sender { uid: Some(UID), epoch: Epoch(1) };
-        let (stranger, way) = call(&west.1);
-        let refused = stranger.lacks(&way, from, &offer).await.unwrap_err().to_string();
+        let (outsider, way) = call(&west.1);
+        let refused = outsider.lacks(&way, from, &offer).await.unwrap_err().to_string();
         assert!(refused.contains("CertificateUnknown"), "{refused}");
         let (active, way) = call(&east.1);
         assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);

@@ -107,10 +107,10 @@ fn described(Leftover { federation, backups }: &Leftover) -> String {
 
 /// Removes the oldest backups of deleted federations that free so many bytes together. Returns a message for each, and
 /// whether that was enough.
-pub(super) async fn evict(root: &Path, bytes: u64, living: Option<Uid>) -> (Vec<String>, bool) {
+pub(super) async fn evict(root: &Path, bytes: u64, live: Option<Uid>) -> (Vec<String>, bool) {
     let Ok(_turn) = EVICTING.try_lock() else { return (Vec::new(), false) };
     let all = list(root, true, |_, _| true).await.unwrap_or_default();
-    let (chosen, mut removed) = (evicted(&all, bytes, living), Vec::new());
+    let (chosen, mut removed) = (evicted(&all, bytes, live), Vec::new());
     for old in &chosen {
         match remove(root, &old.federation, old.backups.uid).await {
             Ok(()) => {

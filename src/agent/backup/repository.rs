@@ -357,7 +357,7 @@ impl Repository {
             None => self.load().await?,
         };
         file.stays = true;
-        let (seq, foreign) = if let Some(known) = self.sets().file(file.id) {
+        let (seq, external) = if let Some(known) = self.sets().file(file.id) {
             (known.seq, false)
         } else {
             if manifest.retired.contains(&file.id) {
@@ -374,7 +374,7 @@ impl Repository {
                 sets.add(&listed);
             }
         });
-        *turn = Some(if foreign { self.load().await? } else { manifest });
+        *turn = Some(if external { self.load().await? } else { manifest });
         Ok(())
     }
 

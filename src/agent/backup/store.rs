@@ -234,8 +234,8 @@ impl<R: Runtime> Backups<R> {
                     continue;
                 }
                 if let Err(fault) = pruned {
-                    let trouble = Reason::new(Code::BackupUnverified).site(&self.names.site);
-                    self.local_backups.set_problem(&key, Some(trouble.place(format!("{url}: {fault}"))));
+                    let problem = Reason::new(Code::BackupUnverified).site(&self.names.site);
+                    self.local_backups.set_problem(&key, Some(problem.place(format!("{url}: {fault}"))));
                 }
                 tokio::time::sleep(wait.pause()).await;
             }

@@ -187,11 +187,11 @@ impl LocalBackups {
     }
 
     /// Sets what blocks the copy to a site, a pod or a store, or that nothing does any more.
-    pub(super) fn set_problem(&self, place: &str, trouble: Option<Reason>) {
-        if let (true, Some(trouble)) =
-            (self.edit_state(|local| local.set_problem(place, trouble.clone())), trouble)
+    pub(super) fn set_problem(&self, place: &str, problem: Option<Reason>) {
+        if let (true, Some(problem)) =
+            (self.edit_state(|local| local.set_problem(place, problem.clone())), problem)
         {
-            tracing::warn!(remedy = trouble.code.remedy(), "{trouble}");
+            tracing::warn!(remedy = problem.code.remedy(), "{problem}");
         }
     }
 

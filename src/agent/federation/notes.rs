@@ -46,15 +46,15 @@ impl Notes {
                 self.metrics.rejected(step.name());
                 tracing::error!(%federation, %step, %violation, "the independent check refused the planned step: a bug");
             }
-            Note::Failed(what, Failure { text, trouble: None }) => {
+            Note::Failed(what, Failure { text, problem: None }) => {
                 if self.failing.entry(what).or_default().is_new(&text) {
                     tracing::warn!(%federation, what, fault = text, "operation failed; will retry");
                 }
             }
-            Note::Failed(what, Failure { trouble: Some(trouble), .. }) => {
-                if self.failing.entry(what).or_default().is_new(&trouble.to_string()) {
-                    let (reason, remedy) = (trouble.code.name(), trouble.code.remedy());
-                    tracing::error!(%federation, what, reason, remedy, "{trouble}");
+            Note::Failed(what, Failure { problem: Some(problem), .. }) => {
+                if self.failing.entry(what).or_default().is_new(&problem.to_string()) {
+                    let (reason, remedy) = (problem.code.name(), problem.code.remedy());
+                    tracing::error!(%federation, what, reason, remedy, "{problem}");
                 }
             }
             Note::Succeeded(what) => {

@@ -19,14 +19,14 @@ pub(super) async fn sample(
     true_at: u64,
 ) -> Sampled {
     let own = slots.into_iter().map(|slot| async { etcd.status(&slot).await.map(|status| (slot, status)) });
-    let foreign = async {
+    let external = async {
         match adopt {
-            Some(adopt) => etcd.foreign(&adopt.cluster, &adopt.endpoints).await,
+            Some(adopt) => etcd.external(&adopt.cluster, &adopt.endpoints).await,
             None => Vec::new(),
         }
     };
-    let (own, foreign) = futures::future::join(futures::future::join_all(own), foreign).await;
-    let statuses: Vec<(Slot, Status)> = own.into_iter().flatten().chain(foreign).collect();
+    let (own, external) = futures::future::join(futures::future::join_all(own), external).await;
+    let statuses: Vec<(Slot, Status)> = own.into_iter().flatten().chain(external).collect();
     let mut leading = None;
     // The commit index was read with the status, before any other member was asked.
     if let Some((slot, _)) = statuses.iter().find(|(_, status)| status.leader == Some(status.member)) {

@@ -22,8 +22,8 @@ fn in_use(registry: &Registry, federation: &FederationKey, uid: Uid) -> bool {
             .as_ref()
             .and_then(|(_, spec)| spec.restore.as_ref())
             .map(|restore| restore.confirm.uid);
-        let lives = published.status.uid == Some(uid) && !(published.gone && published.own.is_none());
-        lives || (restored == Some(uid) && published.status.uid.is_none())
+        let is_alive = published.status.uid == Some(uid) && !(published.gone && published.own.is_none());
+        is_alive || (restored == Some(uid) && published.status.uid.is_none())
     })
 }
 

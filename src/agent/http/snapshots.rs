@@ -146,7 +146,7 @@ pub(crate) async fn answer(
         };
         let done = updates.wait_for(|published| saved(published, how, wanted));
         if !matches!(tokio::time::timeout(SNAPSHOT_TIMEOUT, done).await, Ok(Ok(_))) {
-            return problem(504, &trouble(&federation.published()));
+            return problem(504, &backup_problem(&federation.published()));
         }
     }
     // The caller is about to delete the etcd.
@@ -156,13 +156,16 @@ pub(crate) async fn answer(
             Ok(Ok(())) => {}
             Ok(Err(fault)) => return problem(502, &format!("the store cannot be used: {fault}")),
             Err(_) => {
-                return problem(504, &format!("not in the store: {}", trouble(&federation.published())));
+                return problem(
+                    504,
+                    &format!("not in the store: {}", backup_problem(&federation.published())),
+                );
             }
         }
     }
     let published = federation.published();
     let Some(copies) = published.view.as_deref().and_then(backup::newest) else {
-        return problem(404, &trouble(&published));
+        return problem(404, &backup_problem(&published));
     };
     let Latest { full_snapshot, mut delta_snapshots } = latest(copies, is_final);
     json(
@@ -176,7 +179,7 @@ pub(crate) async fn answer(
 }
 
 /// What blocks backups, as the status describes it.
-fn trouble(published: &Published) -> String {
+fn backup_problem(published: &Published) -> String {
     let reported =
         published.status.conditions.iter().find(|condition| condition.kind == ConditionType::BackupReady);
     reported.map_or_else(|| "backup state unknown".to_owned(), |condition| condition.message.clone())

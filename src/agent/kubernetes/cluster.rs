@@ -62,7 +62,7 @@ pub(super) fn refusal(error: &kube::Error) -> Fault {
     if let kube::Error::Api(status) = error {
         let mut causes = status.details.iter().flat_map(|details| &details.causes);
         let ends = causes.find(|cause| cause.reason == TERMINATING);
-        fault.trouble =
+        fault.problem =
             ends.map(|cause| Reason::new(Code::NamespaceTerminating).place(cause.message.as_str()));
     }
     fault

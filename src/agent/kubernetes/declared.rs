@@ -215,7 +215,7 @@ impl SpecWatcher {
 
     async fn apply_declaration(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {
         let manifest = Arc::new(manifest);
-        let placed_anew = {
+        let placed_again = {
             let mut known = self.known.lock().await;
             known.problems.remove(key);
             self.report_problems(&known);
@@ -232,7 +232,7 @@ impl SpecWatcher {
         self.hold(object, true).await;
         self.registry.manifest(manifest).await;
         // Existing objects have the previous `FederatedEtcd` as their owner, or none, and need this one.
-        if self.report(key, object).await || placed_anew {
+        if self.report(key, object).await || placed_again {
             self.registry.reconcile(key).await;
         }
     }

@@ -6,7 +6,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
-use quorate_core::lease::{Claim, LIFE_MS, Move, RENEW_MS, Watcher};
+use quorate_core::lease::{Claim, LEASE_DURATION_MS, Move, RENEW_MS, Watcher};
 use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 
@@ -93,7 +93,7 @@ impl LeaderElection {
         }
         *holder_identity = holder;
         *renew_time = now.map(MicroTime);
-        *lease_duration_seconds = i32::try_from(LIFE_MS / 1_000).ok();
+        *lease_duration_seconds = i32::try_from(LEASE_DURATION_MS / 1_000).ok();
         lease.metadata.name = Some(self.name.clone());
         let parameters = PostParams::default();
         if lease.metadata.resource_version.is_some() {

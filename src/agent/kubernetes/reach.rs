@@ -91,7 +91,7 @@ impl ClusterCache {
     }
 
     /// What keeps the pod of a slot from running, or from being created.
-    pub(super) fn trouble(&self, federation: &FederationKey, slot: &Slot) -> Option<String> {
+    pub(super) fn problem(&self, federation: &FederationKey, slot: &Slot) -> Option<String> {
         let (namespace, set) = (federation.namespace.as_str(), slot.name(&federation.name));
         let Some(pod) = self.pods.get(namespace, &names::pod(&set)) else {
             return self.refusals.of(namespace, &set);

@@ -21,7 +21,7 @@ use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
-use quorate_link::pki::{ForeignPeers, Scope};
+use quorate_link::pki::{ExternalPeers, Scope};
 use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
@@ -37,7 +37,7 @@ use super::{folder, names, paths};
 use crate::etcd::Listen;
 use crate::host::Site;
 use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
-use crate::process::foreign_peers;
+use crate::process::external_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::bundles::Sources;
@@ -72,7 +72,7 @@ pub(super) struct Shared {
     /// See [`ClientAccess::written`].
     written: watch::Sender<Option<u64>>,
     users: Mutex<users::Published>,
-    foreign: ForeignPeers,
+    external: ExternalPeers,
     topology: watch::Sender<Topology>,
     /// The version that was checked last, and the result. The images only change with the agent's configuration.
     checked: Mutex<Option<Box<(String, Found)>>>,
@@ -95,7 +95,7 @@ impl KubernetesRuntime {
         federation: &FederationKey,
     ) -> Self {
         let folder = store::folder(&site.config.state_dir, federation);
-        let foreign = foreign_peers(&site.pki, &folder);
+        let external = external_peers(&site.pki, &folder);
         let shared = Shared {
             site: site.clone(),
             section: Arc::clone(section),
@@ -112,7 +112,7 @@ impl KubernetesRuntime {
             trusts: Mutex::default(),
             written: watch::Sender::default(),
             users: Mutex::default(),
-            foreign,
+            external,
             topology: watch::Sender::default(),
             checked: Mutex::default(),
             restoring: Mutex::default(),
@@ -252,8 +252,8 @@ impl Shared {
     /// Reports why pods do not run, since their supervisors cannot.
     fn report_pod_problems(&self) {
         for slot in self.local_slots() {
-            if let Some(trouble) = self.cache.trouble(&self.federation, &slot) {
-                self.supervisors.hindered(&slot, Fault::new(trouble));
+            if let Some(problem) = self.cache.problem(&self.federation, &slot) {
+                self.supervisors.blocked(&slot, Fault::new(problem));
             }
         }
     }
@@ -359,7 +359,7 @@ impl Shared {
             peer_url: self.peer_url(&wanted.slot),
             client_urls: vec![format!("https://{host}:{}", port::MEMBER.client)],
             certificates: Certificates::in_folder(Path::new(paths::CONFIG)),
-            foreign_peers: self.foreign.active(),
+            external_peers: self.external.active(),
             trust_domain: self.site.config.trust_domain.clone(),
             outside_mark: Path::new(paths::HIGHWATER).join(MARK_KEY),
             log_level: self.site.config.log_level.clone(),
@@ -380,7 +380,7 @@ impl Shared {
             ClientScope::Local => Some(Vec::new()),
         };
         let subject = self.subject(wanted, address, further);
-        let sources = Sources { pki: &self.site.pki, foreign: &self.foreign, shared: shared.as_deref() };
+        let sources = Sources { pki: &self.site.pki, external: &self.external, shared: shared.as_deref() };
         let sites = subject.ensure(&certificates, sources, &self.supervisors)?;
         *self.trusts.lock() = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
         let member = self.member(wanted, address);

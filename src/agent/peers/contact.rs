@@ -22,7 +22,7 @@ struct Known {
     /// The last differences of the wall clocks, ms.
     clocks: VecDeque<i64>,
     certificate_ends: Option<u64>,
-    trouble: Option<String>,
+    problem: Option<String>,
     /// Set while it answers with CA roots that are not trusted here.
     untrusted: Option<Code>,
     inbound: Vec<InboundLink>,
@@ -43,13 +43,13 @@ impl Contacts {
     pub(super) fn connected(&self, peer: &SiteName, version: &str) {
         self.with(peer, |known| {
             known.version = Some(version.chars().take(64).collect());
-            (known.trouble, known.untrusted) = (None, None);
+            (known.problem, known.untrusted) = (None, None);
         });
     }
 
     /// The outgoing connection to a peer was lost.
     pub(super) fn lost(&self, peer: &SiteName, why: &str) {
-        self.with(peer, |known| known.trouble = Some(why.to_owned()));
+        self.with(peer, |known| known.problem = Some(why.to_owned()));
     }
 
     /// The last connection to a peer has failed because of its CA roots, or for another cause.
@@ -100,7 +100,7 @@ impl Contacts {
             // The fastest message makes the clock of the peer look latest.
             clock_skew_ms: known.clocks.iter().max().copied(),
             certificate_ends: known.certificate_ends,
-            trouble: known.trouble.clone(),
+            problem: known.problem.clone(),
             inbound: known.inbound.clone(),
             ..PeerReport::default()
         })
@@ -145,9 +145,9 @@ mod tests {
         let contacts = Contacts::default();
         let west = SiteName::new("west").unwrap();
         contacts.lost(&west, "connection refused");
-        assert_eq!(contacts.report(&west).trouble.as_deref(), Some("connection refused"));
+        assert_eq!(contacts.report(&west).problem.as_deref(), Some("connection refused"));
         contacts.connected(&west, "0.1.0");
         let report = contacts.report(&west);
-        assert_eq!((report.trouble, report.version.as_deref()), (None, Some("0.1.0")));
+        assert_eq!((report.problem, report.version.as_deref()), (None, Some("0.1.0")));
     }
 }

@@ -46,7 +46,7 @@ use tokio::sync::watch;
 
 use crate::federation::{Handle, Input, Question, Reply};
 use crate::metrics::Metrics;
-use crate::ports::{Parting, Publication, Sender};
+use crate::ports::{Publication, RemovalNotice, Sender};
 pub use copies::Offer;
 pub(crate) use reach::leads_out;
 pub use server::router;
@@ -128,7 +128,7 @@ struct PublishedView {
     version: u64,
     true_at: u64,
     sites: Vec<SiteName>,
-    partings: Vec<Parting>,
+    removal_notices: Vec<RemovalNotice>,
     /// The number of the last change of these fields.
     change: u64,
 }
@@ -407,7 +407,8 @@ impl FederationPeers {
 
     /// Publishes the local observation to the agents of some sites. Does not block.
     pub fn publish(&self, publication: Publication) {
-        let Publication { federation, from, observation, true_at, sites, version, partings } = publication;
+        let Publication { federation, from, observation, true_at, sites, version, removal_notices } =
+            publication;
         let mut published = self.mesh.published.lock();
         let old = published.get_mut(&federation);
         let sites_changed = match old {
@@ -415,7 +416,7 @@ impl FederationPeers {
                 if old.version == version
                     && old.sites == sites
                     && old.envelope == from
-                    && old.partings == partings =>
+                    && old.removal_notices == removal_notices =>
             {
                 old.true_at = true_at;
                 return;
@@ -432,7 +433,7 @@ impl FederationPeers {
                     version,
                     true_at,
                     sites,
-                    partings,
+                    removal_notices,
                     change,
                 };
                 published.insert(federation, entry);

@@ -34,7 +34,7 @@ pub(super) async fn send_notices(
             _ = all.tick() => reported.clear(),
             changed = wake.changed() => if changed.is_err() { return },
         }
-        for (key, retired) in partings(&mesh, &peer) {
+        for (key, retired) in removal_notices(&mesh, &peer) {
             if reported.get(&key) == Some(&retired) {
                 continue;
             }
@@ -52,11 +52,11 @@ pub(super) async fn send_notices(
     }
 }
 
-fn partings(mesh: &Mesh, peer: &SiteName) -> Vec<(FederationKey, Retired)> {
+fn removal_notices(mesh: &Mesh, peer: &SiteName) -> Vec<(FederationKey, Retired)> {
     let published = mesh.published.lock();
     let of = |key: &FederationKey, published: &super::PublishedView| {
-        let parting = published.partings.iter().find(|parting| parting.site == *peer)?;
-        Some((key.clone(), parting.retired.clone()))
+        let notice = published.removal_notices.iter().find(|notice| notice.site == *peer)?;
+        Some((key.clone(), notice.retired.clone()))
     };
     published.iter().filter_map(|(key, published)| of(key, published)).collect()
 }

@@ -354,10 +354,10 @@ async fn viewed(
 
 /// An agent may report only its own site and members.
 fn own_only(site: &SiteName, observation: &SiteObservation) -> Result<(), Refusal> {
-    let foreign =
+    let external =
         observation.members.iter().map(|m| &m.slot).chain(observation.offers.iter().map(|o| &o.slot));
-    let foreign = foreign.map(|slot| &slot.site).chain([&observation.site]).find(|other| *other != site);
-    match foreign {
+    let external = external.map(|slot| &slot.site).chain([&observation.site]).find(|other| *other != site);
+    match external {
         Some(other) => {
             Err(Refusal { reason: "SpeaksForOthers", detail: format!("{site} speaks for {other}") })
         }

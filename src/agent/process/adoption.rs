@@ -11,7 +11,7 @@ use quorate_core::adopt::{CertificateKind, CertificateRequest};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::durable;
 use quorate_link::options::Certificates;
-use quorate_link::pki::{self, ForeignPeers, Leaf, Pair};
+use quorate_link::pki::{self, ExternalPeers, Leaf, Pair};
 
 use crate::ports::Fault;
 
@@ -32,7 +32,7 @@ pub struct Wanted {
 /// See the module; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ProcessAdoption {
-    peers: ForeignPeers,
+    peers: ExternalPeers,
     federation: FederationKey,
     members: PathBuf,
     certificates: &'static str,
@@ -52,7 +52,7 @@ fn fault(error: &pki::Error) -> Fault {
 impl ProcessAdoption {
     /// `folder` is that of the federation, `certificates` that within a slot's, `credentials` the operator's.
     pub fn new(
-        peers: ForeignPeers,
+        peers: ExternalPeers,
         federation: FederationKey,
         folder: &Path,
         certificates: &'static str,
@@ -193,7 +193,7 @@ mod tests {
         let key = FederationKey { namespace: ObjectName::new("etcd").unwrap(), name };
         let pki = SitePki::init(&at("west"), "west", "quorate.test").unwrap();
         let credentials = credentials(&at("west"), &key);
-        let peers = ForeignPeers::new(pki, at("west/foreign"));
+        let peers = ExternalPeers::new(pki, at("west/foreign"));
         let adoption = ProcessAdoption::new(peers.clone(), key, &at("west/fed"), "pki", credentials.clone());
         assert!(adoption.trust(Some(&std::fs::read_to_string(&ca.cert).unwrap())).unwrap());
         let slot = Slot { site: west.clone(), ordinal: 0, zone: default_zone() };

@@ -31,13 +31,13 @@ impl Identity {
         start_time(&stat).map(|start_time| Self { pid, start_time })
     }
 
-    pub(super) fn lives(self) -> bool {
+    pub(super) fn is_running(self) -> bool {
         Self::of(self.pid) == Some(self)
     }
 
     fn signal(self, signal: Signal) {
         // The start time was compared a moment ago; a pid is not used again that soon.
-        if self.lives()
+        if self.is_running()
             && let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
             && let Err(error) = rustix::process::kill_process(pid, signal)
         {
@@ -78,7 +78,7 @@ impl Running {
             // An error means that there is nothing to wait for.
             Self::Child(child, _) => drop(child.wait().await),
             Self::Adopted(identity) => {
-                while identity.lives() {
+                while identity.is_running() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
@@ -93,7 +93,7 @@ fn file(volume: &Path) -> std::path::PathBuf {
 /// The supervisor that an earlier agent started for this volume, if it still runs.
 pub(super) fn adopt(volume: &Path) -> Option<Running> {
     let identity: Identity = durable::read(&file(volume), FORMAT).ok().flatten()?;
-    identity.lives().then_some(Running::Adopted(identity))
+    identity.is_running().then_some(Running::Adopted(identity))
 }
 
 /// The supervisor that uses this volume, even if no agent started it, but the operator or the host's init system. It is
@@ -131,12 +131,12 @@ pub(super) fn remember(volume: &Path, identity: Identity) -> Result<(), durable:
 /// Ends the supervisor of a volume: SIGTERM, then SIGKILL after `timeout`.
 pub(super) async fn stop(volume: &Path, known: Option<Identity>, timeout: Duration) {
     // The file may have been deleted together with the volume.
-    let known = known.filter(|known| known.lives());
+    let known = known.filter(|known| known.is_running());
     let found = known.or_else(|| durable::read::<Identity>(&file(volume), FORMAT).ok().flatten());
     let Some(identity) = found else { return };
     identity.signal(Signal::TERM);
     let gone = async {
-        while identity.lives() {
+        while identity.is_running() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -153,8 +153,8 @@ mod tests {
     #[test]
     fn a_process_is_known_by_its_start_time() {
         let own = Identity::of(std::process::id()).unwrap();
-        assert!(own.lives());
-        assert!(!Identity { start_time: own.start_time + 1, ..own }.lives());
+        assert!(own.is_running());
+        assert!(!Identity { start_time: own.start_time + 1, ..own }.is_running());
         let line = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4711 0 0";
         assert_eq!(start_time(line), Some(4711));
         assert_eq!(start_time(&line.replace(" S ", " Z ")), None);

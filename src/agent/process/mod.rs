@@ -23,7 +23,7 @@ use quorate_link::clock::Clock;
 use quorate_link::drain::Shutdown;
 use quorate_link::etcd::program;
 use quorate_link::options::Certificates;
-use quorate_link::pki::{ForeignPeers, SitePki};
+use quorate_link::pki::{ExternalPeers, SitePki};
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
@@ -57,7 +57,7 @@ struct Shared {
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the folders of the members, as last written.
     trusts: Mutex<Vec<SiteName>>,
-    foreign: ForeignPeers,
+    external: ExternalPeers,
     /// The sites whose applications may connect to the members, once they are known.
     shares: Mutex<Option<Vec<SiteName>>>,
     clock: Clock,
@@ -91,7 +91,7 @@ impl ProcessRuntime {
     pub fn new(setup: Setup, federation: FederationKey, shutdown: Shutdown) -> Self {
         let Setup { site, addresses, pki, tls, executable, metrics } = setup;
         let folder = store::folder(&site.state_dir, &federation);
-        let foreign = foreign_peers(&pki, &folder);
+        let external = external_peers(&pki, &folder);
         let supervisors = Supervisors::new(federation.clone(), tls);
         let shared = Shared {
             site,
@@ -106,7 +106,7 @@ impl ProcessRuntime {
             lasting: Lasting::new(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
-            foreign,
+            external,
             shares: Mutex::default(),
             clock: Clock::start(),
         };
@@ -181,8 +181,8 @@ fn variables(text: &str) -> Variables {
 }
 
 /// The trust in the peers of an external etcd, stored with the federation.
-pub fn foreign_peers(pki: &SitePki, federation: &Path) -> ForeignPeers {
-    ForeignPeers::new(pki.clone(), federation.join("foreign"))
+pub fn external_peers(pki: &SitePki, federation: &Path) -> ExternalPeers {
+    ExternalPeers::new(pki.clone(), federation.join("foreign"))
 }
 
 impl Runtime for ProcessRuntime {
@@ -251,7 +251,7 @@ impl Runtime for ProcessRuntime {
         for wanted in files::found(&self.shared.folder.join("members")) {
             match self.supervise(&wanted).await {
                 // A problem of the host says nothing about the member.
-                Err(error) if error.trouble.is_some() => result = Err(error),
+                Err(error) if error.problem.is_some() => result = Err(error),
                 Err(error) => tracing::warn!(slot = %wanted.slot, %error, "a member cannot be supervised"),
                 Ok(()) => {}
             }
@@ -268,7 +268,7 @@ impl Runtime for ProcessRuntime {
 
     async fn inspect(&self, version: &str) -> Result<Version, Reason> {
         let found = program::find(&slot::etcd_dir(&self.shared.site), version).await;
-        found.map(|program| program.version).map_err(|error| error.trouble())
+        found.map(|program| program.version).map_err(|error| error.problem())
     }
 
     async fn suspend(&self, slot: &Slot) -> Result<(), Fault> {

@@ -57,7 +57,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         provided: None,
     };
     let sites = shared.shared();
-    let sources = Sources { pki: &shared.pki, foreign: &shared.foreign, shared: sites.as_deref() };
+    let sources = Sources { pki: &shared.pki, external: &shared.external, shared: sites.as_deref() };
     shared.trusting(&subject.ensure(&files, sources, &shared.supervisors)?);
     let Address { ordinal: _, bind, ports, peer_url, also: _ } = address;
     let site = &shared.site;
@@ -74,7 +74,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
         peer_url,
         client_urls: vec![format!("https://{}", SocketAddr::new(bind, ports.client))],
         certificates: files,
-        foreign_peers: shared.foreign.active(),
+        external_peers: shared.external.active(),
         trust_domain: site.trust_domain.clone(),
         log_level: site.log_level.clone(),
         volume: volume.clone(),
@@ -84,7 +84,7 @@ fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
     let path = volume.join(options::FILE);
     durable::write_file(&path, &text, durable::PRIVATE).map_err(|error| Fault::from_error(&error))?;
     let process = shared.processes.lock().get(&wanted.slot).copied();
-    match process.filter(|process| process.lives()) {
+    match process.filter(|process| process.is_running()) {
         Some(process) => child::remember(&volume, process).map_err(|error| Fault::from_error(&error)),
         None => Ok(()),
     }
@@ -144,7 +144,7 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised, mut asked: wat
                 shared.supervisors.report(&wanted.slot, None);
                 tracing::warn!(slot = %wanted.slot, "the supervisor ended; restarting it");
             }
-            Err(fault) => shared.supervisors.hindered(&wanted.slot, fault),
+            Err(fault) => shared.supervisors.blocked(&wanted.slot, fault),
         }
         shared.metrics.restarted();
         if shared.clock.now_ms().saturating_sub(began) > SETTLED_MS {

@@ -9,7 +9,7 @@ use quorate_core::id::SiteName;
 use quorate_core::isolation::{BundleIndex, UserRoots};
 use quorate_link::durable;
 use quorate_link::options::Certificates;
-use quorate_link::pki::{self, ForeignPeers, Root, Scope, SitePki};
+use quorate_link::pki::{self, ExternalPeers, Root, Scope, SitePki};
 use quorate_link::tls::pem;
 use quorate_link::tls::provided::joined;
 
@@ -30,7 +30,7 @@ pub(super) fn index(path: &Path) -> BundleIndex {
 #[derive(Clone, Copy)]
 pub(crate) struct Sources<'a> {
     pub(crate) pki: &'a SitePki,
-    pub(crate) foreign: &'a ForeignPeers,
+    pub(crate) external: &'a ExternalPeers,
     /// The other sites whose applications are admitted; while these are unknown, the same ones as before.
     pub(crate) shared: Option<&'a [SiteName]>,
 }
@@ -81,7 +81,7 @@ impl Bundles {
         sources: Sources<'_>,
         provided: &str,
     ) -> Result<Vec<String>, pki::Error> {
-        let (Sources { pki, foreign, shared }, path) = (sources, index_path(files));
+        let (Sources { pki, external, shared }, path) = (sources, index_path(files));
         let (trust, mut index) = (pki.trust(), index(&path));
         let sites = trust.sites()?;
         let mut constrain = |kind, roots: String| {
@@ -89,7 +89,7 @@ impl Bundles {
             index.constrained.extend(pki::digests(&constrained).into_iter().zip(pki::digests(&roots)));
             Ok::<_, pki::Error>(constrained)
         };
-        let peers = constrain(Root::Peer, trust.peer_bundle(&sites)?)? + &foreign.bundle()?;
+        let peers = constrain(Root::Peer, trust.peer_bundle(&sites)?)? + &external.bundle()?;
         let clients = if let (None, Ok(before)) = (shared, fs::read_to_string(&files.client_roots)) {
             before
         } else {

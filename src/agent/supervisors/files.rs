@@ -68,7 +68,7 @@ impl Subject {
             pki.ensure(&server, &files.client()).map_err(fault)?;
             Provided::remove(files).map_err(|error| Fault::from_error(&error))?;
         }
-        let adopted = sources.foreign.active();
+        let adopted = sources.external.active();
         for (leaf, pair) in leaves {
             if adopted && leaf.root() == Root::Peer {
                 // Only the CA of the external etcd can issue and renew it.
@@ -92,9 +92,9 @@ impl Subject {
 /// Whether a certificate is valid for long enough (rule I9).
 fn lasts(path: &Path) -> bool {
     let Ok(validity) = pki::validity(path) else { return false };
-    let life = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
+    let lifetime = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
     let left = validity.not_after.duration_since(Clock::wall()).unwrap_or_default();
-    validity.not_before <= Clock::wall() && left > DAY.min(life / 4)
+    validity.not_before <= Clock::wall() && left > DAY.min(lifetime / 4)
 }
 
 /// Whether the certificates of each slot are valid for long enough, as of the last minute.

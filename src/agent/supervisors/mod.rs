@@ -181,7 +181,7 @@ impl Supervisors {
                 return;
             }
             if let Some(reason) =
-                next.hindered.as_ref().filter(|new| state.report.hindered.as_ref() != Some(*new))
+                next.blocked.as_ref().filter(|new| state.report.blocked.as_ref() != Some(*new))
             {
                 tracing::error!(
                     federation = %self.federation, %slot, reason = reason.code.name(), remedy = reason.code.remedy(),
@@ -203,13 +203,13 @@ impl Supervisors {
     }
 
     /// Stores the reason why a supervisor cannot be started.
-    pub fn hindered(&self, slot: &Slot, fault: Fault) {
+    pub fn blocked(&self, slot: &Slot, fault: Fault) {
         let text = fault.to_string();
-        let reason = fault.trouble.unwrap_or_else(|| Reason::new(Code::HostFault).place(text));
+        let reason = fault.problem.unwrap_or_else(|| Reason::new(Code::HostFault).place(text));
         let reason = reason.site(&slot.site);
         self.report(
             slot,
-            Some(MemberReport { hindered: Some(reason), ..MemberReport::unknown(slot.clone()) }),
+            Some(MemberReport { blocked: Some(reason), ..MemberReport::unknown(slot.clone()) }),
         );
     }
 

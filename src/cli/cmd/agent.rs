@@ -94,7 +94,7 @@ async fn follow(config: PathBuf, flags: Vec<(Key, String)>, peers: watch::Sender
 fn failure(error: Error) -> Failure {
     match &error {
         Error::State(state) => {
-            let remedy = host::trouble(state).map(|trouble| trouble.code.remedy());
+            let remedy = host::problem(state).map(|problem| problem.code.remedy());
             let failure = Failure::new(Exit::Unsafe, error);
             match remedy {
                 Some(remedy) => failure.hint(remedy),

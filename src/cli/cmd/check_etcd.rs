@@ -28,7 +28,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { version, folder, result } = args;
     let found = program::find(&folder, &version).await;
-    let found = found.map(|program| program.version).map_err(|error| error.trouble());
+    let found = found.map(|program| program.version).map_err(|error| error.problem());
     let json = serde_json::to_vec(&found).context("cannot encode the result")?;
     std::fs::write(&result, json).with_context(|| format!("cannot write {}", result.display()))?;
     Ok(ExitCode::SUCCESS)

@@ -232,9 +232,9 @@ impl Loss {
             members()
                 .filter(|member| matches!(member.state, IncarnationState::Voter | IncarnationState::Started))
         };
-        let furthest = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
+        let most_recent = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
         let lost = members().filter(|member| member.state == IncarnationState::Lost).count();
-        let mode = match (from, furthest, saved) {
+        let mode = match (from, most_recent, saved) {
             (Some(Origin::Nothing), ..) => RestoreMode::Empty,
             (Some(Origin::Snapshot), ..) => RestoreMode::Snapshot,
             (None, ..) if diverged => {
@@ -247,7 +247,7 @@ impl Loss {
             }
             (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
             // A member that was unreachable for days has older data than the backups.
-            (None, Some(furthest), Some((saved, _))) if furthest < saved => RestoreMode::Snapshot,
+            (None, Some(most_recent), Some((saved, _))) if most_recent < saved => RestoreMode::Snapshot,
             (None, None, Some((saved, _))) => {
                 let silent = left().map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ");
                 return refused(

@@ -148,9 +148,9 @@ mod tests {
         let status = |name: &str, reason: Option<Code>| {
             fixture(|status| (status.name, status.reason) = (name.to_owned(), reason.map(Reason::from)))
         };
-        let (lives, deleted) = (|| status("main", None), || status("single", Some(Code::Deleted)));
-        assert_eq!(only(vec![lives(), deleted()]).unwrap().name, "main");
+        let (alive, deleted) = (|| status("main", None), || status("single", Some(Code::Deleted)));
+        assert_eq!(only(vec![alive(), deleted()]).unwrap().name, "main");
         assert_eq!(only(vec![deleted()]).unwrap().name, "single");
-        assert!(only(vec![lives(), lives()]).is_err());
+        assert!(only(vec![alive(), alive()]).is_err());
     }
 }

@@ -104,8 +104,8 @@ pub fn expired(all: &[Leftover], keep_s: u64, now_s: u64) -> impl Iterator<Item 
 }
 
 /// The oldest ones of deleted federations that together free so many bytes for a living one; none if all are too few.
-pub fn evicted(all: &[Leftover], bytes: u64, living: Option<Uid>) -> Vec<&Leftover> {
-    let deleted = |old: &&Leftover| old.backups.deleted_at.is_some() && Some(old.backups.uid) != living;
+pub fn evicted(all: &[Leftover], bytes: u64, live: Option<Uid>) -> Vec<&Leftover> {
+    let deleted = |old: &&Leftover| old.backups.deleted_at.is_some() && Some(old.backups.uid) != live;
     let mut oldest: Vec<&Leftover> = all.iter().filter(deleted).collect();
     oldest.sort_by_key(|old| old.backups.deleted_at);
     let mut freed = 0;

@@ -26,7 +26,7 @@ pub struct BackupState {
     /// The last request after which the newest set was read.
     audited: u64,
     /// What blocks the copies, by the site, pod or URL that it affects.
-    troubles: BTreeMap<String, Reason>,
+    problems: BTreeMap<String, Reason>,
     /// The pods of the standby replicas that hold the newest set too.
     pub standbys: BTreeSet<String>,
     /// The copy from a previous store.
@@ -52,7 +52,7 @@ impl BackupState {
             wanted: Wanted::default(),
             listed_ms: None,
             audited: 0,
-            troubles: BTreeMap::new(),
+            problems: BTreeMap::new(),
             standbys: BTreeSet::new(),
             moving: None,
             gathered: Epoch(0),
@@ -73,7 +73,7 @@ impl BackupState {
             *self = Self { uid, survey: self.survey.take(), ..Self::new(self.site.clone()) };
         }
         (self.saver, self.moving, self.labelled) = (Saver::default(), None, false);
-        self.troubles.clear();
+        self.problems.clear();
         self.standbys.clear();
     }
 
@@ -136,9 +136,9 @@ impl BackupState {
     pub fn set_problem(&mut self, place: &str, set_problem: Option<Reason>) -> bool {
         match set_problem {
             Some(set_problem) => {
-                self.troubles.insert(place.to_owned(), set_problem.clone()) != Some(set_problem)
+                self.problems.insert(place.to_owned(), set_problem.clone()) != Some(set_problem)
             }
-            None => self.troubles.remove(place).is_some(),
+            None => self.problems.remove(place).is_some(),
         }
     }
 
@@ -158,7 +158,7 @@ impl BackupState {
     /// The most serious problem.
     fn problem(&self, rejected: Option<&String>) -> Option<Reason> {
         let about = |code, text: &String| Reason::new(code).site(&self.site).place(text);
-        let forked = self.troubles.values().find(|set_problem| set_problem.code == Code::BackupDiverged);
+        let forked = self.problems.values().find(|set_problem| set_problem.code == Code::BackupDiverged);
         let damage = || self.sets.as_ref()?.newest()?.damage();
         (self.divergence().map(|at| history::diverged(&self.site, "the backups", at)))
             .or_else(|| forked.cloned())
@@ -170,7 +170,7 @@ impl BackupState {
             })
             .or_else(|| damage().map(|text| about(Code::BackupDamaged, &text)))
             .or_else(|| rejected.map(|text| about(Code::BackupUnverified, text)))
-            .or_else(|| self.troubles.values().next().cloned())
+            .or_else(|| self.problems.values().next().cloned())
     }
 
     /// What the site publishes: only what its files can restore.
@@ -194,7 +194,7 @@ impl BackupState {
             survey: self.survey.clone().map(Box::new),
             ..best.map(summary).unwrap_or_default()
         };
-        copies.with_trouble(self.problem(rejected))
+        copies.with_problem(self.problem(rejected))
     }
 }
 

@@ -159,9 +159,9 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
     if reports(view).next().is_none() {
         return Err(Code::NoBackup.into());
     }
-    let troubles = reachable(view).filter_map(|(_, copies)| copies.problem());
-    if let Some(trouble) = troubles.min_by_key(|trouble| trouble.code != Code::BackupDiverged) {
-        return Err(trouble);
+    let problems = reachable(view).filter_map(|(_, copies)| copies.problem());
+    if let Some(problem) = problems.min_by_key(|problem| problem.code != Code::BackupDiverged) {
+        return Err(problem);
     }
     let holders: Vec<_> = counted(view).collect();
     if holders.len() < view.sites.len().min(SITES) {

@@ -207,10 +207,10 @@ fn bootstrapped(w: &World, uid: u128) -> Record {
 #[test]
 fn a_bootstrap_is_learned_only_for_the_own_uid_and_epoch() {
     let (mut w, east) = (three(), site("east"));
-    let (mine, stranger) = (bootstrapped(&w, 7), learn(&bootstrapped(&w, 8), SEEDED));
+    let (mine, outsider) = (bootstrapped(&w, 7), learn(&bootstrapped(&w, 8), SEEDED));
     assert_eq!(learn(&mine, Seeded { epoch: Epoch(2), ..SEEDED }), mine);
     w.put(&east, mine);
-    w.put(&site("north"), stranger);
+    w.put(&site("north"), outsider);
     assert_eq!(w.ask(&east, &w.observed(), learned), None);
 }
 
@@ -519,7 +519,7 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
         ..Record::new(w.key.clone())
     };
     let slot = Slot { site: east, ordinal: 0, zone: default_zone() };
-    let life = |epoch, state| {
+    let incarnation = |epoch, state| {
         let planned = crate::node::planned(&kept, &slot, IncarnationId(1), false);
         crate::federation::member::Incarnation { epoch: Epoch(epoch), state, ..planned }
     };
@@ -553,11 +553,11 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
             ends: Vec::new(),
             seal: None,
         })),
-        incarnations: vec![life(2, Voter), life(2, Lost), life(3, Voter)],
+        incarnations: vec![incarnation(2, Voter), incarnation(2, Lost), incarnation(3, Voter)],
         ..kept.clone()
     };
     assert!(full.effective.is_some());
-    let incarnations = vec![life(2, Removed), life(2, Lost), life(3, Voter)];
+    let incarnations = vec![incarnation(2, Removed), incarnation(2, Lost), incarnation(3, Voter)];
     assert_eq!(risen(&full, Uid(7), Epoch(3)), Record { incarnations, served: full.served.clone(), ..kept });
     let unstarted = Record { seeded: None, ..full };
     assert_eq!(risen(&unstarted, Uid(7), Epoch(3)).served, None, "the spec may have been corrected");

@@ -45,11 +45,11 @@ impl Controller {
     /// The same, if this site declares it and it may still have members.
     pub(super) fn declares(&self) -> Option<&AdoptSpec> {
         let adopt = self.adopts().filter(|adopt| adopt.cluster == self.names.site)?;
-        (self.listed().next().is_none() || self.listed().any(|m| self.foreign(m))).then_some(adopt)
+        (self.listed().next().is_none() || self.listed().any(|m| self.external(m))).then_some(adopt)
     }
 
     /// Whether quorate did not create a member: its URL names no slot.
-    pub(super) fn foreign(&self, member: &ListedMember) -> bool {
+    pub(super) fn external(&self, member: &ListedMember) -> bool {
         member.peer_url.slot(&self.names.federation.name).is_none()
     }
 
@@ -140,7 +140,7 @@ impl Controller {
             return Some(about(Code::AdoptCertificateMissing).numbers(missing as u64, 0));
         }
         let silent =
-            self.listed().find(|m| self.foreign(m) && !self.observer.links.reaches(m.id, self.now))?;
+            self.listed().find(|m| self.external(m) && !self.observer.links.reaches(m.id, self.now))?;
         Some(about(Code::AdoptPeerUnreachable).member(silent.id))
     }
 
@@ -181,7 +181,7 @@ impl Controller {
     }
 
     /// The external members, for which this site speaks: nothing but their status is known.
-    pub(super) fn foreign_members(&self) -> Vec<LocalMember> {
+    pub(super) fn external_members(&self) -> Vec<LocalMember> {
         let Some(adopt) = self.declares() else { return Vec::new() };
         let report = |m: &ListedMember| {
             let slot = Slot::external(&adopt.cluster, m.id);
@@ -204,14 +204,14 @@ impl Controller {
                 certificates_good: true,
             }
         };
-        self.listed().filter(|m| self.foreign(m)).map(report).collect()
+        self.listed().filter(|m| self.external(m)).map(report).collect()
     }
 
     /// All votes are there: once the external etcd is seen as declared, the record adopts it. Nothing is started.
     pub(super) fn finish_adoption(&mut self) {
         let Some(adopt) = self.declares() else { return };
-        let statuses: Vec<Status> = self.observer.foreign().cloned().collect();
-        let seen = Foreign { statuses: &statuses, list: self.observer.foreign_list() };
+        let statuses: Vec<Status> = self.observer.external().cloned().collect();
+        let seen = Foreign { statuses: &statuses, list: self.observer.external_list() };
         match adopt::taken(adopt, self.record.epoch, &self.names.federation.name, seen) {
             Ok(seeded) => {
                 let (cluster, members) = (seeded.cluster, self.listed().count());

@@ -73,11 +73,11 @@ impl Controller {
                 Request::Question(id, question) if allowed => self.answer_question(id, site, question),
                 Request::Notice(notice) if allowed => self.retire(&site, &notice),
                 Request::Question(id, _) => {
-                    self.stranger(site, "refused a request from a site outside the federation");
+                    self.non_participant(site, "refused a request from a site outside the federation");
                     self.commands.push(Command::Reply(id, Reply::NotAMember));
                 }
                 Request::Notice(_) => {
-                    self.stranger(site, "ignored removal notice from a site outside the federation");
+                    self.non_participant(site, "ignored removal notice from a site outside the federation");
                 }
             }
             self.requests.lead = Lead::Unknown;
@@ -98,7 +98,7 @@ impl Controller {
         }
     }
 
-    fn stranger(&mut self, site: SiteName, message: &'static str) {
+    fn non_participant(&mut self, site: SiteName, message: &'static str) {
         self.note(Note::Refusal("NotAMember"));
         self.note(Note::Warning { peer: Some(site), message, cause: String::new() });
     }

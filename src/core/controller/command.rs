@@ -243,12 +243,12 @@ pub struct Publication {
     /// Increases with each new observation, so that the receiver can order them.
     pub version: u64,
     /// Former participants, which are notified of their removal.
-    pub partings: Vec<Parting>,
+    pub removal_notices: Vec<RemovalNotice>,
 }
 
 /// A site that was removed from the spec, and the notice for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parting {
+pub struct RemovalNotice {
     /// The site.
     pub site: SiteName,
     /// The notice.

@@ -86,7 +86,7 @@ impl Controller {
             *all = Comparisons { under: leadership, since: now, equal_once, ..Comparisons::default() };
         }
         all.alarmed = alarmed;
-        let alive = |id: MemberId| view.and_then(|view| view.member(id)).is_some_and(|m| m.life.alive());
+        let alive = |id: MemberId| view.and_then(|view| view.member(id)).is_some_and(|m| m.liveness.alive());
         // A member that was away may come back with other data. A difference stays until the next comparison.
         all.checks.retain(|(id, as_voter), check| {
             list.get(*id).is_some() && (!as_voter || !check.equal || alive(*id))
@@ -142,9 +142,9 @@ impl Controller {
         let Some(Hashes { revision, ours, theirs }) = comparable else {
             let (misses, until) = all.misses.entry((member, as_voter)).or_default();
             *misses += 1;
-            let (rest, everybody) = comparison::rest_ms(way, now.saturating_sub(begun), *misses);
+            let (rest, all_sites) = comparison::rest_ms(way, now.saturating_sub(begun), *misses);
             *until = now + rest;
-            if everybody {
+            if all_sites {
                 all.due = all.due.max(now + rest);
             }
             return;

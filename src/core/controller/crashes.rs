@@ -75,7 +75,7 @@ impl Starts {
 
 /// Whether etcd has ended by itself. A fault of the host has a reason of its own.
 fn exited(report: &MemberReport) -> bool {
-    report.process == Process::Exited && report.hindered.is_none()
+    report.process == Process::Exited && report.blocked.is_none()
 }
 
 impl Controller {
@@ -175,13 +175,19 @@ impl Controller {
     pub(super) fn try_other_options(&mut self, view: &View, desired: &Desired) -> bool {
         let attempt = |report: &MemberReport| {
             let starts = self.starts_of(&report.slot).filter(|starts| starts.loops(report))?;
-            let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
-            let (member, options) = (life.member?, starts.options.as_deref());
+            let incarnation = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
+            let (member, options) = (incarnation.member?, starts.options.as_deref());
             let failing = Failing { member, version: report.granted.as_ref()?, options };
             let attempt = served::attempt(view, desired, self.record.served.as_deref(), failing)?;
-            Some((life.clone(), Rejected { member, line: starts.fatal.clone()? }, options.cloned(), attempt))
+            Some((
+                incarnation.clone(),
+                Rejected { member, line: starts.fatal.clone()? },
+                options.cloned(),
+                attempt,
+            ))
         };
-        let Some((life, rejected, tried, attempt)) = self.facts.reports.iter().find_map(attempt) else {
+        let Some((incarnation, rejected, tried, attempt)) = self.facts.reports.iter().find_map(attempt)
+        else {
             return false;
         };
         let (options, which) = match attempt {
@@ -194,13 +200,13 @@ impl Controller {
             Attempt::Back(options) => (options, "that last served"),
             Attempt::Forward(options) => (options, "of the spec"),
         };
-        let Some(grant) = self.resume_grant(&life, options.clone()) else { return false };
+        let Some(grant) = self.resume_grant(&incarnation, options.clone()) else { return false };
         self.event(
             "EtcdExits",
-            format!("{}: {}; it is started with the options {which}", life.slot, rejected.line),
+            format!("{}: {}; it is started with the options {which}", incarnation.slot, rejected.line),
         );
         if let Some(tried) = tried {
-            self.updating.restarts(life.slot, tried, options);
+            self.updating.restarts(incarnation.slot, tried, options);
         }
         self.grant(grant);
         true

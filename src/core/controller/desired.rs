@@ -65,7 +65,7 @@ pub(super) struct LastReconcile {
     /// How long another voter would have been the better leader, and the one that would for long enough.
     hysteresis: Hysteresis,
     leader: Option<MemberId>,
-    pub(super) attention: bool,
+    pub(super) active: bool,
     /// Local clock at its start.
     pub(super) reconciled_at: u64,
     /// How many sites were reachable then.
@@ -84,7 +84,7 @@ impl LastReconcile {
             retimed: None,
             hysteresis: Hysteresis::default(),
             leader: None,
-            attention: true,
+            active: true,
             reconciled_at: now,
             reachable: 0,
             refused: false,
@@ -118,13 +118,13 @@ impl Controller {
             self.restarts.queue = restart::queue(&view, &desired);
             self.update(&view, &desired);
             self.reclaim(&view);
-            self.last.attention = self.record.hibernated.is_none() && self.wants(&view, &desired);
+            self.last.active = self.record.hibernated.is_none() && self.wants(&view, &desired);
             self.execute(&view, &desired);
         } else {
             self.set_view(None);
-            self.last.attention = !rests;
+            self.last.active = !rests;
         }
-        if !self.last.attention {
+        if !self.last.active {
             self.settings.bootstrap_limit.leave(&self.names.federation);
         }
     }
@@ -150,23 +150,30 @@ impl Controller {
         self.record.derived.get_or_init(|| {
             let seated = |layout: &Layout| Layout { slots: self.seated(&layout.slots), ..layout.clone() };
             let layout = self.record.layout().map(seated);
-            let lives = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
+            let incarnations = self.record.incarnations.iter().filter(|i| !i.archived).map(|i| &i.slot);
             let surviving = self.surviving();
-            let all = layout.iter().flat_map(|layout| &layout.slots).chain(lives).chain(&surviving);
+            let all = layout.iter().flat_map(|layout| &layout.slots).chain(incarnations).chain(&surviving);
             let own: BTreeSet<&Slot> = all.filter(|slot| slot.site == self.names.site).collect();
-            Derived { local_slots: own.into_iter().cloned().collect(), layout, sites: self.parts().sites() }
+            Derived {
+                local_slots: own.into_iter().cloned().collect(),
+                layout,
+                sites: self.participants().sites(),
+            }
         })
     }
 
     /// The local slots whose fenced members may have the most recent data, while a recovery from survivors is requested.
     pub(super) fn surviving(&self) -> Vec<Slot> {
         let restore = self.local_spec.as_ref().and_then(|own| recovery::wanted(&self.record, &own.spec));
-        let lives = self
+        let incarnations = self
             .record
             .incarnations
             .iter()
             .filter(|_| restore.is_some_and(|restore| restore.mode == RestoreMode::Survivors));
-        lives.filter(|i| recovery::may_have_left_data(&self.record, i)).map(|i| i.slot.clone()).collect()
+        incarnations
+            .filter(|i| recovery::may_have_left_data(&self.record, i))
+            .map(|i| i.slot.clone())
+            .collect()
     }
 
     /// The view of the last reconcile; none before the bootstrap and after the end.
@@ -345,9 +352,9 @@ impl Controller {
     /// Whether the federation is active: every agent polls each second then.
     fn wants(&self, view: &View, desired: &Desired) -> bool {
         let up_to_date = view.voters().count() == desired.slots.len()
-            && view
-                .voters()
-                .all(|m| m.life.alive() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)))
+            && view.voters().all(|m| {
+                m.liveness.alive() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot))
+            })
             && view.learners().next().is_none();
         // Only the frequent probes renew the reports that a step waits for.
         let stale = self.last.decision.reason().is_some_and(|reason| reason.code == Code::MatrixStale);

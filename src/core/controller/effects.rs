@@ -177,6 +177,6 @@ impl Controller {
             return Some(slot.site.clone());
         }
         let member = self.view()?.member(kind.target()?)?;
-        member.site().filter(|_| member.life.alive()).cloned()
+        member.site().filter(|_| member.liveness.alive()).cloned()
     }
 }

@@ -3,7 +3,7 @@
 use super::{Command, Controller, Moment, Note};
 use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Observed, Outcome};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
-use crate::federation::view::{Desired, Life, View};
+use crate::federation::view::{Desired, Liveness, View};
 use crate::id::{MemberId, OpId, SiteName, Slot};
 use crate::intent::{Intent, IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{arithmetic, quorum};
@@ -170,7 +170,7 @@ impl Controller {
     pub(super) fn failing_step(&self, view: &View) -> Option<Decision> {
         let repeats = self.run.voided >= 3 && (self.run.active() || self.last.decision.step().is_some());
         let refusal = self.run.last_refusal.as_ref().filter(|_| repeats)?;
-        let missing = view.voters().find(|m| matches!(m.life, Life::Unknown(_)));
+        let missing = view.voters().find(|m| matches!(m.liveness, Liveness::Unknown(_)));
         Some(Decision::Wait(missing.map_or_else(|| refusal.clone(), |m| plan::missing(view, m))))
     }
 
@@ -334,14 +334,14 @@ impl Controller {
         }
         let reachable =
             view.voters().filter(|m| m.site().is_some_and(|site| view.reachable(site).is_some())).count();
-        let dead = |life: Life| matches!(life, Life::DeadAttested | Life::DeadDeclared);
+        let dead = |liveness: Liveness| matches!(liveness, Liveness::DeadAttested | Liveness::DeadDeclared);
         let is_desired = desired.pending.is_some()
             || view.open.is_some()
             || view.learners().next().is_some()
             || view.voters().count() != desired.slots.len()
             || view
                 .voters()
-                .any(|m| dead(m.life) || m.slot.as_ref().is_none_or(|s| !desired.slots.contains(s)));
+                .any(|m| dead(m.liveness) || m.slot.as_ref().is_none_or(|s| !desired.slots.contains(s)));
         if is_desired && reachable < quorum(view.voters().count()) {
             self.run.lonely_since.get_or_insert(self.now);
         } else if self.run.last_refusal.as_ref().is_none_or(|reason| reason.code != Code::NotAcknowledged) {

@@ -216,12 +216,12 @@ pub struct Failure {
     /// The error with its causes.
     pub text: String,
     /// The host problem that caused it, if there is one.
-    pub trouble: Option<Reason>,
+    pub problem: Option<Reason>,
 }
 
 impl Failure {
     /// From a text.
     pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), trouble: None }
+        Self { text: text.into(), problem: None }
     }
 }

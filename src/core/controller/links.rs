@@ -12,8 +12,8 @@ use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::membership::safety::PROVEN_MS;
 
 /// Probes: every second while the federation is active, else every fifteen.
-const BUSY_MS: u64 = 1_000;
-const CALM_MS: u64 = 15_000;
+const ACTIVE_MS: u64 = 1_000;
+const IDLE_MS: u64 = 15_000;
 /// A slower probe is a miss: three of them must fit into the 5 s of `alive`.
 const LIMIT_MS: u64 = 1_500;
 /// The age of a link is capped: more proves nothing, and a number that always grows would be a change each second.
@@ -124,14 +124,14 @@ impl Controller {
     }
 
     pub(super) fn probe(&mut self) {
-        let period = if self.is_active() { BUSY_MS } else { CALM_MS };
+        let period = if self.is_active() { ACTIVE_MS } else { IDLE_MS };
         let list = self.probed_list();
         self.observer.links.listed.retain(|id, _| list.get(*id).is_some());
         for member in list.iter() {
             let Some(target) = self.target(member) else { continue };
             let row = self.observer.links.listed.entry(member.id).or_default();
             // After a miss the next probe does not wait for a quarter of a minute.
-            if row.begin(self.now, if row.misses > 0 { BUSY_MS } else { period }) {
+            if row.begin(self.now, if row.misses > 0 { ACTIVE_MS } else { period }) {
                 let limit_ms = self.probe_limit_ms(&target.site);
                 self.commands.push(Command::Probe(Box::new(target), limit_ms));
             }
@@ -162,7 +162,7 @@ impl Controller {
                 .moves
                 .entry((member, peer_url.clone()))
                 .or_default()
-                .begin(self.now, BUSY_MS)
+                .begin(self.now, ACTIVE_MS)
             {
                 let limit_ms = self.probe_limit_ms(&site);
                 let target = Target {

@@ -258,7 +258,7 @@ impl Controller {
     fn settled(&self) -> Option<Digest> {
         let view = self.view()?;
         let digest = view.list.as_ref()?.digest();
-        let mut alive = view.voters().filter(|m| m.life.alive()).peekable();
+        let mut alive = view.voters().filter(|m| m.liveness.alive()).peekable();
         alive.peek()?;
         alive.all(|m| m.list == Some(digest)).then_some(digest)
     }

@@ -57,7 +57,7 @@ use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
 use births::BootstrapLimit;
 pub use command::{
-    Action, Command, Comparison, Granted, Moment, Note, Parting, Publication, Sponsorship, Supervised,
+    Action, Command, Comparison, Granted, Moment, Note, Publication, RemovalNotice, Sponsorship, Supervised,
     Target, Turn, Write,
 };
 pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
@@ -67,9 +67,9 @@ pub use question::{Question, Reply, RequestId, RoundId, Sender};
 pub use routes::Others;
 
 /// Between two reconciles while a change is desired or something is wrong.
-const BUSY_MS: u64 = 250;
+const ACTIVE_MS: u64 = 250;
 /// The same while the federation is idle; inputs are handled immediately anyway.
-const CALM_MS: u64 = 2_000;
+const IDLE_MS: u64 = 2_000;
 /// An idle federation without news is fully reconciled only this often: nothing but the age of its data changes.
 const RESYNC_MS: u64 = 30_000;
 /// How often one reconcile starts over. The limit only stops an endless loop after a bug.
@@ -281,7 +281,7 @@ impl Controller {
             Input::Fresh { site, arrival, age_ms } => {
                 self.fresh_view(&site, arrival, age_ms);
                 // A thousand idle federations get this every two seconds.
-                return if self.last.attention { Due::Reconcile } else { Due::Nothing };
+                return if self.last.active { Due::Reconcile } else { Due::Nothing };
             }
             Input::Sampled(sampled) => return self.sampled(*sampled),
             Input::SupervisorSample(sampled) => return self.take_supervisor_sample(*sampled),
@@ -390,10 +390,10 @@ impl Controller {
 
     /// How long until the next [`Input::Tick`], unless another input comes first.
     pub fn pause_ms(&self, now: u64) -> u64 {
-        let busy = self.last.attention || self.run.active() || self.local.active() || self.vouching.waits();
+        let busy = self.last.active || self.run.active() || self.local.active() || self.vouching.waits();
         // The poll of the local members must not wait for the next interval: other sites judge them by its age.
         let timers = [self.observer.wait_ms(now), self.run.wait_ms(now), self.rounds.wait_ms(now)];
-        timers.into_iter().flatten().fold(if busy { BUSY_MS } else { CALM_MS }, u64::min)
+        timers.into_iter().flatten().fold(if busy { ACTIVE_MS } else { IDLE_MS }, u64::min)
     }
 
     /// Whether nothing has changed since the last reconcile. Then only the polls that are due run: a thousand idle
@@ -403,7 +403,7 @@ impl Controller {
             && self.last.view.is_some()
             && !self.last.refused
             && self.last.reachable == self.tracker.fresh(self.now)
-            && self.troubles().next().is_none()
+            && self.problems().next().is_none()
             && self.missing.is_none()
             && self.rounds.is_empty()
             && self.restarts.is_idle()
@@ -416,7 +416,7 @@ impl Controller {
 
     /// Whether the federation is active here or at another site: then this agent polls every second.
     pub fn is_active(&self) -> bool {
-        self.last.attention || self.run.active() || self.local.active() || self.tracker.others_active()
+        self.last.active || self.run.active() || self.local.active() || self.tracker.others_active()
     }
 
     fn note(&mut self, note: Note) {
@@ -443,16 +443,16 @@ impl Controller {
     /// An operation has failed, and is retried.
     fn refused(&mut self, what: &'static str, failure: Failure) {
         self.last.refused = true;
-        let trouble = failure.trouble.map(|trouble| trouble.site(&self.names.site));
+        let problem = failure.problem.map(|problem| problem.site(&self.names.site));
         let known = self.failing.entry(what).or_default();
-        if trouble.is_some() {
-            known.clone_from(&trouble);
+        if problem.is_some() {
+            known.clone_from(&problem);
         }
-        self.note(Note::Failed(what, Failure { trouble, ..failure }));
+        self.note(Note::Failed(what, Failure { problem, ..failure }));
     }
 
     /// The host problems that block this agent.
-    fn troubles(&self) -> impl Iterator<Item = &Reason> {
+    fn problems(&self) -> impl Iterator<Item = &Reason> {
         self.failing.values().flatten()
     }
 }

@@ -9,7 +9,7 @@ use super::{Address, Command, Controller, Due, Sampled};
 use crate::compaction::History;
 use crate::federation::member::{Incarnation, IncarnationState, Left, Process};
 use crate::federation::observed::{
-    Hindrance, LeaderClaim, ListedMember, LocalMember, MemberList, SiteObservation, Status,
+    Blocker, LeaderClaim, ListedMember, LocalMember, MemberList, SiteObservation, Status,
 };
 use crate::federation::spec::RestoreMode;
 use crate::federation::view::REACHABLE_MS;
@@ -19,8 +19,8 @@ use crate::{node, recovery};
 
 /// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
 /// after which an agent counts as unreachable.
-const SAMPLE_BUSY_MS: u64 = 500;
-const SAMPLE_CALM_MS: u64 = 1_500;
+const SAMPLE_ACTIVE_MS: u64 = 500;
+const SAMPLE_IDLE_MS: u64 = 1_500;
 /// A supervisor that sends samples sends the next one well before this; else the etcd is polled.
 const SAMPLE_OVERDUE_MS: u64 = 2_500;
 
@@ -74,12 +74,12 @@ impl Observer {
     }
 
     /// The statuses of external members.
-    pub(super) fn foreign(&self) -> impl Iterator<Item = &Status> {
+    pub(super) fn external(&self) -> impl Iterator<Item = &Status> {
         self.statuses.iter().filter(|(slot, _)| slot.is_external()).map(|(_, status)| status)
     }
 
     /// The linearizable list of the external leader.
-    pub(super) fn foreign_list(&self) -> Option<&MemberList> {
+    pub(super) fn external_list(&self) -> Option<&MemberList> {
         self.claim.as_ref().filter(|(slot, ..)| slot.is_external()).map(|(.., list)| list)
     }
 
@@ -113,7 +113,7 @@ impl Controller {
     pub(super) fn observe(&mut self) {
         if self.observer.poll_due(self.now) {
             self.observer.sampling = true;
-            self.observer.due = self.now + if self.is_active() { SAMPLE_BUSY_MS } else { SAMPLE_CALM_MS };
+            self.observer.due = self.now + if self.is_active() { SAMPLE_ACTIVE_MS } else { SAMPLE_IDLE_MS };
             self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
         }
         self.probe();
@@ -198,7 +198,7 @@ impl Controller {
             peers: self.peer_links(),
             reached: self.observer.links.reached(self.now),
             leader: self.claim(),
-            attention: self.last.attention && self.record.seeded.is_some(),
+            active: self.last.active && self.record.seeded.is_some(),
             backup_age_s: self.facts.backup_age_s,
             maintenance: self.facts.maintenance || self.defragments(),
             has_data: self.missing.is_some() || !self.record.incarnations.is_empty(),
@@ -206,7 +206,7 @@ impl Controller {
             held_up: blocked_by,
             moved: self.tracker.moved(),
             handover: self.restarts.tokens.handover(),
-            hindered: self.hindrances().collect(),
+            blocked: self.blockers().collect(),
             endpoints: self.facts.endpoints.clone(),
             backup: self.facts.backups.clone(),
             left: self.left(),
@@ -230,14 +230,14 @@ impl Controller {
     }
 
     /// The host problems of the local members and of this agent.
-    pub(super) fn hindrances(&self) -> impl Iterator<Item = Hindrance> {
+    pub(super) fn blockers(&self) -> impl Iterator<Item = Blocker> {
         let members = self.facts.reports.iter().filter_map(|report| {
-            Some(Hindrance {
-                reason: report.hindered.clone().or_else(|| self.crash_loop(report))?,
+            Some(Blocker {
+                reason: report.blocked.clone().or_else(|| self.crash_loop(report))?,
                 slot: Some(report.slot.clone()),
             })
         });
-        members.chain(self.troubles().map(|reason| Hindrance { slot: None, reason: reason.clone() }))
+        members.chain(self.problems().map(|reason| Blocker { slot: None, reason: reason.clone() }))
     }
 
     fn local_members(&self) -> Vec<LocalMember> {
@@ -281,7 +281,7 @@ impl Controller {
                 certificates_good: *certificates_good,
             })
         };
-        incarnations.filter_map(member).chain(self.foreign_members()).collect()
+        incarnations.filter_map(member).chain(self.external_members()).collect()
     }
 
     fn claim(&self) -> Option<LeaderClaim> {

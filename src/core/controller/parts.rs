@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::durable::Change;
-use super::{Controller, Note, Parting};
+use super::{Controller, Note, RemovalNotice};
 use crate::federation::observed::SiteObservation;
 use crate::federation::view::View;
 use crate::id::SiteName;
 use crate::intent::record::vouched;
-use crate::intent::retirement::{Parts, Retired};
+use crate::intent::retirement::{Participants, Retired};
 
 /// The observations that have arrived.
 #[derive(Debug, Default)]
@@ -17,11 +17,11 @@ pub(super) struct Arrivals {
     /// The number of the newest observation of each participant.
     newest: BTreeMap<SiteName, u64>,
     /// Observations of sites that do not participate here yet. At most one per trusted site.
-    strangers: BTreeMap<SiteName, Stranger>,
+    non_participants: BTreeMap<SiteName, NonParticipant>,
 }
 
 #[derive(Debug)]
-struct Stranger {
+struct NonParticipant {
     observation: Arc<SiteObservation>,
     true_at: u64,
     arrival: u64,
@@ -30,15 +30,17 @@ struct Stranger {
 impl Arrivals {
     /// Whether a site that does not participate here has published a federation of this name.
     pub(super) fn bound(&self, site: &SiteName) -> bool {
-        self.strangers.get(site).is_some_and(|stranger| stranger.observation.record.uid.is_some())
+        self.non_participants
+            .get(site)
+            .is_some_and(|non_participant| non_participant.observation.record.uid.is_some())
     }
 }
 
 impl Controller {
-    pub(super) fn parts(&self) -> Parts<'_> {
+    pub(super) fn participants(&self) -> Participants<'_> {
         let list = self.view().filter(|view| view.list.is_some());
         let site_of = |view: &View| view.members.iter().filter_map(|m| m.site().cloned()).collect();
-        Parts {
+        Participants {
             me: &self.names.site,
             record: &self.record,
             own: self.local_spec.as_ref().map(|own| own.spec.as_ref()),
@@ -60,8 +62,12 @@ impl Controller {
             // activation of that CR; if that has not arrived, their word that it is effective does the same.
             if let Some(own) = self.local_spec.as_ref().filter(|_| self.missing.is_none()) {
                 let reachable = self.tracker.known().filter_map(|site| self.tracker.observation(site));
-                let all =
-                    reachable.chain(self.arrivals.strangers.values().map(|stranger| &stranger.observation));
+                let all = reachable.chain(
+                    self.arrivals
+                        .non_participants
+                        .values()
+                        .map(|non_participant| &non_participant.observation),
+                );
                 sites.extend(
                     all.filter(|observation| observation.record.effective == Some(own.digest))
                         .map(|observation| observation.site.clone()),
@@ -91,7 +97,7 @@ impl Controller {
         let outside =
             self.record.uid.is_none() || (self.record.effective.is_none() && self.record.vote.is_none());
         if outside && self.local_spec.is_some() {
-            sites.extend(self.arrivals.strangers.keys().cloned());
+            sites.extend(self.arrivals.non_participants.keys().cloned());
             sites.sort();
             sites.dedup();
         }
@@ -104,7 +110,7 @@ impl Controller {
         if self.record.former.is_empty() {
             self.sites()
         } else {
-            self.with_their_peers(self.parts().senders())
+            self.with_their_peers(self.participants().senders())
         }
     }
 
@@ -122,8 +128,9 @@ impl Controller {
     ) {
         if !self.accepts_messages_of(site) {
             self.note(Note::Refusal("NotAMember"));
-            let stranger = Stranger { observation, true_at: self.now.saturating_sub(age_ms), arrival };
-            self.arrivals.strangers.insert(site.clone(), stranger);
+            let non_participant =
+                NonParticipant { observation, true_at: self.now.saturating_sub(age_ms), arrival };
+            self.arrivals.non_participants.insert(site.clone(), non_participant);
             return;
         }
         self.accept(site, observation, age_ms, arrival);
@@ -143,9 +150,10 @@ impl Controller {
         if self.arrivals.newest.get(site) == Some(&arrival) {
             self.tracker.renew(site, age_ms, self.now);
         }
-        if let Some(stranger) = self.arrivals.strangers.get_mut(site).filter(|known| known.arrival == arrival)
+        if let Some(non_participant) =
+            self.arrivals.non_participants.get_mut(site).filter(|known| known.arrival == arrival)
         {
-            stranger.true_at = self.now.saturating_sub(age_ms);
+            non_participant.true_at = self.now.saturating_sub(age_ms);
         }
     }
 
@@ -159,16 +167,16 @@ impl Controller {
         for site in gone {
             let Some((observation, true_at)) = self.tracker.forget(&site) else { continue };
             let arrival = self.arrivals.newest.remove(&site).unwrap_or(0);
-            self.arrivals.strangers.insert(site, Stranger { observation, true_at, arrival });
+            self.arrivals.non_participants.insert(site, NonParticipant { observation, true_at, arrival });
         }
-        if self.arrivals.strangers.is_empty() {
+        if self.arrivals.non_participants.is_empty() {
             return;
         }
-        let (admitted, rest): (BTreeMap<_, _>, _) = std::mem::take(&mut self.arrivals.strangers)
+        let (admitted, rest): (BTreeMap<_, _>, _) = std::mem::take(&mut self.arrivals.non_participants)
             .into_iter()
             .partition(|(site, _)| sites.contains(site));
-        self.arrivals.strangers = rest;
-        for (site, Stranger { observation, true_at, arrival }) in admitted {
+        self.arrivals.non_participants = rest;
+        for (site, NonParticipant { observation, true_at, arrival }) in admitted {
             self.accept(&site, observation, now.saturating_sub(true_at), arrival);
         }
     }
@@ -206,7 +214,7 @@ impl Controller {
 
     /// Records whether the effective spec contains this site.
     pub(super) fn record_participation(&mut self) {
-        let Some(next) = self.record.standing(&self.names.site) else { return };
+        let Some(next) = self.record.with_participation(&self.names.site) else { return };
         let (kind, text) = match next.retired {
             Some(generation) => (
                 "Retired",
@@ -240,10 +248,10 @@ impl Controller {
     }
 
     /// The notices for former participants.
-    pub(super) fn partings(&self) -> Vec<Parting> {
+    pub(super) fn removal_notices(&self) -> Vec<RemovalNotice> {
         let reported = |site: &SiteName| {
             let retired = self.record.retirement_of(site)?;
-            Some(Parting { site: site.clone(), retired })
+            Some(RemovalNotice { site: site.clone(), retired })
         };
         if self.missing.is_some() {
             return Vec::new();

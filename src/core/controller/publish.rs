@@ -15,8 +15,8 @@ use crate::reason::{Code, Reason};
 use crate::{isolation, recovery, remedy};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
-const STATUS_BUSY_MS: u64 = 1_000;
-const STATUS_CALM_MS: u64 = 2_000;
+const STATUS_ACTIVE_MS: u64 = 1_000;
+const STATUS_IDLE_MS: u64 = 2_000;
 
 /// How long an agent waits for its first member list before it reports that there is no quorum.
 const FIRST_LIST_MS: u64 = 10_000;
@@ -93,7 +93,7 @@ impl Controller {
             true_at: self.published.true_at,
             sites: self.published.sites.clone(),
             version: self.published.version,
-            partings: self.partings(),
+            removal_notices: self.removal_notices(),
         };
         self.commands.push(Command::Publish(Box::new(publication)));
     }
@@ -114,7 +114,7 @@ impl Controller {
             self.publish(observation);
         }
         let now = self.now;
-        let period = if self.last.attention { STATUS_BUSY_MS } else { STATUS_CALM_MS };
+        let period = if self.last.active { STATUS_ACTIVE_MS } else { STATUS_IDLE_MS };
         if self.first_list_is_near() {
             self.published.status_at = None;
         } else if changed || self.published.status_at.is_none_or(|at| now.saturating_sub(at) >= period) {
@@ -158,7 +158,7 @@ impl Controller {
             )
         } else {
             let observations = self.tracker.observations(self.now);
-            let own = self.hindrances().map(|h| h.reason).next();
+            let own = self.blockers().map(|h| h.reason).next();
             // The fault of a seed that an earlier spec has started is no longer what the restore waits for.
             let outdated = self.ballot.waits.clone().filter(|reason| reason.code == Code::RestoreOutdated);
             let waits = outdated.or(own).or_else(|| self.ballot.waits.clone());

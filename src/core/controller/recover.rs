@@ -72,8 +72,8 @@ impl Controller {
         let reported: Vec<Record> = records.values().cloned().collect();
         let (federation, seen) = (self.names.federation.clone(), self.tracker.seen_record());
         let Some(mut next) = Record::recover(federation, &self.names.site, &reported, seen) else { return };
-        let Some(lives) = self.lives(&next, &listed_here) else { return };
-        next.incarnations = lives;
+        let Some(incarnations) = self.local_incarnations(&next, &listed_here) else { return };
+        next.incarnations = incarnations;
         let text = format!("from {} sites", records.len());
         self.write(Change::record(next).event("RecordRecovered", text).after(After::Recovery));
     }
@@ -139,16 +139,16 @@ impl Controller {
 
     /// The local incarnations: from the file next to the directory, unless the guard refuses that; else the slot is
     /// lost. None while a supervisor has not reported yet: a loss must be certain before it is attested.
-    fn lives(&mut self, record: &Record, listed: &[ListedMember]) -> Option<Vec<Incarnation>> {
+    fn local_incarnations(&mut self, record: &Record, listed: &[ListedMember]) -> Option<Vec<Incarnation>> {
         let reports = &self.facts.reports;
         let layout = record.effective.as_ref().and_then(|e| e.spec.layout().ok());
-        let mut lives = Vec::new();
+        let mut incarnations = Vec::new();
         for member in listed {
             let Some((site, ordinal)) = member.peer_url.slot(&self.names.federation.name) else { continue };
             let report = reports.iter().find(|r| r.slot.site == site && r.slot.ordinal == ordinal);
             let beside = report.and_then(|r| r.incarnation.clone()).filter(|i| i.member == Some(member.id));
             // It runs, or will without help. A lost incarnation keeps its id, by which it is archived.
-            let lives_on = match report.map(|r| &r.process) {
+            let survives = match report.map(|r| &r.process) {
                 Some(Process::Unknown) => return None,
                 Some(Process::Running | Process::Starting | Process::Exited | Process::Stopped) => true,
                 Some(Process::AwaitingGrant | Process::Fenced | Process::Quarantined(_)) | None => false,
@@ -158,8 +158,8 @@ impl Controller {
             let known = report.map(|r| &r.slot).or_else(desired).cloned();
             // Nothing is left that knows the zone of a slot that is no longer desired; its loss is attested anyway.
             let slot = known.unwrap_or_else(|| Slot { site, ordinal, zone: default_zone() });
-            lives.push(match beside {
-                Some(i) if lives_on => Incarnation { granted: true, ..i },
+            incarnations.push(match beside {
+                Some(i) if survives => Incarnation { granted: true, ..i },
                 beside => {
                     let id = beside.map_or_else(|| IncarnationId((self.fresh)()), |i| i.id);
                     Incarnation {
@@ -174,10 +174,10 @@ impl Controller {
         // A member that was removed meanwhile is not listed, but its directory is still to be archived.
         let ran = |i: &&Incarnation| i.epoch == record.epoch && i.state.may_have_run();
         for i in reports.iter().filter_map(|report| report.incarnation.as_ref()).filter(ran) {
-            if !lives.iter().any(|known| known.id == i.id) {
-                lives.insert(0, Incarnation { granted: true, ..i.clone() });
+            if !incarnations.iter().any(|known| known.id == i.id) {
+                incarnations.insert(0, Incarnation { granted: true, ..i.clone() });
             }
         }
-        Some(lives)
+        Some(incarnations)
     }
 }

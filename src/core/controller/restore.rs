@@ -47,8 +47,8 @@ impl Controller {
         match restored {
             Ok(Loaded::Found(record, version)) if record.federation == self.names.federation => {
                 (self.record, self.missing) = (Stored::new(record.into(), version), None);
-                for trouble in self.failing.values_mut() {
-                    trouble.take_if(|reason| reason.code == Code::NamespaceTerminating);
+                for problem in self.failing.values_mut() {
+                    problem.take_if(|reason| reason.code == Code::NamespaceTerminating);
                 }
                 self.succeeded(RECORD);
                 self.event("RecordRestored", "it was deleted, and is restored".to_owned());
@@ -90,6 +90,6 @@ impl Controller {
 
     /// Set while the namespace is being deleted: nothing can be created in it.
     pub(super) fn namespace_ends(&self) -> Option<&Reason> {
-        self.troubles().find(|reason| reason.code == Code::NamespaceTerminating)
+        self.problems().find(|reason| reason.code == Code::NamespaceTerminating)
     }
 }

@@ -39,7 +39,7 @@ impl Controller {
     fn about_to_leave(&self, view: &View, desired: &Desired) -> Vec<Slot> {
         let leaves =
             |member: &MemberView| safety::leaving(view, desired).any(|leaving| leaving.id == member.id);
-        if !view.voters().any(|member| member.life.alive() && !leaves(member)) {
+        if !view.voters().any(|member| member.liveness.alive() && !leaves(member)) {
             return Vec::new();
         }
         let slots = safety::leaving(view, desired).filter_map(|member| member.slot.clone());

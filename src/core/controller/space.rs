@@ -94,7 +94,7 @@ impl Controller {
     pub(super) fn reclaim(&mut self, view: &View) {
         if let Some((slot, member, before)) = self.space.running.as_deref()
             && let Some(m) = view.member(*member)
-            && m.life.alive()
+            && m.liveness.alive()
             && m.space.defragmented_s() != before.defragmented_s()
         {
             let text = format!("{slot}: from {} to {} bytes", before.size, m.space.size);
@@ -159,7 +159,7 @@ impl Controller {
                 // The compaction makes an automatic defragmentation due, which may have been faster.
                 let before = std::mem::take(&mut self.space.before);
                 let needs = |m: &&MemberView| {
-                    let missing = !m.life.alive() && space::is_full(view) && !disruption::starts(view, m);
+                    let missing = !m.liveness.alive() && space::is_full(view) && !disruption::starts(view, m);
                     !missing && (before.contains(&mark(m)) || m.space.size > m.space.in_use + LITTLE)
                 };
                 Stage::Restarting(view.voters().filter(needs).map(mark).collect())
@@ -167,7 +167,7 @@ impl Controller {
             Stage::Restarting(mut left) if view.leader.is_some() => {
                 let done = |id, before| {
                     view.member(id).is_none_or(|m| {
-                        m.life.dead() || (m.life.alive() && m.space.defragmented_s() != before)
+                        m.liveness.dead() || (m.liveness.alive() && m.space.defragmented_s() != before)
                     })
                 };
                 left.retain(|(id, before)| !done(*id, *before));
@@ -201,7 +201,7 @@ fn possible(view: &View) -> Result<(), Reason> {
         let about = |code| Reason::new(code).member(m.id).maybe_site(m.site());
         match m.space.volume {
             _ if m.external() => Err(about(Code::AdoptUnfinished)),
-            _ if !m.life.alive() => disruption::sound(view, m),
+            _ if !m.liveness.alive() => disruption::sound(view, m),
             None => Err(about(Code::SupervisorOutdated)),
             Some(_) => Ok(()),
         }

@@ -292,8 +292,8 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
                     .reachable(&view.me)
                     .and_then(|own| own.link(m.member?))
                     .is_some_and(|link| link.misses >= 3);
-                let code = match view.hindrance(&m.slot) {
-                    Some(hindrance) => hindrance.code,
+                let code = match view.blocker(&m.slot) {
+                    Some(blocker) => blocker.code,
                     None if view.reachable(&m.slot.site).is_none() => Code::PeerUnreachable,
                     None if m.status.is_none() => Code::MemberUnresponsive,
                     None if cut => Code::LearnerUnreachable,
@@ -321,7 +321,7 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
 }
 
 fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
-    let (state, reason) = condition::life_words(m.life);
+    let (state, reason) = condition::liveness_words(m.liveness);
     let name = match &m.slot {
         Some(slot) if !slot.is_external() => slot.name(&names.federation.name).to_string(),
         // With the port: a machine may run several members.

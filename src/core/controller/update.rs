@@ -40,7 +40,7 @@ pub(super) struct Updating {
     /// Since when a voter is not alive.
     troubled: Option<u64>,
     /// Since when all voters have been alive, and how many of them with the version of the spec.
-    calm: Option<(u64, usize)>,
+    stable: Option<(u64, usize)>,
     pub(super) installed: Option<Box<Installed>>,
     inspect_at: u64,
     /// The version that an operator has asked about here, and until when that holds.
@@ -75,10 +75,10 @@ impl Updating {
     }
 
     pub(super) fn desired(&self, spec: &Spec, now: u64) -> Update {
-        let calm_ms = self.calm.map_or(0, |(since, _)| now.saturating_sub(since));
+        let stable_ms = self.stable.map_or(0, |(since, _)| now.saturating_sub(since));
         let update = Update::of(spec);
         Update {
-            calm_ms,
+            stable_ms,
             begun: self.begun,
             allow_downgrade: update.allow_downgrade || self.lowered,
             ..update
@@ -88,12 +88,12 @@ impl Updating {
     /// Tracks the health of the voters. To be called with each fresh view, before anything is decided on it.
     pub(super) fn note(&mut self, view: &View, desired: &mut Desired, now: u64) {
         let done = upgrade::done(view, desired);
-        let alive = view.leader.is_some() && view.voters().all(|m| m.life.alive());
+        let alive = view.leader.is_some() && view.voters().all(|m| m.liveness.alive());
         self.lowered |= self.begun && view.voters().any(|m| m.downgrading);
         self.troubled = (!alive).then(|| self.troubled.unwrap_or(now));
-        if !alive || self.calm.is_none_or(|(_, before)| before != done) {
-            self.calm = alive.then_some((now, done));
-            desired.update.calm_ms = 0;
+        if !alive || self.stable.is_none_or(|(_, before)| before != done) {
+            self.stable = alive.then_some((now, done));
+            desired.update.stable_ms = 0;
         }
     }
 }
@@ -220,9 +220,12 @@ impl Controller {
             return self.updating.grant_at = self.now + GRANT_MS / 3;
         }
         let grant = |report: &MemberReport| {
-            let life = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
-            let settings = self.remedy(view, desired, report, life.member?)?;
-            Some((report.granted.as_ref() != Some(&settings.version), self.resume_grant(life, settings)?))
+            let incarnation = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
+            let settings = self.remedy(view, desired, report, incarnation.member?)?;
+            Some((
+                report.granted.as_ref() != Some(&settings.version),
+                self.resume_grant(incarnation, settings)?,
+            ))
         };
         let Some((other, grant)) = self.facts.reports.iter().find_map(grant) else { return };
         self.updating.grant_at = self.now + GRANT_MS;
@@ -246,10 +249,10 @@ impl Controller {
         let wanted = |changing: &&Changing| {
             changing.to.version == desired.options.version || self.rejected().is_some()
         };
-        let hindered = report.hindered.as_ref().filter(|_| self.facts.images).map(|reason| reason.code);
+        let blocked = report.blocked.as_ref().filter(|_| self.facts.images).map(|reason| reason.code);
         if report.process != Process::Exited {
             // The supervisor itself does not start with the image of a version that is no longer wanted.
-            let stranded = long && report.process == Process::Unknown && hindered.is_some();
+            let stranded = long && report.process == Process::Unknown && blocked.is_some();
             return changing
                 .filter(|changing| stranded && !wanted(changing))
                 .map(|changing| changing.from.clone());
@@ -258,7 +261,7 @@ impl Controller {
             .granted
             .as_ref()
             .filter(|_| report.incarnation.as_ref().is_some_and(|i| i.state.may_have_run()))?;
-        let other_image = hindered == Some(Code::EtcdOtherVersion);
+        let other_image = blocked == Some(Code::EtcdOtherVersion);
         if let Some(changing) = changing.filter(|changing| other_image && wanted(changing)) {
             return Some(changing.to.clone());
         }

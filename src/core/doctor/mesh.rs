@@ -30,7 +30,7 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
         }
         if !fresh(peer.age_ms) {
             let why = peer
-                .trouble
+                .problem
                 .as_ref()
                 .map(|why| format!("; dialling {}: {why}", peer.endpoint))
                 .unwrap_or_default();
@@ -39,9 +39,9 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
             found.push(error("mesh", &place, &message, remedy));
             continue;
         }
-        if let Some(trouble) = &peer.trouble {
+        if let Some(problem) = &peer.problem {
             let message =
-                format!("{} is reachable, but {} does not respond: {trouble}", peer.name, peer.endpoint);
+                format!("{} is reachable, but {} does not respond: {problem}", peer.name, peer.endpoint);
             let remedy = "check the address in peers and the mesh port in firewalls on the way there";
             found.push(error("mesh", &format!("{} to {}", agent.site, peer.name), &message, remedy));
         }

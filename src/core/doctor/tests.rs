@@ -16,7 +16,7 @@ fn agent() -> SiteReport {
         protocol: Some(1),
         clock_skew_ms: Some(-12),
         certificate_ends: Some(NOW + 60 * DAY),
-        trouble: None,
+        problem: None,
         inbound: ["east", other]
             .map(|site| InboundLink { site: site.to_owned(), age_ms: Some(700), rtt_us: Some(800) })
             .to_vec(),
@@ -70,7 +70,7 @@ fn a_healthy_site_has_no_findings() {
 #[test]
 fn an_agent_that_is_silent_never_heard_or_heard_one_way_is_told_apart() {
     let silent = only(&examined(|a, _| {
-        (a.peers[0].age_ms, a.peers[0].trouble) = (Some(93_000), Some("connection refused".to_owned()));
+        (a.peers[0].age_ms, a.peers[0].problem) = (Some(93_000), Some("connection refused".to_owned()));
     }));
     assert_eq!(
         silent,
@@ -78,7 +78,7 @@ fn an_agent_that_is_silent_never_heard_or_heard_one_way_is_told_apart() {
     );
     let never = only(&examined(|a, _| a.peers[0].age_ms = None));
     assert!(never.contains("last message from west: never"), "{never}");
-    let there = only(&examined(|a, _| a.peers[0].trouble = Some("timed out".to_owned())));
+    let there = only(&examined(|a, _| a.peers[0].problem = Some("timed out".to_owned())));
     assert!(there.starts_with("Error mesh east to west: west is reachable, but west.test:8443"), "{there}");
     let deaf = only(&examined(|a, _| a.peers[0].inbound[0].age_ms = Some(60_000)));
     assert!(deaf.starts_with("Error mesh east to west: last message from east at west: 60 s ago"), "{deaf}");

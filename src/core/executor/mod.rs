@@ -13,7 +13,7 @@ pub use words::*;
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
-use crate::federation::view::{Life, MemberView, View};
+use crate::federation::view::{Liveness, MemberView, View};
 use crate::id::{Generation, MemberId, OpId, Seq, SiteName, Term};
 use crate::intent::resolve::{self, Ending, Evidence};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind, Resolution};
@@ -101,7 +101,7 @@ impl Executor {
     pub fn needs_attestation(&self, site: &SiteName, asked: &[SiteName]) -> bool {
         let others: Vec<_> =
             asked.iter().filter(|other| *other != site).map(|s| (s.clone(), false)).collect();
-        self.closed_for_good(&others).is_err()
+        self.closed_permanently(&others).is_err()
     }
 
     /// Takes the answer to the last effect and returns the next one. An answer of the wrong kind ends the run.
@@ -239,17 +239,17 @@ impl Executor {
     }
 
     fn highest(&self) -> Seq {
-        Seq(self.furthest(|r| r.seq().0))
+        Seq(self.most_recent(|r| r.seq().0))
     }
 
     /// The newest effective generation among the records, which cover a quorum of voters' agents.
     fn newest_generation(&self) -> Generation {
-        Generation(self.furthest(|r| if r.missing { 0 } else { r.generation.0 }))
+        Generation(self.most_recent(|r| if r.missing { 0 } else { r.generation.0 }))
     }
 
     /// The highest number in the records of this federation. It is limited to a distance from the local record that no
     /// honest record reaches, so that a false report cannot use the numbers up.
-    fn furthest(&self, number: impl Fn(&RecordSummary) -> u64) -> u64 {
+    fn most_recent(&self, number: impl Fn(&RecordSummary) -> u64) -> u64 {
         let bound = |r: &&RecordSummary| r.uid == Some(self.id.uid) && r.epoch == self.id.epoch;
         let reported = |own: bool| {
             let records = self.records.iter().filter(move |(site, _)| !own || *site == self.id.me);
@@ -462,7 +462,7 @@ impl Executor {
             !self.records.iter().any(|(name, r)| name == site && r.as_ref().is_some_and(|r| !r.missing))
         };
         let at = |m: &&MemberView| m.site().is_some_and(|site| sites.contains(&site) && silent(site));
-        let declared = view.members.iter().filter(at).filter(|m| m.life == Life::DeadDeclared);
+        let declared = view.members.iter().filter(at).filter(|m| m.liveness == Liveness::DeadDeclared);
         declared.map(|m| m.id).collect()
     }
 
@@ -563,9 +563,11 @@ impl Executor {
         let need = quorum(view.voters().count());
         let target = match &intent.kind {
             IntentKind::Change(AddLearner { slot, .. }) => Some(&slot.site),
-            kind => {
-                kind.target().and_then(|id| view.member(id)).filter(|m| m.life.alive()).and_then(|m| m.site())
-            }
+            kind => kind
+                .target()
+                .and_then(|id| view.member(id))
+                .filter(|m| m.liveness.alive())
+                .and_then(|m| m.site()),
         };
         let missing_target = target.filter(|site| !yes(site));
         let failed = if yes(&self.id.me) { missing_target.cloned() } else { Some(self.id.me.clone()) };
@@ -579,7 +581,7 @@ impl Executor {
             return self.give_up(refusal.unwrap_or(reason));
         }
         let acked: Vec<_> = acks.into_iter().filter_map(|(site, ack)| Some((site, ack.ok()?))).collect();
-        if let Err(reason) = self.closed_for_good(&acked) {
+        if let Err(reason) = self.closed_permanently(&acked) {
             return finish(Outcome::Interrupted(reason));
         }
         let happened = self.role.as_ref().is_some_and(|role| resolve::effect_present(&intent, &role.list));
@@ -600,7 +602,7 @@ impl Executor {
     }
 
     /// Other ops end with the proposed one, as void, if their executors have attested that they did not send.
-    fn closed_for_good(&self, acked: &[(SiteName, bool)]) -> Result<(), Reason> {
+    fn closed_permanently(&self, acked: &[(SiteName, bool)]) -> Result<(), Reason> {
         let (Some(observed), Some(role), Some(intent)) = (&self.observed, &self.role, &self.intent) else {
             return Ok(());
         };
@@ -617,7 +619,7 @@ impl Executor {
             // A Void yields to what it closes.
             let taken_up = open.closes_ops.contains(&intent.op);
             if !resolve::pointless_after(&open.kind, &intent.kind) && !taken_up {
-                resolve::closed_for_good(open, intent, acked, evidence)?;
+                resolve::closed_permanently(open, intent, acked, evidence)?;
             }
         }
         Ok(())

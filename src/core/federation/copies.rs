@@ -40,8 +40,8 @@ pub struct Copies {
     #[serde(default)]
     pub wanted: Wanted,
     /// What blocks backups, with a code that every agent knows. See [`Copies::problem`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Reason>,
+    #[serde(rename = "trouble", default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Reason>,
     /// The name of its real code, if that is another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<SmolStr>,
@@ -74,18 +74,18 @@ pub struct Copies {
 impl Copies {
     /// With a problem. An older agent could not read an observation with a code that it does not know.
     #[must_use]
-    pub fn with_trouble(self, trouble: Option<Reason>) -> Self {
+    pub fn with_problem(self, problem: Option<Reason>) -> Self {
         let known = |reason: &Reason| matches!(reason.code, Code::BackupFailed | Code::BackupNotCopied);
-        let cause = trouble.as_ref().filter(|reason| !known(reason)).map(|reason| reason.code.name().into());
+        let cause = problem.as_ref().filter(|reason| !known(reason)).map(|reason| reason.code.name().into());
         let portable =
             |reason| if known(&reason) { reason } else { Reason { code: Code::BackupFailed, ..reason } };
-        Self { trouble: trouble.map(portable), cause, ..self }
+        Self { problem: problem.map(portable), cause, ..self }
     }
 
     /// What blocks backups.
     pub fn problem(&self) -> Option<Reason> {
-        let trouble = self.trouble.clone()?;
-        Some(Reason { code: self.cause.as_deref().and_then(Code::find).unwrap_or(trouble.code), ..trouble })
+        let problem = self.problem.clone()?;
+        Some(Reason { code: self.cause.as_deref().and_then(Code::find).unwrap_or(problem.code), ..problem })
     }
 
     /// Whether etcd was found without the state of its backups (rule I19).

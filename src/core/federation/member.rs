@@ -322,8 +322,8 @@ pub struct MemberReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Left>,
     /// What on its host prevents it from running.
-    #[serde(default)]
-    pub hindered: Option<Reason>,
+    #[serde(rename = "hindered", default)]
+    pub blocked: Option<Reason>,
     /// It is about to restart etcd on its directory, and waits briefly for the marks that agents have seen (rule I5).
     #[serde(default)]
     pub asks: bool,
@@ -345,7 +345,7 @@ impl MemberReport {
             last_words: None,
             archived: Vec::new(),
             left: None,
-            hindered: None,
+            blocked: None,
             asks: false,
         }
     }

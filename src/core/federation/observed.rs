@@ -449,7 +449,8 @@ pub struct SiteObservation {
     /// Only set if a local member leads.
     pub leader: Option<LeaderClaim>,
     /// A step is due or running, or a voter is missing: all agents then probe every second.
-    pub attention: bool,
+    #[serde(rename = "attention")]
+    pub active: bool,
     /// Seconds since the newest verified backup that it knows of; none if no backups are configured.
     pub backup_age_s: Option<u64>,
     /// A restore or defragmentation runs here (rule I13).
@@ -469,8 +470,8 @@ pub struct SiteObservation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
     /// What on this site's host prevents its members, or the agent itself, from working.
-    #[serde(default)]
-    pub hindered: Vec<Hindrance>,
+    #[serde(rename = "hindered", default)]
+    pub blocked: Vec<Blocker>,
     /// Its CR is paused: no changes are wanted at present.
     #[serde(default)]
     pub paused: bool,
@@ -566,8 +567,8 @@ pub struct MemberEndpoint {
 
 /// A problem of a site's host that blocks a member or the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "PortableHindrance", into = "PortableHindrance")]
-pub struct Hindrance {
+#[serde(from = "PortableBlocker", into = "PortableBlocker")]
+pub struct Blocker {
     /// The slot whose member cannot run; none if the agent itself is blocked.
     pub slot: Option<Slot>,
     /// What is wrong, and where.
@@ -577,15 +578,15 @@ pub struct Hindrance {
 /// A hindrance as it is sent. An agent that does not know the code of a reason cannot read the observation at all, so the
 /// newer codes travel beside one that every agent knows.
 #[derive(Serialize, Deserialize)]
-struct PortableHindrance {
+struct PortableBlocker {
     slot: Option<Slot>,
     reason: Reason,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     code: Option<SmolStr>,
 }
 
-impl From<Hindrance> for PortableHindrance {
-    fn from(Hindrance { slot, reason }: Hindrance) -> Self {
+impl From<Blocker> for PortableBlocker {
+    fn from(Blocker { slot, reason }: Blocker) -> Self {
         match reason.code {
             Code::NamespaceTerminating | Code::RestoreRunning | Code::BackupNewer | Code::EtcdExits => Self {
                 slot,
@@ -597,8 +598,8 @@ impl From<Hindrance> for PortableHindrance {
     }
 }
 
-impl From<PortableHindrance> for Hindrance {
-    fn from(PortableHindrance { slot, reason, code }: PortableHindrance) -> Self {
+impl From<PortableBlocker> for Blocker {
+    fn from(PortableBlocker { slot, reason, code }: PortableBlocker) -> Self {
         let code = code.and_then(|name| Code::find(&name)).unwrap_or(reason.code);
         Self { slot, reason: Reason { code, ..reason } }
     }
@@ -618,7 +619,7 @@ impl SiteObservation {
             peers: Vec::new(),
             reached: Vec::new(),
             leader: None,
-            attention: false,
+            active: false,
             backup_age_s: None,
             maintenance: false,
             has_data: false,
@@ -626,7 +627,7 @@ impl SiteObservation {
             held_up: None,
             moved: None,
             handover: None,
-            hindered: Vec::new(),
+            blocked: Vec::new(),
             paused: false,
             endpoints: Vec::new(),
             backup: None,

@@ -11,7 +11,7 @@ use crate::federation::observed::{
     Alarm, LeaderClaim, Link, ListedMember, LocalMember, MemberList, Seen, SiteObservation, Status,
 };
 use crate::federation::view::{
-    Desired, LearnerTrack, Life, MAX_LAG, MemberView, REACHABLE_MS, SiteView, Space, View,
+    Desired, LearnerTrack, Liveness, MAX_LAG, MemberView, REACHABLE_MS, SiteView, Space, View,
 };
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term, Uid,
@@ -116,7 +116,7 @@ pub struct Frame<'a> {
 
 /// Whether a site reports that the etcd of its member keeps exiting.
 fn exits(site: &SiteObservation, member: &LocalMember) -> bool {
-    site.hindered.iter().any(|h| h.reason.code == Code::EtcdExits && h.slot.as_ref() == Some(&member.slot))
+    site.blocked.iter().any(|h| h.reason.code == Code::EtcdExits && h.slot.as_ref() == Some(&member.slot))
 }
 
 impl Tracker {
@@ -215,7 +215,7 @@ impl Tracker {
 
     /// Whether another site is active, which means that it polls everything every second.
     pub fn others_active(&self) -> bool {
-        self.sites.iter().any(|(site, received)| *site != self.me && received.observation.attention)
+        self.sites.iter().any(|(site, received)| *site != self.me && received.observation.active)
     }
 
     /// The last observation of a site.
@@ -525,7 +525,7 @@ impl Tracker {
             slot: self.slot(listed, local.map(|(_, m)| m), frame.desired),
             learner: listed.learner,
             named: !listed.name.is_empty(),
-            life: Self::life(listed.id, local.map(|(_, m)| m), seen, frame),
+            liveness: Self::liveness(listed.id, local.map(|(_, m)| m), seen, frame),
             lag,
             list: status.and_then(|s| s.list),
             reports_learner: status.map(|s| s.learner),
@@ -579,18 +579,23 @@ impl Tracker {
         there.min(good(received.observation.link(claim.member)))
     }
 
-    fn life(id: MemberId, local: Option<&LocalMember>, seen: Result<(), Code>, frame: Frame<'_>) -> Life {
+    fn liveness(
+        id: MemberId,
+        local: Option<&LocalMember>,
+        seen: Result<(), Code>,
+        frame: Frame<'_>,
+    ) -> Liveness {
         // An attestation is durable, so it holds however old it is. No agent can attest the loss of an external member.
         if local.is_some_and(|m| m.state == IncarnationState::Lost && !m.slot.is_external()) {
-            return Life::DeadAttested;
+            return Liveness::DeadAttested;
         }
         match seen {
-            Ok(()) => Life::Alive,
+            Ok(()) => Liveness::Alive,
             // A declaration has no effect on a member that is seen alive: I3 (b) asks for both.
             Err(_) if frame.desired.is_some_and(|desired| desired.lost_members.contains(&id)) => {
-                Life::DeadDeclared
+                Liveness::DeadDeclared
             }
-            Err(code) => Life::Unknown(code),
+            Err(code) => Liveness::Unknown(code),
         }
     }
 
@@ -663,12 +668,12 @@ impl Tracker {
             _ => fresh,
         };
         // What only raft reaches is never promoted, however well it keeps up.
-        let linked = member.life != Life::Unknown(Code::LearnerUnreachable);
-        if (applied > track.best_applied && linked) || member.life.alive() {
+        let linked = member.liveness != Liveness::Unknown(Code::LearnerUnreachable);
+        if (applied > track.best_applied && linked) || member.liveness.alive() {
             track.best_applied = applied.max(track.best_applied);
             track.progress_at = now;
         }
-        if !member.life.alive() {
+        if !member.liveness.alive() {
             track.good_samples = 0;
         } else if sample > track.last_sample {
             if track.good_samples == 0 {

@@ -17,7 +17,7 @@ use crate::timing::Timing;
 
 /// Whether a member is alive, by proof (docs/design/rules.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Life {
+pub enum Liveness {
     /// All conditions for alive were observed.
     Alive,
     /// Neither alive nor dead is proven; the code names what is missing.
@@ -28,7 +28,7 @@ pub enum Life {
     DeadDeclared,
 }
 
-impl Life {
+impl Liveness {
     /// Whether it counts in the quorum margin.
     pub const fn alive(self) -> bool {
         matches!(self, Self::Alive)
@@ -55,7 +55,8 @@ pub struct MemberView {
     /// It has published a name, so it was started once.
     pub named: bool,
     /// Whether it is alive.
-    pub life: Life,
+    #[serde(rename = "life")]
+    pub liveness: Liveness,
     /// Leader's commit index − its applied index.
     pub lag: Option<u64>,
     /// Digest of its local member list.
@@ -254,7 +255,8 @@ pub struct Update {
     /// etcd's data may be lowered to the previous minor.
     pub allow_downgrade: bool,
     /// How long all voters have been alive, each with its present version, ms.
-    pub calm_ms: u64,
+    #[serde(rename = "calm_ms")]
+    pub stable_ms: u64,
     /// It has begun: it is over only when every voter is back.
     pub begun: bool,
 }
@@ -380,15 +382,15 @@ impl View {
     }
 
     /// What on its host prevents the member of a slot from running, as its agent reports now.
-    pub fn hindrance(&self, slot: &Slot) -> Option<&Reason> {
-        let hindered = &self.reachable(&slot.site)?.hindered;
-        hindered.iter().find(|h| h.slot.as_ref().is_none_or(|s| s == slot)).map(|h| &h.reason)
+    pub fn blocker(&self, slot: &Slot) -> Option<&Reason> {
+        let blocked = &self.reachable(&slot.site)?.blocked;
+        blocked.iter().find(|h| h.slot.as_ref().is_none_or(|s| s == slot)).map(|h| &h.reason)
     }
 
     /// The voters whose data differ from the leader's. Dead voters do not count (rule I9).
     pub fn divergent(&self) -> impl Iterator<Item = &MemberView> {
         let differs = |m: &&MemberView| self.checks.iter().any(|c| c.member == m.id && !c.equal);
-        self.voters().filter(|m| !m.life.dead()).filter(differs)
+        self.voters().filter(|m| !m.liveness.dead()).filter(differs)
     }
 
     /// Number of current voters hosted at a site.

@@ -145,11 +145,11 @@ fn a_directory_is_started_only_if_nothing_at_all_speaks_against_it() {
     let removing = |v: &mut Volume| v.outside.as_mut().unwrap().state = IncarnationState::Removing;
     assert_eq!(Volume::start(removing), Err(Code::DataLost));
     assert_eq!(Volume::start(|v| v.outside.as_mut().unwrap().mark = mark(7)), Err(Code::DataLost));
-    let foreign = |v: &mut Volume| {
+    let external = |v: &mut Volume| {
         let (cluster, member, term, index) = (ClusterId(1), MemberId(4), Term(2), Index(6));
         v.dir = DirFacts::Present { cluster, member, term, index };
     };
-    assert_eq!(Volume::start(foreign), Err(Code::DataLost));
+    assert_eq!(Volume::start(external), Err(Code::DataLost));
     // The previous incarnation has not ended.
     let earlier = |v: &mut Volume| {
         (v.incarnation.id, v.dir, v.grant.kind) = (IncarnationId(2), DirFacts::Empty, GrantKind::Join);

@@ -261,7 +261,7 @@ impl Record {
     }
 
     /// Whether a peer's record is readable and of the same federation and epoch.
-    pub(super) fn kin(&self, summary: &RecordSummary) -> bool {
+    pub(super) fn same_epoch(&self, summary: &RecordSummary) -> bool {
         self.uid.is_some() && summary.uid == self.uid && summary.epoch == self.epoch && !summary.missing
     }
 
@@ -271,8 +271,9 @@ impl Record {
         &self,
         reported: impl Iterator<Item = &'a RecordSummary>,
     ) -> Option<(Generation, Digest)> {
-        let reported =
-            reported.filter(|reported| self.kin(reported)).filter_map(|r| Some((r.generation, r.effective?)));
+        let reported = reported
+            .filter(|reported| self.same_epoch(reported))
+            .filter_map(|r| Some((r.generation, r.effective?)));
         let own = self.effective.as_ref().map(|e| (e.generation, e.digest));
         reported.chain(own).max_by_key(|(generation, _)| *generation)
     }
@@ -282,7 +283,7 @@ impl Record {
     /// until the next one.
     pub fn catch_up(&self, summary: &RecordSummary, digest: Digest, spec: &Arc<Spec>) -> Option<Self> {
         let mine = self.effective.as_ref().map_or(Generation(0), |e| e.generation);
-        if !self.kin(summary)
+        if !self.same_epoch(summary)
             || self.seeded.is_none()
             || summary.generation <= mine
             || summary.effective != Some(digest)
@@ -298,8 +299,9 @@ impl Record {
     /// Applies removals that were missed, as a peer of the same federation recorded them, if the newest linearizable
     /// list does not contain the ids either.
     pub fn catch_up_removed(&self, summary: &RecordSummary, list: &MemberList) -> Option<Self> {
-        let missed =
-            |id: &&MemberId| self.kin(summary) && list.get(**id).is_none() && !self.removed.contains(*id);
+        let missed = |id: &&MemberId| {
+            self.same_epoch(summary) && list.get(**id).is_none() && !self.removed.contains(*id)
+        };
         let missed: Vec<MemberId> = summary.removed.iter().filter(missed).copied().collect();
         (!missed.is_empty()).then(|| {
             let mut next = self.clone();
@@ -617,22 +619,22 @@ mod tests {
         let newer =
             Record { effective: effective(3, 3), removed: [4, 5, 6].map(MemberId).into(), ..mine.clone() };
         let summary = newer.summary();
-        let strangers = [
+        let outsiders = [
             RecordSummary { uid: Some(Uid(8)), ..summary.clone() },
             RecordSummary { epoch: Epoch(2), ..summary.clone() },
             RecordSummary { missing: true, ..summary.clone() },
         ];
         let unbound = RecordSummary { uid: None, ..summary.clone() };
-        assert!(mine.kin(&summary) && !strangers.iter().any(|summary| mine.kin(summary)));
-        assert!(!Record { uid: None, ..mine.clone() }.kin(&unbound));
+        assert!(mine.same_epoch(&summary) && !outsiders.iter().any(|summary| mine.same_epoch(summary)));
+        assert!(!Record { uid: None, ..mine.clone() }.same_epoch(&unbound));
 
         let newest = |reported: &[RecordSummary]| mine.newest_effective(reported.iter());
         assert_eq!(newest(std::slice::from_ref(&summary)), Some((Generation(3), Digest([3; 32]))));
-        assert_eq!(newest(&strangers), Some((Generation(1), Digest([1; 32]))));
+        assert_eq!(newest(&outsiders), Some((Generation(1), Digest([1; 32]))));
 
         let (digest, spec) = (Digest([3; 32]), spec(&["east"]));
         assert_eq!(mine.catch_up(&summary, digest, &spec).unwrap().effective, effective(3, 3));
-        assert_eq!(mine.catch_up(&strangers[0], digest, &spec), None);
+        assert_eq!(mine.catch_up(&outsiders[0], digest, &spec), None);
         assert_eq!(mine.catch_up(&summary, Digest([4; 32]), &spec), None, "it is not what lies here");
         assert_eq!(newer.catch_up(&summary, digest, &spec), None, "nothing was missed");
         assert_eq!(Record { seeded: None, ..mine.clone() }.catch_up(&summary, digest, &spec), None);
@@ -647,7 +649,7 @@ mod tests {
         let caught_up = mine.catch_up_removed(&summary, &list).unwrap();
         assert_eq!(caught_up.removed, [4, 5].map(MemberId).into(), "6 is listed");
         assert_eq!(caught_up.catch_up_removed(&summary, &list), None);
-        assert_eq!(mine.catch_up_removed(&strangers[0], &list), None);
+        assert_eq!(mine.catch_up_removed(&outsiders[0], &list), None);
     }
 
     #[test]

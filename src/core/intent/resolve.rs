@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
-use crate::federation::view::{Desired, Life, MemberView, View};
+use crate::federation::view::{Desired, Liveness, MemberView, View};
 use crate::id::{MemberId, OpId, SiteName};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState};
 use crate::membership::plan::judge_step;
@@ -134,7 +134,7 @@ fn is_unverified(intent: &Intent, e: Evidence<'_>) -> bool {
         // A learner may be removed at any time; a member that was one when the intent was made may be a voter by now.
         IntentKind::Change(Remove { member, .. }) => e.view.member(*member).is_none_or(|m| {
             let surplus = m.slot.as_ref().is_some_and(|slot| !e.desired.slots.contains(slot));
-            m.learner || m.life.dead() || surplus
+            m.learner || m.liveness.dead() || surplus
         }),
         IntentKind::ActivateSpec { digest, .. } => {
             let own = e.view.site(&e.view.me).and_then(|site| site.observation.as_ref()?.spec);
@@ -189,13 +189,13 @@ fn voters_at(e: Evidence<'_>, sites: &[&SiteName]) -> usize {
 /// overtaken as soon as enough agents hold the Void that never acknowledged what it closes.
 fn closed_by_others(intent: &Intent, e: Evidence<'_>) -> Ending {
     let proven = matches!(intent.kind, IntentKind::Change(AddLearner { .. }));
-    let open = proven || in_force_nowhere(intent, e) || !known_to_all(intent, e);
+    let open = proven || effective_nowhere(intent, e) || !known_to_all(intent, e);
     if open { Ending::Voidable } else { Ending::Wait(unresolved(intent)) }
 }
 
 /// An activation that no site has applied, as all report that could have. It is only announced to agents, and those
 /// with a higher number ignore it. So it can be closed although its executor lost the record that would tell more.
-fn in_force_nowhere(intent: &Intent, e: Evidence<'_>) -> bool {
+fn effective_nowhere(intent: &Intent, e: Evidence<'_>) -> bool {
     let IntentKind::ActivateSpec { generation, .. } = &intent.kind else { return false };
     let before = |r: &RecordSummary| r.uid == Some(intent.uid) && r.generation < *generation;
     let reporting = sites_reporting(e.records, before);
@@ -228,7 +228,7 @@ fn cured(reason: Reason, e: Evidence<'_>) -> Ending {
 fn promotion(intent: &Intent, member: MemberId, e: Evidence<'_>) -> Ending {
     match judge(intent, e) {
         Ok(()) => Ending::Again(intent.kind.clone()),
-        Err(reason) if e.view.member(member).is_some_and(|m| m.life.alive()) => cured(reason, e),
+        Err(reason) if e.view.member(member).is_some_and(|m| m.liveness.alive()) => cured(reason, e),
         Err(_) => {
             let instead = IntentKind::Change(Remove { member, learner: true });
             match judge_kind(&instead, intent, e) {
@@ -323,7 +323,7 @@ fn gone(site: &SiteName, e: Evidence<'_>) -> bool {
 
 /// The same, if a condition holds for each of them.
 fn gone_if(site: &SiteName, e: Evidence<'_>, holds: impl Fn(&MemberView) -> bool) -> bool {
-    e.view.members.iter().filter(|m| m.site() == Some(site)).all(|m| m.life.dead() && holds(m))
+    e.view.members.iter().filter(|m| m.site() == Some(site)).all(|m| m.liveness.dead() && holds(m))
 }
 
 /// After the acknowledgements of a closing proposal: whether every executor of a closed op attested "not sent" and
@@ -331,7 +331,7 @@ fn gone_if(site: &SiteName, e: Evidence<'_>, holds: impl Fn(&MemberView) -> bool
 ///
 /// # Errors
 /// `IntentUnresolved` with the executor's site.
-pub fn closed_for_good(
+pub fn closed_permanently(
     intent: &Intent,
     closing: &Intent,
     acks: &[(SiteName, bool)],
@@ -352,14 +352,15 @@ pub fn attested(
     acks: &[(SiteName, bool)],
     e: Evidence<'_>,
 ) -> Result<(), Reason> {
-    let agreed = |m: &MemberView| m.life != Life::DeadDeclared || closing.lost_members.contains(&m.id);
+    let agreed =
+        |m: &MemberView| m.liveness != Liveness::DeadDeclared || closing.lost_members.contains(&m.id);
     let attests =
         |site: &SiteName| acks.iter().any(|(name, sent)| name == site && !sent) || gone_if(site, e, agreed);
     let acked = |name: &SiteName| acks.iter().any(|(site, _)| site == name);
     let proven = |step: &Intent| {
         matches!(step.kind, IntentKind::Change(AddLearner { .. }))
             || pointless(step, e)
-            || (in_force_nowhere(step, e) && reached(step, e).all(acked))
+            || (effective_nowhere(step, e) && reached(step, e).all(acked))
     };
     // An attestation is needed only for what may still take effect.
     let void = matches!(intent.kind, IntentKind::Void { .. });

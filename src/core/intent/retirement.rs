@@ -37,11 +37,11 @@ impl Record {
 
     /// The record with the status of the local site according to the effective spec, if that changed. A removal by a
     /// generation that is not known here holds until a later one is.
-    pub fn standing(&self, me: &SiteName) -> Option<Self> {
+    pub fn with_participation(&self, me: &SiteName) -> Option<Self> {
         let effective = self.effective.as_ref()?;
         let retired = match self.retired {
             Some(generation) if generation > effective.generation => Some(generation),
-            _ if effective.spec.has_site(me) || !self.had_a_part(me) => None,
+            _ if effective.spec.has_site(me) || !self.participated(me) => None,
             _ => Some(effective.generation),
         };
         (retired != self.retired).then(|| Self { retired, ..self.clone() })
@@ -49,7 +49,7 @@ impl Record {
 
     /// A site that is about to be added receives the effective spec before one that names it: a site that never
     /// participated cannot be removed.
-    fn had_a_part(&self, me: &SiteName) -> bool {
+    fn participated(&self, me: &SiteName) -> bool {
         self.retired.is_some() || self.former.contains(me) || !self.incarnations.is_empty()
     }
 
@@ -78,7 +78,7 @@ impl Record {
     pub fn catch_up_former(&self, summary: &RecordSummary) -> Option<Self> {
         let effective = self.effective.as_ref()?;
         // Only of the same spec: another one may name a site that this one does not.
-        let current = self.kin(summary) && summary.generation == effective.generation;
+        let current = self.same_epoch(summary) && summary.generation == effective.generation;
         let missed =
             |site: &&SiteName| current && !self.former.contains(*site) && !effective.spec.has_site(site);
         let missed: Vec<SiteName> = summary.former.iter().filter(missed).cloned().collect();
@@ -110,7 +110,7 @@ impl Record {
 /// What determines the participants of a federation: the record, the spec of the local CR, and the sites of the listed
 /// members, if a list is known.
 #[derive(Debug, Clone)]
-pub struct Parts<'a> {
+pub struct Participants<'a> {
     /// The local site.
     pub me: &'a SiteName,
     /// The local record.
@@ -123,7 +123,7 @@ pub struct Parts<'a> {
     pub led: bool,
 }
 
-impl Parts<'_> {
+impl Participants<'_> {
     /// The sites to query and inform, sorted: those of the effective and the pending spec, and those that host a listed
     /// member or an executor of a pending intent. Before a spec is effective: those that vote.
     pub fn sites(&self) -> Vec<SiteName> {
@@ -218,7 +218,7 @@ mod tests {
         record
     }
 
-    fn life(state: IncarnationState, archived: bool) -> Incarnation {
+    fn incarnation(state: IncarnationState, archived: bool) -> Incarnation {
         Incarnation {
             slot: Slot { site: site("west"), ordinal: 0, zone: default_zone() },
             id: IncarnationId(5),
@@ -237,16 +237,16 @@ mod tests {
     fn the_activation_retires_and_a_later_one_brings_back() {
         let west = site("west");
         let mut there = record(1, &["east", "north", "west"]);
-        assert_eq!(there.standing(&west), None);
+        assert_eq!(there.with_participation(&west), None);
         there.activate(activated(2, &["east", "north", "south"]));
         assert_eq!(there.former.iter().collect::<Vec<_>>(), [&west]);
-        let mut there = there.standing(&west).unwrap();
+        let mut there = there.with_participation(&west).unwrap();
         assert_eq!(there.retired, Some(Generation(2)));
-        assert_eq!(there.standing(&west), None, "said once");
+        assert_eq!(there.with_participation(&west), None, "said once");
         assert_eq!(there.retirement_of(&west).unwrap().generation, Generation(2));
         assert_eq!(there.retirement_of(&site("south")), None);
         there.activate(activated(3, &["east", "north", "west"]));
-        assert_eq!(there.standing(&west).unwrap().retired, None);
+        assert_eq!(there.with_participation(&west).unwrap().retired, None);
         assert_eq!(there.retirement_of(&west), None);
         assert!(there.retirement_of(&site("south")).is_some());
     }
@@ -254,10 +254,11 @@ mod tests {
     #[test]
     fn a_site_that_is_about_to_come_is_not_taken_out() {
         let south = record(1, &["east", "west"]);
-        assert_eq!(south.standing(&site("south")), None, "it hears of a spec from before its time");
+        assert_eq!(south.with_participation(&site("south")), None, "it hears of a spec from before its time");
         let own = spec(&["middle", "south"]);
         let parts =
-            Parts { me: &site("south"), record: &south, own: Some(&own), hosts: None, led: false }.sites();
+            Participants { me: &site("south"), record: &south, own: Some(&own), hosts: None, led: false }
+                .sites();
         assert_eq!(
             parts,
             sites(&["east", "middle", "south", "west"]),
@@ -276,7 +277,7 @@ mod tests {
         let retired = away.retire(&notice).unwrap();
         assert_eq!(retired.retired, Some(Generation(2)));
         assert!(retired.removed.contains(&MemberId(2)));
-        assert_eq!(retired.standing(&west), None, "the own effective spec is older than the word");
+        assert_eq!(retired.with_participation(&west), None, "the own effective spec is older than the word");
         assert_eq!(retired.retire(&notice), None, "told twice");
         let more = Retired { removed: vec![MemberId(2), MemberId(3)], ..notice.clone() };
         assert!(retired.retire(&more).unwrap().removed.contains(&MemberId(3)));
@@ -284,7 +285,7 @@ mod tests {
         assert_eq!(away.retire(&Retired { epoch: Epoch(2), ..notice.clone() }), None);
         let mut back = retired.clone();
         back.activate(activated(3, &["east", "north", "west"]));
-        let back = back.standing(&west).unwrap();
+        let back = back.with_participation(&west).unwrap();
         assert_eq!(back.retired, None);
         assert_eq!(back.retire(&notice), None, "a lower generation no longer holds");
         let same = Retired { generation: Generation(3), ..more.clone() };
@@ -299,9 +300,9 @@ mod tests {
     #[test]
     fn it_serves_until_nothing_of_it_is_left() {
         let mut there = record(1, &["east", "north", "west"]);
-        there.incarnations.push(life(IncarnationState::Voter, false));
+        there.incarnations.push(incarnation(IncarnationState::Voter, false));
         there.activate(activated(2, &["east", "north", "south"]));
-        let mut there = there.standing(&site("west")).unwrap();
+        let mut there = there.with_participation(&site("west")).unwrap();
         assert!(!there.departed());
         there.incarnations[0].state = IncarnationState::Removed;
         assert!(!there.departed(), "not archived yet");
@@ -333,7 +334,7 @@ mod tests {
         let mut record = record(1, &["east", "north", "west"]);
         let own = spec(&["east", "north", "south"]);
         let parts = |record: &Record, own: Option<&Spec>, hosts: Option<&[SiteName]>| {
-            Parts { me: &me, record, own, hosts: hosts.map(<[_]>::to_vec), led: true }.sites()
+            Participants { me: &me, record, own, hosts: hosts.map(<[_]>::to_vec), led: true }.sites()
         };
         let listed = sites(&["east", "north", "west"]);
         assert_eq!(parts(&record, Some(&own), Some(&listed)), sites(&["east", "north", "south", "west"]));
@@ -359,12 +360,12 @@ mod tests {
         record.activate(activated(2, &["east", "north", "south"]));
         let listed = sites(&["east", "north"]);
         let senders = |record: &Record, led| {
-            Parts { me: &me, record, own: None, hosts: Some(listed.clone()), led }.senders()
+            Participants { me: &me, record, own: None, hosts: Some(listed.clone()), led }.senders()
         };
         assert_eq!(senders(&record, true), sites(&["east", "north", "south"]));
         assert_eq!(senders(&record, false), sites(&["east", "north", "south", "west"]));
         record.activate(activated(3, &["north", "south"]));
-        let record = record.standing(&me).unwrap();
+        let record = record.with_participation(&me).unwrap();
         assert_eq!(senders(&record, false), [], "it left");
     }
 
@@ -373,9 +374,10 @@ mod tests {
         let me = site("west");
         let mut record = record(1, &["east", "north", "west"]);
         record.activate(activated(2, &["east", "north", "south"]));
-        let record = record.standing(&me).unwrap();
-        let parts =
-            |own: Option<&Spec>| Parts { me: &me, record: &record, own, hosts: None, led: false }.sites();
+        let record = record.with_participation(&me).unwrap();
+        let parts = |own: Option<&Spec>| {
+            Participants { me: &me, record: &record, own, hosts: None, led: false }.sites()
+        };
         assert_eq!(parts(None), []);
         assert_eq!(parts(Some(&spec(&["east", "north", "south"]))), []);
         let all = sites(&["east", "north", "south", "west"]);

@@ -1,7 +1,7 @@
 //! The properties of intents, and each way in which a pending one is resolved.
 
 use super::resolve::{
-    Ending, Evidence, attested, closed_for_good, ending, ends_with, pointless, pointless_after,
+    Ending, Evidence, attested, closed_permanently, ending, ends_with, pointless, pointless_after,
 };
 use super::*;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
@@ -275,7 +275,7 @@ fn what_is_closed_for_good_was_sent_by_nobody() {
     let (open, closing) = (intent(5, 1, REMOVE, &["east"]), intent(6, 2, PROMOTE, &["west"]));
     let closed = |intent: &Intent, sent: bool, held: &[Holds<'_>]| {
         let acks = [(site("east"), sent)];
-        with(THREE, held, |e| closed_for_good(intent, &closing, &acks, e))
+        with(THREE, held, |e| closed_permanently(intent, &closing, &acks, e))
             .map_err(|reason| (reason.code, reason.site))
     };
     let unresolved = Err((Code::IntentUnresolved, Some(site("east"))));

@@ -19,7 +19,7 @@ pub fn permits(view: &View, alarm: Alarm, kind: &StepKind) -> bool {
     let StepKind::Change(Remove { member, .. }) = kind else { return false };
     match alarm.kind {
         AlarmKind::Corrupt => wrong(*member),
-        AlarmKind::NoSpace => view.member(*member).is_some_and(|m| m.life.dead()),
+        AlarmKind::NoSpace => view.member(*member).is_some_and(|m| m.liveness.dead()),
     }
 }
 
@@ -68,7 +68,7 @@ fn contradicted(view: &View) -> Option<&MemberView> {
 /// Writes are blocked until that voter is replaced. No operator is needed, who would have to find it first: it is
 /// removed as soon as all others are alive, which the rules require, and were compared.
 pub fn replacement(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
-    let corrupt = corrupt(view).filter(|m| m.life.alive() && view.voters().count() > 2)?;
+    let corrupt = corrupt(view).filter(|m| m.liveness.alive() && view.voters().count() > 2)?;
     let operation = |new| Operation { kind: OperationKind::ReplaceLive, source: Some(corrupt.id), new };
     // All others differ from a corrupt leader: they are compared under the next one.
     if view.leader == Some(corrupt.id) {
@@ -87,7 +87,7 @@ pub fn outlived(view: &View) -> Option<Alarm> {
         MemberId(0) => alarm.kind == AlarmKind::Corrupt,
         member => view.member(member).is_none(),
     };
-    let proven = || view.voters().all(|m| m.life.alive()) && safety::i15_settled(view).is_ok();
+    let proven = || view.voters().all(|m| m.liveness.alive()) && safety::i15_settled(view).is_ok();
     let over = |alarm: &&Alarm| alarm.kind == AlarmKind::NoSpace || proven();
     view.alarms.iter().filter(gone).find(over).copied().filter(|_| view.own_leads)
 }
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn where_etcd_names_nobody_it_is_the_one_that_all_others_contradict() {
-        let nobody = Some(Alarm { member: MemberId(0), kind: AlarmKind::Corrupt });
-        let reported = |facts: &str| done(facts, nobody);
+        let no_member = Some(Alarm { member: MemberId(0), kind: AlarmKind::Corrupt });
+        let reported = |facts: &str| done(facts, no_member);
         let two = "member 1 east leader\nmember 2 west\n";
         let (step, ended) = reported(&format!("{two}member 3 north different"));
         assert_eq!((step.as_str(), ended), ("Remove 3 ReplaceLive/3", None));
@@ -167,7 +167,7 @@ mod tests {
             "wish east west north\nmember 1 east leader\nmember 2 west different\nmember 3 north different",
         );
         let mut view = story.view();
-        view.alarms.extend(nobody);
+        view.alarms.extend(no_member);
         assert_eq!(corrupt(&view).map(|m| m.id.0), Some(1));
         view.checks[2].other = Some(8);
         assert_eq!(corrupt(&view), None);

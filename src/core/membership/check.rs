@@ -76,7 +76,7 @@ pub fn verify(
     let facts = Facts { raw, own, claim, desired };
     match kind {
         StepKind::Change(AddLearner { peer_url, .. }) => {
-            facts.calm(kind, overridden)?;
+            facts.stable(kind, overridden)?;
             if claim.list.learners().next().is_some() {
                 return Err(Violation::SecondLearner);
             }
@@ -86,7 +86,7 @@ pub fn verify(
             facts.majority(|m| !m.learner)
         }
         StepKind::Change(Promote { member }) => {
-            facts.calm(kind, overridden)?;
+            facts.stable(kind, overridden)?;
             let learner =
                 claim.list.get(*member).filter(|m| m.learner).ok_or(Violation::WrongTarget(*member))?;
             let equal = claim.checks.iter().any(|c| c.member == *member && c.equal);
@@ -102,11 +102,11 @@ pub fn verify(
             if *learner {
                 return Ok(());
             }
-            facts.calm(kind, overridden)?;
+            facts.stable(kind, overridden)?;
             facts.removal(target, overridden)
         }
         StepKind::Change(UpdateUrl { member, .. }) => {
-            facts.calm(kind, overridden)?;
+            facts.stable(kind, overridden)?;
             let voter =
                 claim.list.get(*member).filter(|m| !m.learner).ok_or(Violation::WrongTarget(*member))?;
             if claim.list.voters().any(|m| m.id != voter.id && !facts.alive(m)) {
@@ -207,7 +207,7 @@ impl Facts<'_> {
         self.majority(|m| !m.learner && m.id != target.id)
     }
 
-    fn calm(&self, kind: &StepKind, overridden: bool) -> Result<(), Violation> {
+    fn stable(&self, kind: &StepKind, overridden: bool) -> Result<(), Violation> {
         if overridden {
             return Ok(());
         }

@@ -99,7 +99,7 @@ pub fn starts(view: &View, m: &MemberView) -> bool {
 /// new leader.
 fn is_down(view: &View, m: &MemberView) -> bool {
     let ended = matches!(process(view, m), Some(Process::Exited | Process::Stopped | Process::Fenced));
-    m.life.dead() || (ended && !m.life.alive())
+    m.liveness.dead() || (ended && !m.liveness.alive())
 }
 
 impl Tokens {
@@ -130,13 +130,13 @@ impl Tokens {
         let back = match view.member(token.member) {
             // Back means healthy, and restarted or that the holder let the token expire. A member that its host may still evict is
             // not back, however long ago that was permitted.
-            Some(m) if m.admitted => m.life.dead(),
-            Some(m) if m.life.alive() => {
+            Some(m) if m.admitted => m.liveness.dead(),
+            Some(m) if m.liveness.alive() => {
                 let other = m.options.is_some() && m.options != token.before;
                 let restarted = other || m.space.defragmented_s() > token.defragmented_s;
                 (over || (restarted && !starts(view, m))) && (token.spare || sound(view, m).is_ok())
             }
-            Some(m) => m.life.dead(),
+            Some(m) => m.liveness.dead(),
             None => true,
         };
         if back {
@@ -147,8 +147,8 @@ impl Tokens {
 
     /// The restart that blocks everything else while its token is valid.
     pub fn running(&self, now: u64) -> Option<Reason> {
-        let lives = |token: &&Token| !token.spare && now.saturating_sub(token.granted_at) < TOKEN_MS;
-        let token = self.out.as_ref().filter(lives)?;
+        let is_alive = |token: &&Token| !token.spare && now.saturating_sub(token.granted_at) < TOKEN_MS;
+        let token = self.out.as_ref().filter(is_alive)?;
         Some(Reason::new(Code::RestartRunning).member(token.member).maybe_site(token.site.as_ref()))
     }
 
@@ -184,14 +184,14 @@ impl Tokens {
     /// proceed, after as long as a token is valid.
     pub fn held(&mut self, decision: Decision, view: &View, now: u64) -> Decision {
         let spared = self.out.as_ref().filter(|token| token.spare).map(|token| token.member);
-        let evictable = |m: &MemberView| m.life.alive() && (m.admitted || spared == Some(m.id));
+        let evictable = |m: &MemberView| m.liveness.alive() && (m.admitted || spared == Some(m.id));
         let (Some(m), Some(step)) = (view.members.iter().find(|m| evictable(m)), decision.step()) else {
             self.held_at = None;
             return decision;
         };
         let relies = match step.kind {
             StepKind::Change(Remove { member, learner: false } | UpdateUrl { member, .. }) => {
-                view.member(member).is_some_and(|target| target.life.alive() && !evictable(target))
+                view.member(member).is_some_and(|target| target.liveness.alive() && !evictable(target))
             }
             StepKind::MoveLeader { to } => view.member(to).is_some_and(evictable),
             _ => false,
@@ -240,7 +240,7 @@ impl Tokens {
             return Err(reason.maybe_site(token.site.as_ref()));
         }
         // An executor without a token sees the one that another executor has granted.
-        let holds = |other: &&MemberView| other.admitted && other.id != m.id && !other.life.dead();
+        let holds = |other: &&MemberView| other.admitted && other.id != m.id && !other.liveness.dead();
         if let Some(other) = view.members.iter().find(holds) {
             return Err(Reason::new(Code::RestartRunning).member(other.id).maybe_site(other.site()));
         }
@@ -268,7 +268,7 @@ impl Tokens {
         }
         let about = |code: Code| Reason::new(code).member(m.id).maybe_site(m.site());
         // The alive voters are a quorum without it (rule I11).
-        if !m.life.alive() {
+        if !m.liveness.alive() {
             return Ok(());
         }
         // A restarted voter has to reach all others again before the next restart, as after a change (rule I13).
@@ -278,7 +278,7 @@ impl Tokens {
         }
         let now = arithmetic(view);
         if now.alive < now.quorum + margin {
-            let missing = view.voters().find(|other| !other.life.alive()).map_or_else(
+            let missing = view.voters().find(|other| !other.liveness.alive()).map_or_else(
                 || "there are too few voters".to_owned(),
                 |other| {
                     let site = other.site().map_or("(not known)", SiteName::as_str);
@@ -300,7 +300,7 @@ impl Tokens {
 
 /// The proof of health of a member: what it lacks to carry its part of the load and of the quorum.
 pub fn sound(view: &View, m: &MemberView) -> Result<(), Reason> {
-    let lacks = if !m.life.alive() {
+    let lacks = if !m.liveness.alive() {
         "it is not alive"
     } else if !is_ready(view, m) {
         "it is not ready"
@@ -315,7 +315,7 @@ pub fn sound(view: &View, m: &MemberView) -> Result<(), Reason> {
 }
 
 /// Whether every voter is healthy, and has the data of the leader.
-pub fn calm(view: &View) -> Result<(), Reason> {
+pub fn stable(view: &View) -> Result<(), Reason> {
     view.voters().try_for_each(|m| sound(view, m))?;
     view.divergent()
         .next()

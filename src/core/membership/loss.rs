@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::federation::view::{Desired, Life, REACHABLE_MS, View};
+use crate::federation::view::{Desired, Liveness, REACHABLE_MS, View};
 use crate::id::{MemberId, SiteName, ZoneName};
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{Arithmetic, arithmetic};
@@ -82,7 +82,7 @@ pub fn simulate(view: &View, desired: &Desired, losses: &[Loss]) -> Result<Outlo
     let lost: Vec<MemberId> = view
         .members
         .iter()
-        .filter(|m| m.life.alive() && model.member(m.id).is_some_and(|now| !now.life.alive()))
+        .filter(|m| m.liveness.alive() && model.member(m.id).is_some_and(|now| !now.liveness.alive()))
         .map(|m| m.id)
         .collect();
     let election = view.leader.is_some_and(|leader| lost.contains(&leader));
@@ -93,7 +93,7 @@ pub fn simulate(view: &View, desired: &Desired, losses: &[Loss]) -> Result<Outlo
     let declared = writable.then(|| {
         let mut model = model.clone();
         let gone = model.members.iter_mut().filter(|m| lost.contains(&m.id));
-        gone.for_each(|m| m.life = Life::DeadDeclared);
+        gone.for_each(|m| m.liveness = Liveness::DeadDeclared);
         plan::plan(&model, desired)
     });
     Ok(Outlook { before, after, writable, lost, election, silent, declared, second: second(&model) })
@@ -121,8 +121,8 @@ fn lose(model: &mut View, loss: &Loss) -> Option<()> {
         hit = true;
         member.lag = None;
         member.linked_ms = 0;
-        if member.life.alive() {
-            member.life = Life::Unknown(code);
+        if member.liveness.alive() {
+            member.liveness = Liveness::Unknown(code);
         }
     }
     if let Loss::Site(name) = loss
@@ -140,9 +140,9 @@ fn elect(model: &mut View) {
         (model.leader, model.own_leads) = (None, false);
         return;
     }
-    let leads = model.leader.and_then(|id| model.member(id)).is_some_and(|m| m.life.alive());
+    let leads = model.leader.and_then(|id| model.member(id)).is_some_and(|m| m.liveness.alive());
     if !leads {
-        let next = model.voters().filter(|m| m.life.alive()).min_by_key(|m| (m.lag, m.id)).map(|m| m.id);
+        let next = model.voters().filter(|m| m.liveness.alive()).min_by_key(|m| (m.lag, m.id)).map(|m| m.id);
         model.leader = next;
     }
 }
@@ -154,7 +154,7 @@ fn second(model: &View) -> Vec<Second> {
         Some((_, members)) => *members += 1,
         None => domains.push((name, 1)),
     };
-    let alive = || model.voters().filter(|m| m.life.alive()).filter_map(|m| m.slot.as_ref());
+    let alive = || model.voters().filter(|m| m.liveness.alive()).filter_map(|m| m.slot.as_ref());
     alive().for_each(|slot| count(format!("site {}", slot.site)));
     // Zones only where a site has more than one.
     let several = |site: &SiteName| {

@@ -27,7 +27,7 @@ pub fn commit_us(view: &View, leader: &MemberView) -> Option<u32> {
 /// voter is missing: the best leader of all voters may not be the best one of fewer.
 pub fn better(view: &View) -> Option<MemberId> {
     let leader = view.leader.and_then(|id| view.member(id)).filter(|_| view.own_leads)?;
-    if view.learners().next().is_some() || !view.voters().all(|m| m.life.alive()) {
+    if view.learners().next().is_some() || !view.voters().all(|m| m.liveness.alive()) {
         return None;
     }
     let now_us = commit_us(view, leader)?;

@@ -8,7 +8,7 @@ pub use model::{Planned, Remark, plan};
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::SlotOffer;
 use crate::federation::spec::AdoptMode;
-use crate::federation::view::{Desired, Life, MemberView, Pending, View};
+use crate::federation::view::{Desired, Liveness, MemberView, Pending, View};
 use crate::id::{MemberId, SiteName, Slot};
 use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, quorum};
@@ -64,7 +64,7 @@ pub fn next(view: &View, desired: &Desired) -> Decision {
             let backup = || Reason::new(Code::HibernationBackup).site(&view.me);
             Decision::Wait(hibernation::gate(view, desired).err().unwrap_or_else(backup))
         }
-        Goal::Reached => match view.voters().find(|m| !m.life.alive()) {
+        Goal::Reached => match view.voters().find(|m| !m.liveness.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
             None => planned_work(view, desired),
         },
@@ -98,17 +98,17 @@ enum Goal {
 
 /// Why a member is not alive.
 pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
-    if let Some(hindrance) = m.slot.as_ref().and_then(|slot| view.hindrance(slot)) {
-        return hindrance.clone().member(m.id);
+    if let Some(blocker) = m.slot.as_ref().and_then(|slot| view.blocker(slot)) {
+        return blocker.clone().member(m.id);
     }
     let unrecorded =
         m.site().and_then(|site| view.reachable(site)).is_some_and(|observation| observation.record.missing);
-    let code = match m.life {
-        Life::Unknown(_) if unrecorded => Code::NoRecord,
-        Life::Unknown(code @ (Code::Starting | Code::MemberUnresponsive | Code::MemberStalled)) => code,
-        Life::Unknown(Code::LearnerLagging) => Code::MemberStalled,
-        Life::Unknown(_) => Code::LostMemberUnconfirmed,
-        Life::Alive | Life::DeadAttested | Life::DeadDeclared => Code::SlotNotReady,
+    let code = match m.liveness {
+        Liveness::Unknown(_) if unrecorded => Code::NoRecord,
+        Liveness::Unknown(code @ (Code::Starting | Code::MemberUnresponsive | Code::MemberStalled)) => code,
+        Liveness::Unknown(Code::LearnerLagging) => Code::MemberStalled,
+        Liveness::Unknown(_) => Code::LostMemberUnconfirmed,
+        Liveness::Alive | Liveness::DeadAttested | Liveness::DeadDeclared => Code::SlotNotReady,
     };
     Reason::new(code).member(m.id).maybe_site(m.site())
 }
@@ -141,7 +141,7 @@ fn instead(view: &View, desired: &Desired, reason: Reason) -> Decision {
         // Its site may know why.
         Code::LearnerNotAlive => {
             let learner = reason.member.and_then(|id| view.member(id));
-            let cause = learner.and_then(|m| Some(view.hindrance(m.slot.as_ref()?)?.clone().member(m.id)));
+            let cause = learner.and_then(|m| Some(view.blocker(m.slot.as_ref()?)?.clone().member(m.id)));
             return Decision::Wait(cause.unwrap_or(reason));
         }
         // Restarts end these freezes: for another version, another quota, or a defragmentation.
@@ -153,7 +153,7 @@ fn instead(view: &View, desired: &Desired, reason: Reason) -> Decision {
                 Some(cause)
                     if reason.code == Code::MixedVersions
                         && upgrade::lasts(cause.code)
-                        && view.voters().all(|m| m.life.alive()) =>
+                        && view.voters().all(|m| m.liveness.alive()) =>
                 {
                     return Decision::Refuse(cause);
                 }
@@ -371,7 +371,7 @@ fn only_forward(view: &View, desired: &Desired) -> bool {
             && change.operation.kind == OperationKind::ReplaceLive
     });
     let complete = desired.slots.iter().all(|slot| view.voters().any(|m| m.slot.as_ref() == Some(slot)));
-    removed && complete && extras(view, desired).next().is_some() && view.voters().all(|m| m.life.alive())
+    removed && complete && extras(view, desired).next().is_some() && view.voters().all(|m| m.liveness.alive())
 }
 
 /// External members that have to be stopped first go by their URLs, as a StatefulSet stops its pods.
@@ -384,10 +384,10 @@ fn next_to_leave<'a>(view: &'a View, desired: &'a Desired) -> Option<&'a MemberV
 
 /// The order of removal: dead before unknown before alive, from the site with most voters, the leader last.
 fn departure_order(view: &View, m: &MemberView) -> (u8, usize, bool, std::cmp::Reverse<MemberId>) {
-    let rank = match m.life {
-        Life::DeadAttested | Life::DeadDeclared => 2,
-        Life::Unknown(_) => 1,
-        Life::Alive => 0,
+    let rank = match m.liveness {
+        Liveness::DeadAttested | Liveness::DeadDeclared => 2,
+        Liveness::Unknown(_) => 1,
+        Liveness::Alive => 0,
     };
     let load = m.site().map_or(0, |site| view.voters_at(site));
     (rank, load, view.leader != Some(m.id), std::cmp::Reverse(m.id))
@@ -414,7 +414,7 @@ fn with_learner(view: &View, desired: &Desired, learner: &MemberView) -> Goal {
     // It could not be promoted, and the restarts that gain space wait for it.
     let full = space::is_full(view) && desired.exception.as_ref().is_none_or(|e| e.rule != Rule::I13);
     let useless = duplicate || different || stuck || orphan || displaced || full;
-    if !wanted(desired, learner) || useless || learner.life.dead() {
+    if !wanted(desired, learner) || useless || learner.liveness.dead() {
         let (kind, operation) = remove(learner, OperationKind::DropLearner);
         return Goal::Step(kind, operation);
     }
@@ -435,9 +435,9 @@ const ORPHAN_MS: u64 = 60_000;
 /// A dead voter is removed if there are more voters than desired, if its replacement is ready or joining, or if two are
 /// dead. Without a place for a new one it stays listed: the margin is the same.
 fn dead_voter(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
-    let dead = || view.voters().filter(|m| m.life.dead());
+    let dead = || view.voters().filter(|m| m.liveness.dead());
     let first = dead().max_by_key(|m| (!wanted(desired, m), replacement_ready(view, desired, m), m.id))?;
-    let coming = view.learners().any(|l| l.life.alive());
+    let coming = view.learners().any(|l| l.liveness.alive());
     let surplus = view.voters().count() > desired.slots.len();
     let go = surplus || coming || replacement_ready(view, desired, first) || dead().count() >= 2;
     go.then(|| remove(first, OperationKind::ReplaceDead))
@@ -459,9 +459,10 @@ fn roll_back(view: &View, desired: &Desired) -> Option<(StepKind, Operation)> {
         OperationKind::ScaleUp => !forward(),
         _ => false,
     })?;
-    let new = view.member(operation.new?).filter(|m| !m.learner && matches!(m.life, Life::Unknown(_)))?;
+    let new =
+        view.member(operation.new?).filter(|m| !m.learner && matches!(m.liveness, Liveness::Unknown(_)))?;
     let even = view.voters().count().is_multiple_of(2);
-    let others_alive = view.voters().all(|m| m.id == new.id || m.life.alive());
+    let others_alive = view.voters().all(|m| m.id == new.id || m.liveness.alive());
     (even && others_alive && view.since_change_ms >= EVEN_STATE_MS)
         .then(|| remove(new, OperationKind::RollBack))
 }
@@ -491,11 +492,11 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
     let Some(offer) = offer(view, slot) else {
         let not_ready = || Reason::new(Code::SlotNotReady).site(&slot.site);
         let held_up = || view.reachable(&slot.site).and_then(|o| o.held_up.clone());
-        return Goal::Wait(view.hindrance(slot).cloned().or_else(held_up).unwrap_or_else(not_ready));
+        return Goal::Wait(view.blocker(slot).cloned().or_else(held_up).unwrap_or_else(not_ready));
     };
     if resting(slot).is_some() {
         let pause = || Reason::new(Code::JoinBackoff).site(&slot.site);
-        return Goal::Wait(view.hindrance(slot).cloned().unwrap_or_else(pause));
+        return Goal::Wait(view.blocker(slot).cloned().unwrap_or_else(pause));
     }
     // Peer ports would refuse its learner, which would be removed after five minutes.
     if let Some(m) = unread_roots(view, desired, &slot.site) {
@@ -513,7 +514,7 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
     if n > 1 && arithmetic(view).alive < quorum(n + 1) {
         return view
             .voters()
-            .find(|m| !m.life.alive())
+            .find(|m| !m.liveness.alive())
             .map_or(Goal::Reached, |m| Goal::Wait(missing(view, m)));
     }
     let operation = match extra {

@@ -7,7 +7,7 @@ use crate::federation::layout::Layout;
 use crate::federation::observed::{ListedMember, MemberList, SiteObservation, SlotOffer, Version};
 use crate::federation::spec::Spec;
 use crate::federation::view::{
-    Desired, Life, Maintenance, MemberView, Pending, SiteView, Space, Update, View,
+    Desired, Liveness, Maintenance, MemberView, Pending, SiteView, Space, Update, View,
 };
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::membership::safety::PROVEN_MS;
@@ -40,10 +40,10 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
     (desired.options.version, desired.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
         let listed = desired.lost_members.contains(&member.id);
-        member.life = match member.life {
-            Life::Unknown(_) if listed => Life::DeadDeclared,
-            Life::DeadDeclared if !listed => Life::Unknown(Code::PeerUnreachable),
-            life => life,
+        member.liveness = match member.liveness {
+            Liveness::Unknown(_) if listed => Liveness::DeadDeclared,
+            Liveness::DeadDeclared if !listed => Liveness::Unknown(Code::PeerUnreachable),
+            liveness => liveness,
         };
     }
     let timing = desired.pending.as_ref().and_then(|pending| pending.timing);
@@ -67,7 +67,7 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
 /// The desired state with another version, once every wait that ends by itself is over.
 pub fn with_version(desired: &Desired, version: &str) -> Desired {
     let update =
-        Update { calm_ms: u64::MAX, allow_downgrade: desired.update.allow_downgrade, ..Update::default() };
+        Update { stable_ms: u64::MAX, allow_downgrade: desired.update.allow_downgrade, ..Update::default() };
     let mut desired =
         Desired { update, max_backup_age_s: None, maintenance: Maintenance::default(), ..desired.clone() };
     desired.options.version = version.into();
@@ -112,7 +112,7 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         slot: Some(first.clone()),
         learner: false,
         named: true,
-        life: Life::Alive,
+        liveness: Liveness::Alive,
         lag: Some(0),
         list: Some(list.digest()),
         reports_learner: Some(false),
@@ -255,7 +255,7 @@ mod tests {
             "wish east west north\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nlost 2";
         let story = Story::read(silent);
         let mut view = story.view();
-        assert_eq!(view.members[1].life, Life::DeadDeclared);
+        assert_eq!(view.members[1].liveness, Liveness::DeadDeclared);
         let east = Arc::make_mut(view.sites[0].observation.as_mut().unwrap());
         (east.links[0].stale, east.links[1].stale, east.links[1].misses) = (true, true, 3);
         let mut spec = spec(&["east", "north", "west"]);
@@ -266,7 +266,7 @@ mod tests {
         let (seen, desired) = draft(&spec);
         let held = |i: usize| seen.sites[i].observation.as_ref().unwrap().spec;
         assert_eq!([held(0), held(1)], [Some(Digest([7; 32])), Some(Digest([0; 32]))], "only here so far");
-        assert!(matches!(seen.members[1].life, Life::Unknown(_)), "nobody declares it lost any more");
+        assert!(matches!(seen.members[1].liveness, Liveness::Unknown(_)), "nobody declares it lost any more");
         let links = &seen.sites[0].observation.as_ref().unwrap().links;
         assert_eq!(
             [links[0].stale, links[1].stale],
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(desired.pending.unwrap().lost_sites, []);
         spec.clusters[2].lost_members = Some(vec![MemberId(2)]);
         let (seen, desired) = draft(&spec);
-        assert_eq!(seen.members[1].life, Life::DeadDeclared);
+        assert_eq!(seen.members[1].liveness, Liveness::DeadDeclared);
         assert_eq!(desired.pending.unwrap().lost_sites, [SiteName::new("west").unwrap()]);
         for (id, other) in [(0xc, false), (0xd, true)] {
             let (cluster, cluster_id) = (SiteName::new("west").unwrap(), ClusterId(id));

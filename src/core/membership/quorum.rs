@@ -48,7 +48,7 @@ pub fn arithmetic(view: &View) -> Arithmetic {
     let (mut voters, mut alive) = (0, 0);
     for member in view.voters() {
         voters += 1;
-        alive += usize::from(member.life.alive());
+        alive += usize::from(member.liveness.alive());
     }
     Arithmetic::new(voters, alive)
 }
@@ -59,7 +59,7 @@ pub fn after(view: &View, joins: Option<MemberId>, leaves: Option<MemberId>) -> 
     for member in &view.members {
         let counts = (!member.learner || Some(member.id) == joins) && Some(member.id) != leaves;
         voters += usize::from(counts);
-        alive += usize::from(counts && member.life.alive());
+        alive += usize::from(counts && member.liveness.alive());
     }
     Arithmetic::new(voters, alive)
 }
@@ -86,7 +86,7 @@ impl std::fmt::Display for Domain {
 pub fn at_risk(view: &View, zones: bool) -> Vec<(Domain, usize)> {
     let now = arithmetic(view);
     let mut domains: Vec<(Domain, usize)> = Vec::new();
-    for member in view.voters().filter(|m| m.life.alive()) {
+    for member in view.voters().filter(|m| m.liveness.alive()) {
         let Some(slot) = &member.slot else { continue };
         let domain = Domain { site: slot.site.clone(), zone: zones.then(|| slot.zone.clone()) };
         match domains.iter_mut().find(|(d, _)| *d == domain) {
@@ -108,7 +108,7 @@ pub fn crowded(view: &View) -> Option<(&SiteName, &str, usize)> {
     });
     let mut nodes: BTreeMap<(&SiteName, &str), usize> = BTreeMap::new();
     for (site, placed) in placed {
-        let alive = |m: &MemberView| m.slot.as_ref() == Some(&placed.slot) && m.life.alive();
+        let alive = |m: &MemberView| m.slot.as_ref() == Some(&placed.slot) && m.liveness.alive();
         *nodes.entry((site, &placed.node)).or_default() += view.voters().filter(|m| alive(m)).count();
     }
     // A node with one voter is no greater risk than the voter itself.

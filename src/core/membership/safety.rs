@@ -9,7 +9,7 @@ use crate::backup;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{AlarmKind, DataCheck};
 use crate::federation::spec::AdoptMode;
-use crate::federation::view::{Desired, Life, MemberView, View};
+use crate::federation::view::{Desired, Liveness, MemberView, View};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, concentration, quorum};
@@ -142,7 +142,7 @@ pub fn i2_new_quorum_first(p: Proposed<'_>) -> Verdict {
         | StepKind::Snapshot => arithmetic(p.view),
     };
     if then.margin() < 0 {
-        let missing = p.view.voters().find(|m| !m.life.alive());
+        let missing = p.view.voters().find(|m| !m.liveness.alive());
         let reason = Reason::new(Code::NewQuorumNotAlive).numbers(then.alive as u64, then.quorum as u64);
         return Err(match missing {
             Some(member) => reason.member(member.id).maybe_site(member.site()),
@@ -161,11 +161,11 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
     let Some(m) = p.view.member(*member) else {
         return Ok(());
     };
-    if m.life.dead() {
+    if m.liveness.dead() {
         return Ok(());
     }
     let then = after(p.view, None, Some(m.id));
-    let missing = p.view.voters().find(|other| other.id != m.id && !other.life.alive());
+    let missing = p.view.voters().find(|other| other.id != m.id && !other.liveness.alive());
     if let Some(other) = missing {
         return Err(about(Code::RemovalWhileDegraded, other).numbers(then.alive as u64, then.voters as u64));
     }
@@ -178,7 +178,7 @@ pub fn i3_no_healthy_removal_while_degraded(p: Proposed<'_>) -> Verdict {
         return Err(about(Code::SingleVoterNotAllowed, m).numbers(then.voters as u64 + 1, 1));
     }
     // With all others alive there is fault tolerance left: of three or more voters one may always be missing.
-    if !m.life.alive() && then.voters < 3 {
+    if !m.liveness.alive() && then.voters < 3 {
         return Err(about(Code::LostMemberUnconfirmed, m));
     }
     Ok(())
@@ -196,7 +196,7 @@ pub fn i4_domain_bound(p: Proposed<'_>) -> Verdict {
         return Ok(());
     };
     // A dead voter counts in no quorum: removing it changes numbers, not the effect of a loss.
-    if p.view.member(*member).is_some_and(|m| m.life.dead()) {
+    if p.view.member(*member).is_some_and(|m| m.liveness.dead()) {
         return Ok(());
     }
     for zones in [false, true] {
@@ -279,15 +279,15 @@ pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     let Some(l) = p.view.member(*member).filter(|m| m.learner) else {
         return Err(Reason::new(Code::LearnerNotAlive).member(*member));
     };
-    match l.life {
-        Life::Alive => {}
-        Life::Unknown(Code::LearnerUnreachable) => return Err(about(Code::LearnerUnreachable, l)),
-        Life::Unknown(Code::LearnerLagging | Code::MemberStalled) => {
+    match l.liveness {
+        Liveness::Alive => {}
+        Liveness::Unknown(Code::LearnerUnreachable) => return Err(about(Code::LearnerUnreachable, l)),
+        Liveness::Unknown(Code::LearnerLagging | Code::MemberStalled) => {
             return Err(
                 about(Code::LearnerLagging, l).numbers(l.lag.unwrap_or(0), crate::federation::view::MAX_LAG)
             );
         }
-        Life::Unknown(_) | Life::DeadAttested | Life::DeadDeclared => {
+        Liveness::Unknown(_) | Liveness::DeadAttested | Liveness::DeadDeclared => {
             return Err(about(Code::LearnerNotAlive, l));
         }
     }
@@ -379,7 +379,7 @@ pub fn leaving<'a>(view: &'a View, desired: &'a Desired) -> impl Iterator<Item =
 /// is reached by turns, and until the first removal the move can be cancelled. A missing old voter is removed first,
 /// though.
 pub fn everything_moves(view: &View, desired: &Desired) -> bool {
-    let alive = leaving(view, desired).all(|m| m.life.alive());
+    let alive = leaving(view, desired).all(|m| m.liveness.alive());
     alive && leaving(view, desired).count() == desired.slots.len()
 }
 
@@ -399,7 +399,7 @@ fn balances_a_move(p: Proposed<'_>, joins: MemberId, leader: &MemberView) -> boo
 /// [`super::check`] does not count that report.
 pub(crate) fn may_lead(m: &MemberView) -> bool {
     let follows = m.moves_to.as_ref() != Some(&m.peer_url);
-    !m.learner && m.life.alive() && follows && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG)
+    !m.learner && m.liveness.alive() && follows && m.lag.is_some_and(|lag| lag <= TRANSFEREE_LAG)
 }
 
 /// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
@@ -436,8 +436,10 @@ pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
         return Ok(());
     }
     // Without a leader no voter counts as alive, not even one that runs.
-    let missing =
-        view.voters().filter(|m| !m.life.alive()).min_by_key(|m| m.life == Life::Unknown(Code::QuorumLost));
+    let missing = view
+        .voters()
+        .filter(|m| !m.liveness.alive())
+        .min_by_key(|m| m.liveness == Liveness::Unknown(Code::QuorumLost));
     let reason = Reason::new(Code::QuorumLost).numbers(now.alive as u64, now.quorum as u64);
     Err(match missing {
         Some(member) => reason.member(member.id).maybe_site(member.site()),
@@ -464,7 +466,7 @@ fn way_out_after_promotion(p: Proposed<'_>, joins: MemberId) -> Verdict {
     if n >= p.desired.slots.len() {
         // The next step is the removal of the source: all others must be alive.
         let source = p.operation.source;
-        let missing = p.view.voters().find(|m| Some(m.id) != source && !m.life.alive());
+        let missing = p.view.voters().find(|m| Some(m.id) != source && !m.liveness.alive());
         if let Some(m) = missing {
             return Err(about(Code::EvenStateUnprepared, m));
         }
@@ -529,7 +531,7 @@ fn rested(view: &View) -> Verdict {
 
 /// An alive member that runs another minor than the others, or on which a downgrade is enabled.
 pub fn mixed_versions(view: &View) -> Option<&MemberView> {
-    let mut alive = view.members.iter().filter(|m| m.life.alive());
+    let mut alive = view.members.iter().filter(|m| m.liveness.alive());
     let minor = |m: &MemberView| m.version.map(|v| (v.major, v.minor));
     let first = alive.clone().next().and_then(minor);
     alive.find(|m| minor(m) != first || m.downgrading)
@@ -545,7 +547,7 @@ pub fn i13_spec_drift(view: &View, desired: &Desired) -> Verdict {
 
 /// The connectivity report from every alive voter must be recent and complete: it has an entry for every listed voter.
 fn fresh_matrix(view: &View) -> Verdict {
-    for voter in view.voters().filter(|m| m.life.alive()) {
+    for voter in view.voters().filter(|m| m.liveness.alive()) {
         let Some(site) = voter.site() else { continue };
         let row = view.site(site);
         let age = row.and_then(|s| s.age_ms).unwrap_or(u64::MAX);
@@ -575,7 +577,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     let Some(list) = &view.list else {
         return Err(Code::QuorumLost.into());
     };
-    for voter in view.voters().filter(|m| m.life.alive()) {
+    for voter in view.voters().filter(|m| m.liveness.alive()) {
         if voter.list != Some(list.digest()) {
             return Err(about(Code::NotSettled, voter));
         }
@@ -590,7 +592,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
     // voters, and an intent without a change may have followed the promotion.
     let compared = |m: &MemberView| view.checks.iter().any(|c: &DataCheck| c.member == m.id && c.as_voter);
     let mut others =
-        view.voters().filter(|m| m.life.alive() && view.leader != Some(m.id) && Some(m.id) != goes);
+        view.voters().filter(|m| m.liveness.alive() && view.leader != Some(m.id) && Some(m.id) != goes);
     match others.find(|m| !compared(m)) {
         Some(uncompared) => Err(about(Code::DataUnproven, uncompared)),
         None => Ok(()),
@@ -635,7 +637,7 @@ pub fn i16_updates_are_for_voters(p: Proposed<'_>) -> Verdict {
     if m.learner {
         return Err(about(Code::UpdateOfLearner, m));
     }
-    if let Some(other) = p.view.voters().find(|other| other.id != m.id && !other.life.alive()) {
+    if let Some(other) = p.view.voters().find(|other| other.id != m.id && !other.liveness.alive()) {
         return Err(about(Code::UpdateWhileDegraded, other));
     }
     let proven = p.desired.url_changes.iter().any(|(id, url, good)| *id == m.id && url == peer_url && *good);
@@ -647,7 +649,8 @@ pub fn stopped_first(p: Proposed<'_>) -> Verdict {
     let StepKind::Change(Remove { member, .. }) = p.kind else {
         return Ok(());
     };
-    let kept = |m: &&MemberView| p.desired.adopt_mode != AdoptMode::Replace && m.external() && !m.life.dead();
+    let kept =
+        |m: &&MemberView| p.desired.adopt_mode != AdoptMode::Replace && m.external() && !m.liveness.dead();
     p.view.member(*member).filter(kept).map_or(Ok(()), |m| Err(about(Code::AdoptMemberRuns, m)))
 }
 

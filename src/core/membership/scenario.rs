@@ -14,7 +14,7 @@ use crate::federation::observed::{
 };
 use crate::federation::spec::{AdoptMode, Override};
 use crate::federation::view::{
-    Desired, LearnerTrack, Life, Maintenance, MemberView, SiteView, Space, Update, View,
+    Desired, LearnerTrack, Liveness, Maintenance, MemberView, SiteView, Space, Update, View,
 };
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot,
@@ -35,7 +35,7 @@ struct Actor {
     id: MemberId,
     slot: Slot,
     learner: bool,
-    life: Life,
+    liveness: Liveness,
     lag: u64,
     proven: bool,
     equal: Option<bool>,
@@ -195,7 +195,7 @@ impl Story {
             id,
             slot: slot(rest[1]),
             learner: false,
-            life: Life::Alive,
+            liveness: Liveness::Alive,
             lag: 0,
             proven: true,
             equal: Some(true),
@@ -207,8 +207,8 @@ impl Story {
                 "voter" | "alive" => {}
                 "learner" => actor.learner = true,
                 "leader" => *leader = id,
-                "unknown" => actor.life = Life::Unknown(Code::PeerUnreachable),
-                "dead" => actor.life = Life::DeadAttested,
+                "unknown" => actor.liveness = Liveness::Unknown(Code::PeerUnreachable),
+                "dead" => actor.liveness = Liveness::DeadAttested,
                 "fresh" => actor.proven = false,
                 "uncompared" => actor.equal = None,
                 "different" => actor.equal = Some(false),
@@ -305,7 +305,7 @@ impl Story {
             if actor.slot.site != *site {
                 continue;
             }
-            let dead = actor.life == Life::DeadAttested;
+            let dead = actor.liveness == Liveness::DeadAttested;
             o.members.push(LocalMember {
                 slot: actor.slot.clone(),
                 incarnation: IncarnationId(u128::from(actor.id.0)),
@@ -313,12 +313,12 @@ impl Story {
                 member: Some(actor.id),
                 peer_url: url(&actor.slot),
                 process: Process::Running,
-                options: actor.life.alive().then(|| self.options_of(actor.id)),
+                options: actor.liveness.alive().then(|| self.options_of(actor.id)),
                 moves_to: None,
                 restart: false,
                 admitted: false,
                 volume: None,
-                status: actor.life.alive().then(|| self.status(actor, &list)),
+                status: actor.liveness.alive().then(|| self.status(actor, &list)),
                 certificates_good: true,
             });
             if actor.id == self.leader {
@@ -395,18 +395,18 @@ impl Story {
             slot: Some(a.slot.clone()),
             learner: a.learner,
             named: true,
-            life: if self.lost.contains(&a.id) { Life::DeadDeclared } else { a.life },
-            lag: a.life.alive().then_some(a.lag),
-            list: a.life.alive().then_some(digest),
-            reports_learner: a.life.alive().then_some(a.learner),
-            ready: a.life.alive(),
+            liveness: if self.lost.contains(&a.id) { Liveness::DeadDeclared } else { a.liveness },
+            lag: a.liveness.alive().then_some(a.lag),
+            list: a.liveness.alive().then_some(digest),
+            reports_learner: a.liveness.alive().then_some(a.learner),
+            ready: a.liveness.alive(),
             downgrading: false,
             storage: None,
-            version: a.life.alive().then_some(Version { major: 3, minor: a.minor, patch: 16 }),
+            version: a.liveness.alive().then_some(Version { major: 3, minor: a.minor, patch: 16 }),
             certificates_good: true,
             incarnation: None,
-            linked_ms: if a.life.alive() { 10_000 } else { 0 },
-            options: a.life.alive().then(|| self.options_of(a.id)),
+            linked_ms: if a.liveness.alive() { 10_000 } else { 0 },
+            options: a.liveness.alive().then(|| self.options_of(a.id)),
             moves_to: None,
             restart: false,
             admitted: false,

@@ -88,9 +88,9 @@ pub(crate) fn gate(view: &View, desired: &Desired, m: &MemberView) -> Result<(),
         return Err(alarm::reason(view, *raised));
     }
     if is_full(view) && requested(view, m) {
-        view.voters().filter(|m| m.life.alive()).try_for_each(|m| disruption::sound(view, m))?;
+        view.voters().filter(|m| m.liveness.alive()).try_for_each(|m| disruption::sound(view, m))?;
     } else {
-        disruption::calm(view)?;
+        disruption::stable(view)?;
     }
     disruption::nothing_in_flight(view, false)
 }
@@ -120,7 +120,7 @@ pub fn quota(view: &View, wanted: u64) -> Result<(), Reason> {
 
 /// Whether a NOSPACE alarm would stay off: every alive voter has a tenth of its quota left.
 pub fn relieved(view: &View) -> Result<(), Reason> {
-    view.voters().filter(|m| m.life.alive()).try_for_each(|m| {
+    view.voters().filter(|m| m.liveness.alive()).try_for_each(|m| {
         let quota = m.options.as_ref().map_or(0, |options| options.quota_bytes);
         let full = at_least(m.space.size, 90, quota);
         if full { Err(about(Code::DatabaseFull, m).numbers(m.space.size, quota)) } else { Ok(()) }

@@ -29,15 +29,15 @@ pub fn turn(view: &View, effective: &EtcdOptions, unix_s: u64) -> Option<Turn> {
     let mut voters: Vec<_> = view.voters().collect();
     // By slot: federations with the same layout are at the same site at the same time.
     voters.sort_unstable_by_key(|m| (&m.slot, m.id));
-    let calm = view.leader.is_some()
+    let stable = view.leader.is_some()
         && voters.len() >= 3
         && view.open.is_none()
         && view.learners().next().is_none()
-        && view.voters().all(|m| m.life.alive() && !m.restart)
+        && view.voters().all(|m| m.liveness.alive() && !m.restart)
         && outdated(view, effective).is_none();
     let number = (unix_s + voters.first()?.id.0 % SPREAD_S) / TURN_S;
     let place = usize::try_from(number % u64::try_from(voters.len()).ok()?).ok()?;
-    calm.then(|| Turn { number, member: voters[place].id })
+    stable.then(|| Turn { number, member: voters[place].id })
 }
 
 #[cfg(test)]

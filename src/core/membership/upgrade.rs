@@ -81,7 +81,7 @@ pub fn is_patch(m: &MemberView, desired: &Desired) -> bool {
 
 /// How many voters are alive with the version of the spec.
 pub fn done(view: &View, desired: &Desired) -> usize {
-    view.voters().filter(|m| m.life.alive() && runs(m) == Some(&desired.options.version)).count()
+    view.voters().filter(|m| m.liveness.alive() && runs(m) == Some(&desired.options.version)).count()
 }
 
 /// Whether a voter runs a newer minor than the spec names.
@@ -105,7 +105,7 @@ pub fn next(view: &View, desired: &Desired) -> Option<Result<Move, Reason>> {
     let (target, update) = (minor(&desired.options.version), &desired.update);
     let unwanted = |m: &MemberView| m.downgrading && storage(m) < Some(target);
     // No member can join while a downgrade is enabled. It is enabled again when that one is there.
-    let gap = view.voters().any(|m| m.life.dead()) || view.voters().count() < desired.slots.len();
+    let gap = view.voters().any(|m| m.liveness.dead()) || view.voters().count() < desired.slots.len();
     let in_the_way = |m: &MemberView| m.downgrading && gap;
     // That of an external etcd is left to its owner.
     if !view.voters().any(MemberView::external) && view.voters().any(|m| unwanted(m) || in_the_way(m)) {
@@ -115,7 +115,7 @@ pub fn next(view: &View, desired: &Desired) -> Option<Result<Move, Reason>> {
         return Some(gate(view, desired, first));
     }
     let settled = |m: &MemberView| storage(m) == Some(target) && !m.downgrading;
-    let waits = view.voters().find(|m| !m.life.alive() || !settled(m)).filter(|_| update.begun)?;
+    let waits = view.voters().find(|m| !m.liveness.alive() || !settled(m)).filter(|_| update.begun)?;
     Some(disruption::sound(view, waits).and_then(|()| Err(about(Code::StorageVersionPending, waits))))
 }
 
@@ -126,7 +126,7 @@ fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reas
     agreed(view, desired)?;
     view.voters().try_for_each(|m| installed(view, desired, m))?;
     let step = direction(view, desired)?.unwrap_or(Move::Restart(first.id));
-    calm(view, desired)?;
+    stable(view, desired)?;
     // Before the backup, which has to be recent only when the window opens.
     window::open(view, desired).map_err(|reason| reason.member(first.id).maybe_site(first.site()))?;
     if let Some(limit) = desired.max_backup_age_s {
@@ -141,7 +141,7 @@ fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reas
     let retreats = goes_down(view, desired) && !view.voters().any(|m| m.downgrading);
     let soaks = (done(view, desired) == 1 || is_last_chance(view, desired)) && !retreats;
     let need_ms = view.settle_ms.max(if soaks { desired.update.soak_ms } else { 0 });
-    if desired.update.calm_ms < need_ms {
+    if desired.update.stable_ms < need_ms {
         return Err(about(Code::Soaking, first).numbers(0, need_ms.div_ceil(1_000)));
     }
     Ok(step)
@@ -222,11 +222,11 @@ fn direction(view: &View, desired: &Desired) -> Result<Option<Move>, Reason> {
 }
 
 /// Whether every voter is healthy, and nothing else is under way.
-fn calm(view: &View, desired: &Desired) -> Result<(), Reason> {
+fn stable(view: &View, desired: &Desired) -> Result<(), Reason> {
     if let Some(raised) = view.alarms.first() {
         return Err(alarm::reason(view, *raised));
     }
-    disruption::calm(view)?;
+    disruption::stable(view)?;
     membership_rests(view, desired)
 }
 
@@ -241,7 +241,7 @@ fn membership_rests(view: &View, desired: &Desired) -> Result<(), Reason> {
 /// the same minor it gets that of the spec at once, unless that is paused or its site has found it unfit.
 pub fn for_new_member(view: &View, desired: &Desired, m: &MemberView) -> SmolStr {
     let wanted = &desired.options.version;
-    let oldest = view.voters().filter(|m| m.life.alive()).filter_map(runs).min_by_key(|own| minor(own));
+    let oldest = view.voters().filter(|m| m.liveness.alive()).filter_map(runs).min_by_key(|own| minor(own));
     let waits = desired.update.pause
         || served::accepted(view).is_err()
         || installed(view, desired, m).is_err_and(|reason| lasts(reason.code));
@@ -252,7 +252,7 @@ pub fn for_new_member(view: &View, desired: &Desired, m: &MemberView) -> SmolStr
 /// start. It is down already, so it needs no token.
 pub fn for_exited_member(view: &View, desired: &Desired, m: &MemberView, granted: &str) -> Option<SmolStr> {
     let wanted = &desired.options.version;
-    let alive = || view.voters().filter(|other| other.life.alive() && other.id != m.id);
+    let alive = || view.voters().filter(|other| other.liveness.alive() && other.id != m.id);
     // During a downgrade its data may have missed the lower format.
     let format = alive().filter_map(storage).max().filter(|_| !alive().any(|m| m.downgrading))?;
     if minor(granted) < format {

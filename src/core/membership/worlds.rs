@@ -17,7 +17,7 @@ use crate::membership::scenario::Story;
 use crate::membership::step::{Decision, StepKind};
 
 const SITES: [&str; 3] = ["east", "north", "west"];
-const LIVES: [&str; 3] = ["alive", "unknown", "dead"];
+const LIVENESS: [&str; 3] = ["alive", "unknown", "dead"];
 /// The longest way: a learner is removed, five voters move, each with an addition, a promotion and a removal, and
 /// leadership moves twice.
 const LONGEST: usize = 18;
@@ -62,7 +62,7 @@ fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) ->
     let offers: Vec<String> =
         SITES.iter().flat_map(|site| (0..15).map(move |i| format!("{site}-{i}"))).collect();
     let offers = format!("offer {}", offers.join(" "));
-    let learners = (0..3).flat_map(|site| (0..3).map(move |life| Some((site, life)))).chain([None]);
+    let learners = (0..3).flat_map(|site| (0..3).map(move |liveness| Some((site, liveness)))).chain([None]);
     let learners: Vec<Option<(usize, usize)>> = learners.collect();
     let mut number = 0;
     for (voters, spread) in (1..=5).flat_map(|voters| spreads(voters).map(move |spread| (voters, spread))) {
@@ -79,13 +79,13 @@ fn each_world(mine: impl Fn(u64) -> bool, mut visit: impl FnMut(usize, &str)) ->
                         let mut rest = code;
                         for (i, place) in places.iter().enumerate() {
                             // The leader is alive; every other voter may be in any state.
-                            let life = if i == leader { "leader" } else { LIVES[rest % 3] };
+                            let liveness = if i == leader { "leader" } else { LIVENESS[rest % 3] };
                             rest /= if i == leader { 1 } else { 3 };
-                            writeln!(text, "member {} {place} {life}", i + 1).unwrap();
+                            writeln!(text, "member {} {place} {liveness}", i + 1).unwrap();
                         }
-                        if let Some((site, life)) = learner {
+                        if let Some((site, liveness)) = learner {
                             let place = format!("{}-{}", SITES[*site], spread[*site]);
-                            writeln!(text, "member 9 {place} learner {}", LIVES[*life]).unwrap();
+                            writeln!(text, "member 9 {place} learner {}", LIVENESS[*liveness]).unwrap();
                         }
                         visit(voters, &text);
                     }
@@ -120,10 +120,11 @@ impl Seen {
             Decision::Step(step) => {
                 self.steps += 1;
                 let target = step.kind.target().and_then(|id| view.member(id));
-                let others =
-                    || view.voters().filter(|m| Some(m.id) != target.map(|m| m.id)).all(|m| m.life.alive());
+                let others = || {
+                    view.voters().filter(|m| Some(m.id) != target.map(|m| m.id)).all(|m| m.liveness.alive())
+                };
                 let healthy = matches!(step.kind, StepKind::Change(Remove { learner: false, .. }))
-                    && !target.is_some_and(|m| m.life.dead())
+                    && !target.is_some_and(|m| m.liveness.dead())
                     && !others();
                 let margins = step.before.margin() >= 0 && step.after.margin() >= 0;
                 story.check(&step.kind).is_err() || healthy || !margins
@@ -131,15 +132,15 @@ impl Seen {
             Decision::Wait(reason) | Decision::Refuse(reason) => {
                 reason.member.is_none() && reason.site.is_none() && reason.need == 0
             }
-            Decision::Done => !view.voters().all(|m| m.life.alive()),
+            Decision::Done => !view.voters().all(|m| m.liveness.alive()),
         };
         if wrong {
             self.violations.push(format!("{first:?}\n{text}"));
         }
         let (steps, end) = plan::plan(&view, &desired);
         self.longest = self.longest.max(steps.len());
-        let alive = view.voters().filter(|m| m.life.alive()).count();
-        let certain = view.members.iter().all(|m| m.life.alive() || m.life.dead());
+        let alive = view.voters().filter(|m| m.liveness.alive()).count();
+        let certain = view.members.iter().all(|m| m.liveness.alive() || m.liveness.dead());
         if matches!(end, Decision::Step(_)) {
             self.loops.push(text.to_owned());
         } else if certain && alive >= quorum(voters) && (end != Decision::Done || steps.len() > LONGEST) {
@@ -197,7 +198,7 @@ fn without_a_quorum_nothing_is_ever_done() {
         |voters, text| {
             let story = Story::read(text);
             let view = story.view();
-            if view.voters().filter(|m| m.life.alive()).count() < quorum(voters) {
+            if view.voters().filter(|m| m.liveness.alive()).count() < quorum(voters) {
                 let decision = plan::next(&view, &story.desired());
                 assert_eq!(
                     decision.reason().map(|r| r.code.name()),

@@ -2,7 +2,7 @@ use super::*;
 use crate::federation::member::{Process, VolumeUse};
 use crate::federation::observed::{Alarm, AlarmKind, Rejected};
 use crate::federation::spec::Override;
-use crate::federation::view::{Life, Opening, Space};
+use crate::federation::view::{Liveness, Opening, Space};
 use crate::membership::scenario::Story;
 
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
@@ -65,7 +65,7 @@ fn a_closed_window_holds_back_only_what_is_not_urgent() {
 fn a_voter_that_is_not_alive_goes_first_and_one_that_does_not_answer_is_passed_over() {
     let (mut view, desired) = three();
     view.members.iter_mut().for_each(|m| m.restart = true);
-    view.members[2].life = Life::Unknown(Code::LearnerUnreachable);
+    view.members[2].liveness = Liveness::Unknown(Code::LearnerUnreachable);
     assert_eq!(next(&view, &desired).map(|next| next.member), Some(MemberId(3)));
     view.members[2].version = None;
     assert_eq!(next(&view, &desired).map(|next| next.member), Some(MemberId(2)));
@@ -120,7 +120,7 @@ fn options_with_which_a_voter_has_exited_reach_no_other_one() {
 #[test]
 fn writes_pause_only_by_an_override_or_for_space_under_nospace() {
     let (mut view, mut desired) = three();
-    view.members[2].life = Life::DeadAttested;
+    view.members[2].liveness = Liveness::DeadAttested;
     let may = |view: &View, desired: &Desired| has_margin(view, desired, &view.members[1]);
     assert!(!may(&view, &desired));
     let overriding =
@@ -144,9 +144,9 @@ fn under_nospace_a_restart_that_lacks_the_margin_lets_the_others_pass() {
     view.members[1].restart = true;
     view.alarms.push(Alarm { member: MemberId(1), kind: AlarmKind::NoSpace });
     assert_eq!(words(&view, &desired), ["2 Site"]);
-    view.members[1].life = Life::Unknown(Code::LearnerLagging);
+    view.members[1].liveness = Liveness::Unknown(Code::LearnerLagging);
     assert_eq!(words(&view, &desired), ["2 Site"], "its restart costs nothing");
-    view.members[1].life = Life::Alive;
+    view.members[1].liveness = Liveness::Alive;
     view.members.pop();
     assert_eq!(words(&view, &desired), ["2 Site AlarmActive"]);
     view.members.pop();

@@ -2,11 +2,11 @@ use std::sync::Arc;
 
 use super::*;
 use crate::federation::observed::Version;
-use crate::federation::view::Life;
+use crate::federation::view::Liveness;
 use crate::membership::scenario::Story;
 
 const SPEC: Digest = Digest([1; 32]);
-const AWAY: Life = Life::Unknown(Code::EtcdExits);
+const AWAY: Liveness = Liveness::Unknown(Code::EtcdExits);
 
 /// Three voters with the `old` options, seen from east, whose member 1 leads. The spec has one more flag.
 struct Case {
@@ -32,8 +32,8 @@ impl Case {
         self.view.members[at].options = Some(self.desired.options.clone());
     }
 
-    fn stop(&mut self, at: usize, life: Life) {
-        (self.view.members[at].life, self.view.members[at].options) = (life, None);
+    fn stop(&mut self, at: usize, liveness: Liveness) {
+        (self.view.members[at].liveness, self.view.members[at].options) = (liveness, None);
     }
 
     /// Member 1 has exited with the options of the spec.
@@ -67,7 +67,7 @@ fn the_earlier_options_are_kept_until_the_local_voter_has_proven_the_new_ones() 
     c.stop(0, AWAY);
     assert_eq!(c.kept(Some(&served), true).as_ref(), Some(&served));
     assert_eq!(c.kept(None, true), None, "those of other sites do not count");
-    c.view.members[0].life = Life::Alive;
+    c.view.members[0].liveness = Liveness::Alive;
     c.update(0);
     assert_eq!(c.kept(Some(&served), false).as_ref(), Some(&served));
     assert_eq!(c.kept(Some(&served), true), None);
@@ -78,7 +78,7 @@ fn the_earlier_options_are_kept_until_the_local_voter_has_proven_the_new_ones() 
 #[test]
 fn a_site_without_a_voter_goes_by_the_others() {
     let mut c = case();
-    c.stop(0, Life::DeadAttested);
+    c.stop(0, Liveness::DeadAttested);
     c.update(1);
     let served = c.served(None);
     assert_eq!(c.kept(None, false).as_ref(), Some(&served));

@@ -35,7 +35,7 @@ pub(super) fn play(w: &mut World) {
         return;
     }
     let played = w.saved().and_then(|()| match rng.below(7) {
-        0 => w.second_life(&mut rng),
+        0 => w.create_again(&mut rng),
         kind @ (1 | 2) => {
             w.late_disks(&mut rng, kind == 1);
             Ok(())
@@ -136,7 +136,7 @@ impl World {
     }
 
     /// The federation is deleted with its records and volumes, and created again.
-    fn second_life(&mut self, rng: &mut Rng) -> Played {
+    fn create_again(&mut self, rng: &mut Rng) -> Played {
         self.announce("SecondLife");
         (0..self.sites.len()).for_each(|s| self.schedule(0, Event::Delete(s)));
         let gone = |w: &Self| {

@@ -24,7 +24,7 @@ impl World {
             .controller
             .view()
             .and_then(|view| view.member(member))
-            .is_some_and(|m| m.life.alive() && !m.learner);
+            .is_some_and(|m| m.liveness.alive() && !m.learner);
         let led = cluster
             .linearizable_list(at)
             .and_then(|_| cluster.nodes[at].leader())

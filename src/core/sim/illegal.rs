@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::world::World;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::{DirFacts, IncarnationState, OutsideMark};
-use crate::federation::view::{Desired, Life, View};
+use crate::federation::view::{Desired, Liveness, View};
 use crate::id::{IncarnationId, Index, MemberId, Seq, Slot};
 use crate::identity::{Evidence, Start, decide};
 use crate::intent::record::Witness;
@@ -124,21 +124,21 @@ fn add(slot: &Slot) -> StepKind {
 }
 
 /// A view without problems, so that a refusal can only be due to the one thing that is then made wrong.
-fn calm(view: &View) -> Option<View> {
-    let mut calm = view.clone();
-    let leader = calm.leader?;
-    calm.own_leads = true;
-    calm.me = calm.site_of(leader)?.clone();
-    calm.open = None;
-    calm.since_change_ms = 60_000;
-    calm.leader_changes = 0;
-    calm.freed.clear();
-    calm.backing_off.clear();
-    calm.members.retain(|m| !m.learner);
-    let digest = calm.list.as_ref()?.digest();
-    let version = calm.members.first()?.version;
-    for member in &mut calm.members {
-        member.life = Life::Alive;
+fn stable(view: &View) -> Option<View> {
+    let mut stable = view.clone();
+    let leader = stable.leader?;
+    stable.own_leads = true;
+    stable.me = stable.site_of(leader)?.clone();
+    stable.open = None;
+    stable.since_change_ms = 60_000;
+    stable.leader_changes = 0;
+    stable.freed.clear();
+    stable.backing_off.clear();
+    stable.members.retain(|m| !m.learner);
+    let digest = stable.list.as_ref()?.digest();
+    let version = stable.members.first()?.version;
+    for member in &mut stable.members {
+        member.liveness = Liveness::Alive;
         member.list = Some(digest);
         member.reports_learner = Some(false);
         member.ready = true;
@@ -147,9 +147,9 @@ fn calm(view: &View) -> Option<View> {
         member.linked_ms = 60_000;
         member.slot.as_ref()?;
     }
-    calm.checks.clear();
-    calm.alarms.clear();
-    for site in &mut calm.sites {
+    stable.checks.clear();
+    stable.alarms.clear();
+    for site in &mut stable.sites {
         site.age_ms = Some(0);
         let observation = Arc::make_mut(site.observation.as_mut()?);
         observation.maintenance = false;
@@ -157,8 +157,8 @@ fn calm(view: &View) -> Option<View> {
         observation.backup_age_s = Some(0);
         Arc::make_mut(&mut observation.record).intent = None;
     }
-    complete_rows(&mut calm);
-    Some(calm)
+    complete_rows(&mut stable);
+    Some(stable)
 }
 
 /// Adds an equal data comparison for every voter.
@@ -197,7 +197,7 @@ fn complete_rows(view: &mut View) {
 /// A step that breaks this rule and, as far as possible, no other.
 #[expect(clippy::too_many_lines, reason = "one arm per rule")]
 fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(), Reason>> {
-    let mut v = calm(view)?;
+    let mut v = stable(view)?;
     let mut desired = desired.clone();
     desired.exception = None;
     let leader = v.leader?;
@@ -237,7 +237,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
             }
             let mut others = v.members.iter_mut().filter(|m| m.id != leader);
             let (goes, missing) = (others.next()?.id, others.next()?);
-            missing.life = Life::Unknown(Code::PeerUnreachable);
+            missing.liveness = Liveness::Unknown(Code::PeerUnreachable);
             remove(goes)
         }
         Rule::I12 => {
@@ -247,7 +247,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
             v.members
                 .iter_mut()
                 .filter(|m| m.id == missing)
-                .for_each(|m| m.life = Life::Unknown(Code::PeerUnreachable));
+                .for_each(|m| m.liveness = Liveness::Unknown(Code::PeerUnreachable));
             if v.voters().count() % 2 == 0 {
                 return None;
             }
@@ -257,7 +257,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         Rule::I3 => {
             let mut others = v.members.iter_mut().filter(|m| m.id != leader);
             let (gone, missing) = (others.next()?.id, others.next()?);
-            missing.life = Life::Unknown(Code::PeerUnreachable);
+            missing.liveness = Liveness::Unknown(Code::PeerUnreachable);
             remove(gone)
         }
         Rule::I4 => {

@@ -63,7 +63,7 @@ impl World {
     pub(super) fn still_counted_lost(&self, id: crate::id::MemberId) -> bool {
         let controllers = self.sites.iter().flat_map(|site| &site.agents).map(|agent| &agent.controller);
         let mut views = controllers.flat_map(|c| c.view().into_iter().chain(c.judged_on()));
-        views.any(|view| view.member(id).is_some_and(|member| member.life.dead()))
+        views.any(|view| view.member(id).is_some_and(|member| member.liveness.dead()))
     }
 
     /// Whether the record of any site attests that the data of a member are lost.

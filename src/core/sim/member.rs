@@ -164,8 +164,8 @@ impl World {
         };
         // An agent that has ended with the first grant cannot know that it was used. Such a learner has never voted, and
         // was never offered for a promotion.
-        let lives = self.sites[s].store.record.iter().flat_map(|record| &record.incarnations);
-        let unrecorded = lives.into_iter().any(|i| i.id == grant.incarnation && !i.granted);
+        let incarnations = self.sites[s].store.record.iter().flat_map(|record| &record.incarnations);
+        let unrecorded = incarnations.into_iter().any(|i| i.id == grant.incarnation && !i.granted);
         if unrecorded && self.truth.conf.as_ref().is_some_and(|conf| !conf.is_voter(at)) {
             self.clusters[cluster].nodes[at].behind = false;
         }
@@ -196,11 +196,11 @@ impl World {
         let unfit = barred || !self.clusters[cluster].suits(&version);
         let fatal = self.fatal_line(s, &options).or_else(|| unfit.then_some("incompatible version"));
         let volume = &mut self.sites[s].volumes[v];
-        volume.hindered =
+        volume.blocked =
             volume.image.as_ref().filter(|image| **image != version).map(|_| Code::EtcdOtherVersion);
         let damaged = volume.damaged.as_mut().map(|(_, exits)| *exits += 1).map(|()| "invalid database");
-        if let Some(line) = fatal.or(damaged).or_else(|| volume.hindered.map(Code::name)) {
-            volume.starts += u64::from(volume.hindered.is_none());
+        if let Some(line) = fatal.or(damaged).or_else(|| volume.blocked.map(Code::name)) {
+            volume.starts += u64::from(volume.blocked.is_none());
             (volume.process, volume.running, volume.last_words) = (Process::Exited, None, Some(line));
             return self.etcd_ended(s, v);
         }
@@ -253,7 +253,7 @@ impl World {
         }
         let volume = &mut self.sites[s].volumes[v];
         volume.incarnation = None;
-        (volume.grant, volume.running, volume.image, volume.hindered) = (None, None, None, None);
+        (volume.grant, volume.running, volume.image, volume.blocked) = (None, None, None, None);
         (volume.node, volume.asks, volume.leaving, volume.interrupted) = (None, None, false, false);
         (volume.archived, volume.fragmented, volume.damaged) = (volume.archived + 1, false, None);
         volume.process = Process::AwaitingGrant;

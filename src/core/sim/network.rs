@@ -162,7 +162,7 @@ impl World {
     /// Sends the newest publication of an agent, and the notices for sites that were removed from the spec.
     pub(super) fn gossip(&mut self, s: usize, agent: &mut Agent) {
         let Some(publication) = agent.mailbox.unsent.take() else { return };
-        let Publication { mut observation, true_at, sites, partings, .. } = *publication;
+        let Publication { mut observation, true_at, sites, removal_notices, .. } = *publication;
         let reported = self.published_summary(s, &observation.record);
         if !Arc::ptr_eq(&reported, &observation.record) {
             Arc::make_mut(&mut observation).record = reported;
@@ -179,13 +179,13 @@ impl World {
             );
         }
         agent.mailbox.sent = Some((observation, number));
-        for parting in partings {
+        for notice in removal_notices {
             // A real agent sends it once on each connection, which repeats what is lost.
             let news = |to: &usize| {
-                self.sites[*to].store.record.as_ref().is_some_and(|r| r.retire(&parting.retired).is_some())
+                self.sites[*to].store.record.as_ref().is_some_and(|r| r.retire(&notice.retired).is_some())
             };
-            if let Some(to) = self.site(&parting.site).filter(news) {
-                self.send(s, to, Message::Retired(Box::new(parting.retired)));
+            if let Some(to) = self.site(&notice.site).filter(news) {
+                self.send(s, to, Message::Retired(Box::new(notice.retired)));
             }
         }
     }

@@ -172,7 +172,7 @@ impl World {
     pub fn begin(seed: u64, scenario: Scenario, options: Options, trace: bool) -> Self {
         let mut world = Self::new(seed, scenario, options, trace);
         if world.scenario.external > 0 {
-            world.abroad();
+            world.start_external();
         }
         for (s, name) in world.names.clone().into_iter().enumerate() {
             let cr = world.scenario.current.clone();
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// Creates an external etcd at the first site, and the spec that adopts it.
-    fn abroad(&mut self) {
+    fn start_external(&mut self) {
         let address = |n: usize, port: u16| format!("https://10.0.0.{n}:{port}");
         let members =
             (0..self.scenario.external).map(|n| (PeerUrl(address(n, 2380).into()), "default".into(), 0));
@@ -272,10 +272,10 @@ impl World {
         let Some(cr) = self.scenario.first.clone() else { return };
         let mut rng = Rng::new(self.seed, 5);
         let (uid, epoch) = (Uid(rng.wide()), Epoch(1));
-        let lives: Vec<(Slot, IncarnationId)> =
+        let incarnations: Vec<(Slot, IncarnationId)> =
             cr.layout.slots.iter().map(|slot| (slot.clone(), IncarnationId(rng.wide()))).collect();
         let site_of = |slot: &Slot| self.names.iter().position(|name| *name == slot.site).unwrap_or(0);
-        let members = lives
+        let members = incarnations
             .iter()
             .map(|(slot, id)| (url(&self.key, slot), etcd_name(&self.key, slot, *id), site_of(slot)))
             .collect();
@@ -288,7 +288,7 @@ impl World {
             timing: None,
         });
         self.clusters.push(cluster);
-        self.truth.note_bootstrap(uid, epoch, site_of(&lives[0].0));
+        self.truth.note_bootstrap(uid, epoch, site_of(&incarnations[0].0));
         for s in 0..self.sites.len() {
             let mut record = Record::new(self.key.clone());
             if cr.spec.has_site(&self.names[s]) {
@@ -298,9 +298,11 @@ impl World {
                 record.effective = Some(Arc::clone(&activated));
                 record.removed = BTreeSet::new();
                 let name = self.names[s].clone();
-                for (at, (slot, id)) in lives.iter().enumerate().filter(|(_, (slot, _))| slot.site == name) {
-                    let life = self.settle(s, at, slot, *id, uid, seeded);
-                    record.incarnations.push(life);
+                for (at, (slot, id)) in
+                    incarnations.iter().enumerate().filter(|(_, (slot, _))| slot.site == name)
+                {
+                    let incarnation = self.settle(s, at, slot, *id, uid, seeded);
+                    record.incarnations.push(incarnation);
                 }
                 let record = Arc::new(record);
                 self.sites[s].store = Store {
@@ -325,7 +327,7 @@ impl World {
     ) -> Incarnation {
         let node = &self.clusters[0].nodes[at];
         let (member, mark) = (node.id, Mark { term: Term(node.term()), index: Index(node.durable() as u64) });
-        let life = Incarnation {
+        let incarnation = Incarnation {
             slot: slot.clone(),
             id,
             state: IncarnationState::Voter,
@@ -344,14 +346,14 @@ impl World {
         let volume = &mut self.sites[s].volumes[v];
         volume.placed = true;
         volume.supervised = true;
-        volume.incarnation = Some(Incarnation { state: IncarnationState::Started, ..life.clone() });
+        volume.incarnation = Some(Incarnation { state: IncarnationState::Started, ..incarnation.clone() });
         volume.running = Some(grant.settings.clone());
         volume.grant = Some(grant);
         volume.node = Some((0, at));
         volume.process = Process::Running;
         volume.outside = Some(OutsideMark { incarnation: id, state: IncarnationState::Voter, mark });
         volume.starts = 1;
-        life
+        incarnation
     }
 
     fn old_grant(&self, slot: &Slot, id: IncarnationId, uid: Uid, seeded: Seeded, member: MemberId) -> Grant {

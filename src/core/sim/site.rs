@@ -100,7 +100,7 @@ pub struct Volume {
     /// When it was last defragmented, s.
     pub defragmented_s: Option<u64>,
     /// Why its etcd does not start.
-    pub hindered: Option<Code>,
+    pub blocked: Option<Code>,
     /// The machine is off until this time.
     pub held_until: u64,
     /// The agent gets this older report until this time.
@@ -140,7 +140,7 @@ impl Volume {
             image: None,
             fragmented: false,
             defragmented_s: None,
-            hindered: None,
+            blocked: None,
             held_until: 0,
             stale: None,
             issuer: None,
@@ -190,7 +190,7 @@ impl Volume {
             last_words: self.last_words.map(str::to_owned),
             archived: Vec::new(),
             left: self.left.clone(),
-            hindered: self.hindered.map(Into::into),
+            blocked: self.blocked.map(Into::into),
             asks: self.asks.is_some(),
         }
     }
@@ -272,7 +272,7 @@ impl Site {
                 volume.process == Process::Running,
                 volume.asks.is_some(),
                 volume.leaving,
-                volume.hindered.is_some() || volume.process == Process::Stopped,
+                volume.blocked.is_some() || volume.process == Process::Stopped,
                 volume.url == volume.listed,
             ];
             let flags = flags.into_iter().fold(0, |all, flag| all << 1 | u64::from(flag));

@@ -249,7 +249,7 @@ impl World {
     pub(super) fn lose_volume(&mut self, s: usize, v: usize) {
         let volume = &mut self.sites[s].volumes[v];
         (volume.incarnation, volume.grant, volume.process) = (None, None, Process::AwaitingGrant);
-        (volume.image, volume.hindered, volume.damaged, volume.left) = (None, None, None, None);
+        (volume.image, volume.blocked, volume.damaged, volume.left) = (None, None, None, None);
         if let Some((c, at)) = volume.node.take() {
             self.clusters[c].wipe(at);
         }

@@ -44,8 +44,8 @@ fn the_same_seed_gives_the_same_history() {
 fn a_history_without_faults_is_another_one_that_ends_as_wished() {
     let faults = faults_of(5);
     assert!(faults.len() >= 3);
-    let calm = play(5, Some(&[]), false);
-    assert!(calm.violations.is_empty() && calm.converged, "{:?}", calm.violations);
+    let stable = play(5, Some(&[]), false);
+    assert!(stable.violations.is_empty() && stable.converged, "{:?}", stable.violations);
 }
 
 fn url(n: usize) -> PeerUrl {

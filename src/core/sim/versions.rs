@@ -56,7 +56,7 @@ impl World {
         {
             return false;
         }
-        (volume.image, volume.hindered) = (Some(version.clone()), None);
+        (volume.image, volume.blocked) = (Some(version.clone()), None);
         if volume.process == Process::Running {
             self.interrupt(s, v, POD_MS);
         } else {
@@ -72,7 +72,7 @@ impl World {
         let volume = &mut self.sites[s].volumes[v];
         let lacks = broken.is_some() && volume.image.as_deref() == broken;
         if lacks {
-            (volume.process, volume.running, volume.hindered) =
+            (volume.process, volume.running, volume.blocked) =
                 (Process::Unknown, None, Some(Code::HostFault));
         }
         lacks

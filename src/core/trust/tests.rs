@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::federation::view::Life;
+use crate::federation::view::Liveness;
 use crate::id::PeerUrl;
 use crate::membership::scenario::Story;
 
@@ -35,7 +35,7 @@ fn a_sponsor_is_a_site_with_a_voter_that_all_voters_trust() {
         sponsors(&view, &desired, &north).map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(found(|_| {}), "east west");
-    assert_eq!(found(|view| view.members[1].life = Life::DeadDeclared), "east");
+    assert_eq!(found(|view| view.members[1].liveness = Liveness::DeadDeclared), "east");
     assert_eq!(found(|view| drop(view.members[0].options.as_mut().unwrap().trusts.pop())), "east");
     assert_eq!(
         found(|view| Arc::make_mut(view.sites[0].observation.as_mut().unwrap()).sponsoring = false),
@@ -72,7 +72,7 @@ fn a_sponsor_signs_only_the_names_of_a_listed_member_and_only_while_that_is_need
         assert!(!signs(&view, &north, &kind), "{kind:?}");
     }
     let mut lost = view.clone();
-    lost.members[2].life = Life::DeadAttested;
+    lost.members[2].liveness = Liveness::DeadAttested;
     assert!(!signs(&lost, &north, &CertificateKind::Probe));
     read_north(&mut view, 0);
     assert!(signs(&view, &north, &CertificateKind::Probe) && !trusted_by_all(&view, &north));
@@ -88,7 +88,7 @@ fn applications_are_led_to_a_new_site_only_if_no_other_one_serves() {
     view.members[2].learner = false;
     assert_eq!(led(&view), [site("west")]);
     let mut alone = view.clone();
-    alone.members[1].life = Life::DeadDeclared;
+    alone.members[1].liveness = Liveness::DeadDeclared;
     assert_eq!(led(&alone), [site("north")]);
     (0..2).for_each(|at| read_north(&mut view, at));
     assert_eq!(led(&view), [site("west"), site("north")]);

@@ -44,7 +44,7 @@ impl Place {
             if let Some((federation, _)) = object.key.strip_prefix("q1/").and_then(|key| key.split_once('/'))
             {
                 ours.push(federation.to_owned());
-            } else if let Some((folder, listed)) = foreign(object) {
+            } else if let Some((folder, listed)) = external(object) {
                 backups.entry(folder).or_default().push(listed);
             }
         }
@@ -96,7 +96,7 @@ impl Place {
         let bytes = Arc::new(Metered { inner, meter: Arc::clone(meter) });
         let key = file.key.clone();
         if let Some(name) = key.rsplit('/').next().and_then(Name::parse) {
-            return Ok(Artefact::foreign(&name, bytes));
+            return Ok(Artefact::external(&name, bytes));
         }
         work(move || Artefact::open(key.clone(), bytes).map_err(|source| Error::File { name: key, source }))
             .await
@@ -177,7 +177,7 @@ pub fn file(path: &Path, meter: &Arc<dyn Meter>) -> Result<Chain, Error> {
     let bytes = Arc::new(Metered { inner: Arc::new(file), meter: Arc::clone(meter) });
     let known = path.file_name().and_then(|name| Name::parse(name.to_str()?));
     let full = match known {
-        Some(known) => Ok(Artefact::foreign(&known, bytes)),
+        Some(known) => Ok(Artefact::external(&known, bytes)),
         None => Artefact::open(name.clone(), bytes),
     };
     let full = full.map_err(|source| Error::File { name, source })?;
@@ -204,7 +204,7 @@ pub fn created(entry: &Entry) -> i64 {
 }
 
 /// A file of etcd-backup-restore: in `v2`, or in `v1` in a folder for each full snapshot.
-fn foreign(object: &Object) -> Option<(String, Listed)> {
+fn external(object: &Object) -> Option<(String, Listed)> {
     let (folder, name) = object.key.rsplit_once('/').unwrap_or(("", &object.key));
     let name = Name::parse(name)?;
     let root = match folder.rsplit_once('/').unwrap_or(("", folder)) {

@@ -155,7 +155,7 @@ impl EtcdClient {
     }
 
     /// A client of an external etcd, as its own tools connect: `http://` without TLS, optional name and password.
-    pub async fn foreign(
+    pub async fn external(
         endpoint: &str,
         tls: Option<&EtcdTls>,
         user: Option<(String, String)>,

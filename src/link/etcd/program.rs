@@ -68,7 +68,7 @@ pub enum Error {
 
 impl Error {
     /// The reason that the status shows for the host of this site.
-    pub fn trouble(&self) -> Reason {
+    pub fn problem(&self) -> Reason {
         match self {
             Self::NoBinary { version, folder } => {
                 Reason::new(Code::EtcdMissing).place(format!("{version} in {}", folder.display()))
@@ -79,7 +79,7 @@ impl Error {
                 .place(format!("{} is {found}, the oldest that will do is {oldest}", path.display())),
             Self::Version { .. } | Self::Minor(_) => {
                 let other = || Reason::new(Code::HostFault).place(self.to_string());
-                host::trouble(self).unwrap_or_else(other)
+                host::problem(self).unwrap_or_else(other)
             }
         }
     }

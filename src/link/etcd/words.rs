@@ -84,9 +84,9 @@ mod tests {
         let found = super::status(&status, None, true);
         assert!(found.alarm && !found.faulty && found.leader.is_none());
         assert_eq!(found.alarms, [Alarm { member: MemberId(1), kind: AlarmKind::NoSpace }]);
-        let nobody = Alarm { member: MemberId(0), kind: AlarmKind::Corrupt };
-        assert_eq!(alarm("alarm:CORRUPT "), Some(nobody));
-        assert_eq!(alarm("memberID:12  alarm:CORRUPT"), Some(Alarm { member: MemberId(12), ..nobody }));
+        let no_member = Alarm { member: MemberId(0), kind: AlarmKind::Corrupt };
+        assert_eq!(alarm("alarm:CORRUPT "), Some(no_member));
+        assert_eq!(alarm("memberID:12  alarm:CORRUPT"), Some(Alarm { member: MemberId(12), ..no_member }));
         status.errors = vec!["etcdserver: no leader".to_owned()];
         let found = super::status(&status, None, true);
         assert!(!found.alarm && found.faulty);

@@ -14,7 +14,7 @@ use crate::identity;
 use crate::tls::pem;
 
 /// How long a root is valid. Long, because replacing it involves every site; leaves are short-lived instead.
-const LIFE: Duration = Duration::from_hours(10 * 365 * 24);
+const VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
 /// Certificates are backdated by this much, because clocks of other machines may be behind.
 pub(super) const BACKDATE: Duration = Duration::from_hours(1);
 
@@ -128,7 +128,7 @@ pub(super) fn self_signed(name: &str, now: SystemTime) -> Result<(String, String
 fn certificate(key: &KeyPair, name: &str, now: SystemTime) -> Result<String, rcgen::Error> {
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
-    params.not_after = (now + LIFE).into();
+    params.not_after = (now + VALIDITY).into();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

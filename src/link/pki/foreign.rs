@@ -25,12 +25,12 @@ use crate::tls::{crypto, pem};
 
 /// The trust in the peers of one external etcd, as files of one federation; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ForeignPeers {
+pub struct ExternalPeers {
     pki: SitePki,
     folder: PathBuf,
 }
 
-impl ForeignPeers {
+impl ExternalPeers {
     /// Uses a folder; it need not exist yet.
     pub fn new(pki: SitePki, folder: PathBuf) -> Self {
         Self { pki, folder }

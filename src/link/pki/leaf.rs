@@ -18,7 +18,7 @@ use crate::identity::{self, Identity, Validity};
 use crate::tls::pem;
 
 /// How long a leaf is valid; it is renewed at two thirds.
-pub(super) const LIFE: Duration = Duration::from_hours(90 * 24);
+pub(super) const VALIDITY: Duration = Duration::from_hours(90 * 24);
 
 /// The superuser of etcd. etcd needs it before authentication can be enabled, and does not delete it afterwards.
 pub const ETCD_ROOT: &str = users::ROOT;
@@ -97,8 +97,8 @@ impl Leaf {
         }
     }
 
-    fn life(&self) -> Duration {
-        if let Self::Application { validity, .. } = self { *validity } else { LIFE }
+    fn validity(&self) -> Duration {
+        if let Self::Application { validity, .. } = self { *validity } else { VALIDITY }
     }
 
     fn content(&self, pki: &SitePki) -> Result<Content, Error> {
@@ -175,7 +175,7 @@ pub(super) fn params(leaf: &Leaf, pki: &SitePki, now: SystemTime) -> Result<Cert
     let content = leaf.content(pki)?;
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
-    params.not_after = (now + leaf.life()).into();
+    params.not_after = (now + leaf.validity()).into();
     params.distinguished_name = DistinguishedName::new();
     match content.common_name {
         Some(name) => params.distinguished_name.push(DnType::CommonName, name),
@@ -240,7 +240,7 @@ pub(super) fn is_current(
             && found.verify_signature(Some(root.public_key())).is_ok()
             && validity.not_before <= now
             && now < validity.renewal()
-            && validity.not_after == validity.not_before + BACKDATE + leaf.life()
+            && validity.not_after == validity.not_before + BACKDATE + leaf.validity()
             && same_content(&found, &leaf.content(pki)?))
     };
     // An unreadable pair is issued again.

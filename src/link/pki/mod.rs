@@ -19,7 +19,7 @@ use std::time::SystemTime;
 use authority::Authority;
 pub use authority::Root;
 pub use credentials::expiry;
-pub use foreign::ForeignPeers;
+pub use foreign::ExternalPeers;
 pub use leaf::{ETCD_ROOT, Leaf, peer_common_name};
 use quorate_core::users::layout::KeyPair;
 pub use ring::{RING, Ring, digests, held, trusted};

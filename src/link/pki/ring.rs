@@ -71,8 +71,8 @@ impl Ring {
             identity::Validity::of(pem::certificates(Path::new(RING), text.as_bytes()).ok()?.first()?).ok()
         };
         validity().is_some_and(|valid| {
-            let life = valid.not_after.duration_since(valid.not_before).unwrap_or_default();
-            valid.not_before + life / 3 <= Clock::wall()
+            let validity = valid.not_after.duration_since(valid.not_before).unwrap_or_default();
+            valid.not_before + validity / 3 <= Clock::wall()
         })
     }
 

@@ -229,11 +229,11 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
     let roots = fs::read_to_string(&ca.cert).unwrap();
     let west = SitePki::init(&at("west"), "west", "quorate.test").unwrap();
     let east = SitePki::init(&at("east"), "east", "quorate.test").unwrap();
-    let of_west = ForeignPeers::new(west.clone(), at("west/foreign"));
-    let of_east = ForeignPeers::new(east, at("east/foreign"));
+    let of_west = ExternalPeers::new(west.clone(), at("west/foreign"));
+    let of_east = ExternalPeers::new(east, at("east/foreign"));
     assert!(!of_west.active());
-    for foreign in [&of_west, &of_east] {
-        assert!(foreign.trust(Some(&roots)).unwrap() && !foreign.trust(Some(&roots)).unwrap());
+    for external in [&of_west, &of_east] {
+        assert!(external.trust(Some(&roots)).unwrap() && !external.trust(Some(&roots)).unwrap());
     }
     assert!(of_west.bundle().unwrap().ends_with(&roots));
 
@@ -250,8 +250,8 @@ fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
         let chain = of_east.certify(&ca, "west", leaf, &request).unwrap();
         // A certificate of another site, or of a CA that is not trusted, is refused and changes nothing.
         let other = west.root_path(Root::Peer);
-        let stranger = of_west.install(leaf, &pair, &fs::read_to_string(other).unwrap()).unwrap_err();
-        assert!(matches!(stranger, Error::Unfit { .. }), "{stranger}");
+        let outsider = of_west.install(leaf, &pair, &fs::read_to_string(other).unwrap()).unwrap_err();
+        assert!(matches!(outsider, Error::Unfit { .. }), "{outsider}");
         assert!(!pair.cert.exists());
         of_west.install(leaf, &pair, &chain).unwrap();
         assert_eq!(of_west.request(leaf, &pair).unwrap(), None);

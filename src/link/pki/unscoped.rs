@@ -34,7 +34,7 @@ impl SitePki {
         }
         roots.sort();
         roots.dedup();
-        let until_s = clock::seconds(Clock::wall() + leaf::LIFE).next_multiple_of(3_600);
+        let until_s = clock::seconds(Clock::wall() + leaf::VALIDITY).next_multiple_of(3_600);
         let unscoped = Unscoped { roots, until_s, until: clock::rfc3339(until_s).into() };
         if let Err(error) = durable::write(&self.folder.join(UNSCOPED), FORMAT, &unscoped) {
             tracing::debug!(%error, "cannot store until when certificates without a scope are valid");

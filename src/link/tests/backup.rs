@@ -127,7 +127,7 @@ async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
 
 /// Runs a continuous backup for some files.
 async fn follow(etcd: &Etcd, place: &Path) -> Vec<Entry> {
-    let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+    let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
     let store = Store::open(place.to_str().unwrap()).unwrap();
     let identity = Identity::of(client.status().await.unwrap().header.cluster_id, "test".into());
     let reported = |_, _| ();
@@ -156,7 +156,7 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
         let seed: u64 = rand::random();
         let mut random = StdRng::seed_from_u64(seed);
         (0..300).for_each(|revision| change(&etcd, &mut random, revision));
-        let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+        let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
         let identity = Identity::of(1, "test".into());
         let now = client.barrier().await.unwrap().cast_unsigned();
         let since = async |client: &EtcdClient, after, few| {
@@ -203,7 +203,7 @@ async fn etcd_remembers_the_hash_of_what_it_compacted() {
     for minor in ["3.5", "3.6", "3.7"] {
         let folder = tempfile::tempdir().unwrap();
         let etcd = Etcd::start(minor, &folder.path().join("data"));
-        let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+        let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
         let compact =
             |at: i64| etcd.call("/v3/kv/compaction", &format!(r#"{{"revision":"{at}","physical":true}}"#));
         let mut compactions = Compactions::default();
@@ -212,12 +212,12 @@ async fn etcd_remembers_the_hash_of_what_it_compacted() {
         for round in 0..4 {
             client.put("a", format!("{round}")).await.unwrap();
             let now = client.put("b", format!("{round}")).await.unwrap();
-            let living = client.hash_kv(now).await.unwrap();
+            let live = client.hash_kv(now).await.unwrap();
             compact(now);
             let found = compactions.hash(&client).await.unwrap();
             let found = found.map(|(at, hash)| (at, hash.hash, hash.compact_revision));
             assert_eq!(found, before, "{minor}, round {round}");
-            before = Some((now, living.hash, living.compact_revision));
+            before = Some((now, live.hash, live.compact_revision));
         }
     }
 }
@@ -234,11 +234,11 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
         etcd.call("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
         let user = Some(("root".to_owned(), "secret".to_owned()));
         // Authentication is not required yet.
-        let open = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+        let open = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
         assert!(!open.auth_enabled().await.unwrap(), "{minor}");
         etcd.call("/v3/auth/enable", "{}");
         assert!(open.put("b", "b").await.is_err(), "{minor}");
-        let client = EtcdClient::foreign(&etcd.endpoint(), None, user).await.unwrap();
+        let client = EtcdClient::external(&etcd.endpoint(), None, user).await.unwrap();
         assert_eq!(client.member_list(true).await.unwrap().members.len(), 1, "{minor}");
         assert!(client.auth_enabled().await.unwrap(), "{minor}");
         let store = Store::open(folder.path().join("backup").to_str().unwrap()).unwrap();
@@ -257,7 +257,7 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
 async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+    let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
     let store = Store::open(folder.path().join("backup").to_str().unwrap()).unwrap();
     let identity = Identity::of(1, "test".into());
     let (mut follow, _) = Follow::begin(&client, &store, &identity, &|_, _| ()).await.unwrap();
@@ -274,7 +274,7 @@ async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
 
     // The watch of an idle etcd stands for one that does not deliver in time.
     let idle = Etcd::start("3.6", &folder.path().join("idle"));
-    let idle_client = EtcdClient::foreign(&idle.endpoint(), None, None).await.unwrap();
+    let idle_client = EtcdClient::external(&idle.endpoint(), None, None).await.unwrap();
     let mut silent = idle_client.changes(last + 1).await.unwrap();
     let unread = client.put("a", "b").await.unwrap().cast_unsigned();
     let came = follow.write(&mut silent, pace, std::future::ready(())).await.unwrap();
@@ -290,7 +290,7 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
         let put = || etcd.call("/v3/kv/put", r#"{"key":"QQ==","value":"QQ=="}"#);
         let _ = (put(), put());
         etcd.call("/v3/kv/compaction", r#"{"revision":"3","physical":true}"#);
-        let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+        let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
         let reported = client.hash_kv(3).await.unwrap();
         assert_eq!(
             (reported.compact_revision, reported.hash_revision.max(3)),

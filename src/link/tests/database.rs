@@ -38,7 +38,7 @@ async fn the_own_file_is_the_snapshot(minor: &str) {
     let path = |name: &str| folder.path().join(name);
     let etcd = Arc::new(Etcd::start(minor, &path("data")));
     (0..KEYS).for_each(|number| put(&etcd, number, 1_000_000));
-    let client = EtcdClient::foreign(&etcd.endpoint(), None, None).await.unwrap();
+    let client = EtcdClient::external(&etcd.endpoint(), None, None).await.unwrap();
 
     copy(&path("data"), &path("copy"));
     let over = Arc::new(AtomicBool::new(false));

@@ -408,18 +408,18 @@ async fn without_quorum(site: &Site, a: &Member, b: &Member, b_id: u64) {
 }
 
 #[tokio::test]
-async fn etcd_refuses_strangers() {
+async fn etcd_refuses_outsiders() {
     let site = Site::new(Minor::V3_6);
     let member = site.start("main-east-0", &peer_url(), Start::Seed).await;
-    let stranger = Site::new(Minor::V3_6);
+    let outsider = Site::new(Minor::V3_6);
 
     // The client certificate of the other site on the ports of this one, with the roots of this one.
-    let leaf = stranger.pair("agent-client", &Leaf::AgentEtcdClient);
+    let leaf = outsider.pair("agent-client", &Leaf::AgentEtcdClient);
     let tls = EtcdTls::load(site.pki.root_path(Root::Client), leaf).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
     let error = client.put("a", "1").await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. } | Error::Unreachable { .. }), "{error}");
-    let leaf = stranger.pair("probe", &Leaf::Probe { uid: UID.into() });
+    let leaf = outsider.pair("probe", &Leaf::Probe { uid: UID.into() });
     let tls = EtcdTls::load(site.pki.trust().peer_path("east"), leaf).unwrap();
     let error = member.port(tls).probe().await.unwrap_err();
     assert!(matches!(error, peer_port::Error::Connection(_)), "{error}");
@@ -431,7 +431,7 @@ async fn etcd_refuses_strangers() {
 
     // The roots of the other site: the client does not trust the member.
     let leaf = site.pair("agent-client", &Leaf::AgentEtcdClient);
-    let tls = EtcdTls::load(stranger.pki.root_path(Root::Client), leaf).unwrap();
+    let tls = EtcdTls::load(outsider.pki.root_path(Root::Client), leaf).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
     let error = client.status().await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");

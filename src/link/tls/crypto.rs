@@ -19,7 +19,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The versions for an external etcd: FIPS builds, and some versions of 3.5, support nothing newer than 1.2.
-const FOREIGN: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13, &rustls::version::TLS12];
+const EXTERNAL: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13, &rustls::version::TLS12];
 
 /// Makes the provider the default of the process, for crates that ask for one; call it first in `main`.
 pub fn install() {
@@ -35,10 +35,10 @@ pub fn client(
 }
 
 /// Starts a client configuration for an external etcd.
-pub fn foreign_client(
+pub fn external_client(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    with_versions(FOREIGN, verifier)
+    with_versions(EXTERNAL, verifier)
 }
 
 fn with_versions(

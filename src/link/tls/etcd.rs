@@ -30,7 +30,7 @@ struct Shared {
 enum Files {
     /// For an etcd that quorate runs: roots, and the client leaf.
     Own(PathBuf, Pair),
-    Foreign(Foreign),
+    External(Foreign),
 }
 
 #[derive(Debug)]
@@ -54,8 +54,8 @@ impl EtcdTls {
     }
 
     /// The same for an external etcd.
-    pub fn foreign(files: Foreign) -> Result<Self, Error> {
-        Self::of(Files::Foreign(files))
+    pub fn external(files: Foreign) -> Result<Self, Error> {
+        Self::of(Files::External(files))
     }
 
     fn of(files: Files) -> Result<Self, Error> {
@@ -94,7 +94,7 @@ impl Files {
     fn read(&self) -> Result<Vec<Vec<u8>>, Error> {
         let paths = match self {
             Self::Own(roots, leaf) => vec![roots, &leaf.cert, &leaf.key],
-            Self::Foreign(files) => files.files(),
+            Self::External(files) => files.files(),
         };
         paths.into_iter().map(|path| Ok(pem::read(path)?)).collect()
     }
@@ -103,7 +103,7 @@ impl Files {
         let text = |number: usize| texts.get(number).map(Vec::as_slice).unwrap_or_default();
         let mut config = match self {
             Self::Own(roots, leaf) => own(roots, leaf, [0, 1, 2].map(text))?,
-            Self::Foreign(files) => files.config(texts)?,
+            Self::External(files) => files.config(texts)?,
         };
         config.resumption = Resumption::disabled();
         let mut grpc = config.clone();

@@ -41,10 +41,10 @@ impl Foreign {
         };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto::provider());
         let verifier = Judge { named, below: verifier.build().ok(), unverified: self.unverified };
-        let config = crypto::foreign_client(Arc::new(verifier))?;
+        let config = crypto::external_client(Arc::new(verifier))?;
         let Some(leaf) = &self.leaf else { return Ok(config.with_no_client_auth()) };
         let (cert, key) = (texts.next().unwrap_or_default(), texts.next().unwrap_or_default());
-        let certified = pem::foreign_key((&leaf.cert, cert), (&leaf.key, key))?;
+        let certified = pem::external_key((&leaf.cert, cert), (&leaf.key, key))?;
         Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))))
     }
 }

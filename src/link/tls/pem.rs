@@ -85,7 +85,7 @@ pub(super) fn anchors(
 
 /// A certificate chain with its key, for an external server. Only a key of another certificate is refused: `openssl
 /// x509 -req` creates certificates of version 1, which etcd accepts and rustls cannot parse.
-pub(super) fn foreign_key(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<CertifiedKey, Error> {
+pub(super) fn external_key(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<CertifiedKey, Error> {
     let chain = certificates(cert.0, cert.1)?;
     let bad = |error: &dyn std::fmt::Display| content(key.0, "key for its certificate", error);
     let private = PrivateKeyDer::from_pem_slice(key.1).map_err(|error| {

@@ -156,8 +156,8 @@ async fn a_client_believes_only_whom_it_expects() {
     );
 
     // A site of the same name with other roots.
-    let stranger = Site::new("east");
-    let server = Server::mesh(&stranger).await;
+    let outsider = Site::new("east");
+    let server = Server::mesh(&outsider).await;
     let error = server.hello(&north.store(), "east").await.unwrap_err();
     assert!(text(&error).contains("BadSignature"), "{}", text(&error));
     // A site that the client does not know.

@@ -27,8 +27,8 @@ pub enum Error {
 
 impl Error {
     /// The reason that the status shows for the host of this site.
-    pub fn trouble(&self) -> Reason {
-        host::trouble(self).unwrap_or_else(|| Reason::new(Code::HostFault).place(self.to_string()))
+    pub fn problem(&self) -> Reason {
+        host::problem(self).unwrap_or_else(|| Reason::new(Code::HostFault).place(self.to_string()))
     }
 }
 
@@ -101,7 +101,7 @@ pub fn arguments(
             server: tls.peer(),
             client: tls.peer_client(),
             trusted: tls.peer_roots.clone(),
-            common_name: (!options.foreign_peers).then(|| peer_common_name(&grant.uid.to_string())),
+            common_name: (!options.external_peers).then(|| peer_common_name(&grant.uid.to_string())),
         },
         client_tls: ClientTls { server: tls.client(), trusted: root::trusted_roots(options) },
         heartbeat_ms: (*heartbeat_ms).into(),

@@ -239,7 +239,7 @@ struct Supervisor {
     room: room::Room,
     last_words: Option<String>,
     /// The fault of this host that prevents etcd from running.
-    hindered: Option<Reason>,
+    blocked: Option<Reason>,
     /// Since when a joiner cannot resolve the name of another member.
     nameless_since_ms: Option<u64>,
     /// Whether agents are being asked for their mark of the incarnation that is about to restart.
@@ -281,7 +281,7 @@ impl Supervisor {
             granted: None,
             room: room::Room::default(),
             last_words: None,
-            hindered: None,
+            blocked: None,
             nameless_since_ms: None,
             asking: false,
             vouched: None,
@@ -374,15 +374,15 @@ impl Supervisor {
         let checked = tokio::task::spawn_blocking(check).await;
         let (findings, verdict) = match checked {
             Ok(Ok(checked)) => checked,
-            Ok(Err(error)) => return self.retry(trouble(&error)),
-            Err(error) => return self.retry(trouble(&error)),
+            Ok(Err(error)) => return self.retry(problem(&error)),
+            Err(error) => return self.retry(problem(&error)),
         };
         self.incarnation = findings.incarnation;
         self.dir = Some(findings.dir);
         let mut permit = match verdict {
             Verdict::Start(permit) => permit,
             Verdict::Await(reason) => {
-                self.hindered = None;
+                self.blocked = None;
                 self.phase = Phase::Idle { await_mark: reason.code == Code::HighWaterMissing };
                 self.process = if reason.code == Code::AwaitingGrant {
                     Process::AwaitingGrant
@@ -393,7 +393,7 @@ impl Supervisor {
             }
             Verdict::Refuse(reason) => {
                 tracing::error!(%reason, dir = ?self.dir, "the start was refused");
-                self.hindered = None;
+                self.blocked = None;
                 self.phase = Phase::Idle { await_mark: false };
                 self.process = if findings.fenced { Process::Fenced } else { Process::Quarantined(reason) };
                 return;
@@ -403,10 +403,10 @@ impl Supervisor {
             // With restored data etcd never starts on an empty directory (docs/design/agreement.md). The start is
             // recorded first: without that record the guard would refuse the restored directory.
             if let Err(error) = permit.begin(&self.volume) {
-                return self.retry(trouble(&error));
+                return self.retry(problem(&error));
             }
-            if let Err(trouble) = self.restore(&permit).await {
-                return self.retry(trouble);
+            if let Err(problem) = self.restore(&permit).await {
+                return self.retry(problem);
             }
             permit.how = How::Resume;
         }
@@ -416,7 +416,7 @@ impl Supervisor {
                 self.process = Process::Starting;
                 self.dir = None;
             }
-            Err(trouble) => self.retry(trouble),
+            Err(problem) => self.retry(problem),
         }
     }
 
@@ -441,10 +441,10 @@ impl Supervisor {
         let Program { path: etcd, minor, .. } =
             program::find(&self.options.etcd_dir, &permit.grant.settings.version)
                 .await
-                .map_err(|error| error.trouble())?;
+                .map_err(|error| error.problem())?;
         let roots = quorate_link::pki::trusted(&self.options.certificates);
         let args = command::arguments(&self.options, &self.volume, minor, permit);
-        let mut args = args.map_err(|error| error.trouble())?;
+        let mut args = args.map_err(|error| error.problem())?;
         args.extend(self.room.defragments.then(|| flags::argument(room::DEFRAGMENT, minor == Minor::V3_5)));
         command::ports_free(&self.options, permit)?;
         self.names_known(permit).await?;
@@ -452,7 +452,7 @@ impl Supervisor {
             host::refused(format_args!("cannot open {}", self.volume.etcd_log().display()), &error)
         })?;
         // This comes last, so that a missing program or file does not use up the only start of a joiner.
-        permit.begin(&self.volume).map_err(|error| trouble(&error))?;
+        permit.begin(&self.volume).map_err(|error| problem(&error))?;
         self.incarnation = Some(permit.incarnation.clone());
         let child = Child::spawn(&etcd, &args, log)
             .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
@@ -488,15 +488,15 @@ impl Supervisor {
     async fn names_known(&mut self, permit: &guard::Permit) -> Result<(), Reason> {
         let now_ms = self.clock.now_ms();
         let known = if permit.how == How::Join { command::names_known(permit).await } else { Ok(()) };
-        let Err(trouble) = known else {
+        let Err(problem) = known else {
             self.nameless_since_ms = None;
             return Ok(());
         };
         let since_ms = *self.nameless_since_ms.get_or_insert(now_ms);
         if now_ms.saturating_sub(since_ms) < NAMELESS_MS {
-            return Err(trouble);
+            return Err(problem);
         }
-        tracing::warn!("starting etcd although the name of another member does not resolve: {trouble}");
+        tracing::warn!("starting etcd although the name of another member does not resolve: {problem}");
         Ok(())
     }
 
@@ -515,15 +515,15 @@ impl Supervisor {
     }
 
     /// Schedules another attempt after a failure that may be temporary.
-    fn retry(&mut self, trouble: Reason) {
-        let trouble = trouble.site(&self.options.slot.site);
-        if self.hindered.as_ref() != Some(&trouble) {
-            let (reason, remedy) = (trouble.code.name(), trouble.code.remedy());
-            tracing::error!(reason, remedy, "etcd was not started: {trouble}");
+    fn retry(&mut self, problem: Reason) {
+        let problem = problem.site(&self.options.slot.site);
+        if self.blocked.as_ref() != Some(&problem) {
+            let (reason, remedy) = (problem.code.name(), problem.code.remedy());
+            tracing::error!(reason, remedy, "etcd was not started: {problem}");
         }
         let until_ms = self.clock.now_ms() + pause_ms(&mut self.backoff, 0);
-        self.last_words = Some(trouble.to_string());
-        self.hindered = Some(trouble);
+        self.last_words = Some(problem.to_string());
+        self.blocked = Some(problem);
         self.process = Process::Exited;
         self.phase = Phase::Waiting { until_ms };
     }
@@ -544,8 +544,8 @@ impl Supervisor {
         let reported = lines.join("\n");
         let place = self.options.volume.display().to_string();
         // On a full disk the log may not contain the cause.
-        let trouble = host::full(&self.options.volume).or_else(|| host::last_words(&reported, &place));
-        self.hindered = trouble.map(|trouble| trouble.site(&self.options.slot.site));
+        let problem = host::full(&self.options.volume).or_else(|| host::last_words(&reported, &place));
+        self.blocked = problem.map(|problem| problem.site(&self.options.slot.site));
         tracing::warn!(?status, last_words = self.last_words, wait_ms = wait, "etcd exited");
         self.process = Process::Exited;
         self.phase = Phase::Waiting { until_ms: now_ms + wait };
@@ -576,7 +576,7 @@ impl Supervisor {
                 // An etcd on a full disk starts and answers, but exits at the next write.
                 let lived_ms = self.clock.now_ms().saturating_sub(running.since_ms);
                 if running.answers && lived_ms >= WELL_MS {
-                    self.hindered = None;
+                    self.blocked = None;
                 }
                 if running.answers && lived_ms >= GOOD_MS {
                     self.exits = 0;
@@ -727,7 +727,7 @@ impl Supervisor {
             last_words: self.last_words.clone(),
             archived: self.volume.archived().unwrap_or_default(),
             left: self.left.clone(),
-            hindered: self.hindered.clone(),
+            blocked: self.blocked.clone(),
             asks: self.asking,
         };
         self.report.send_if_modified(|report| {
@@ -754,8 +754,8 @@ fn log_folder(volume: &Volume) -> Option<(u64, u64)> {
 }
 
 /// The reason that the status shows for an error on this host.
-fn trouble(error: &(dyn std::error::Error + 'static)) -> Reason {
-    host::trouble(error).unwrap_or_else(|| Reason::new(Code::HostFault).place(chain(error)))
+fn problem(error: &(dyn std::error::Error + 'static)) -> Reason {
+    host::problem(error).unwrap_or_else(|| Reason::new(Code::HostFault).place(chain(error)))
 }
 
 /// The pause before the next start, after a process that ran for so long.

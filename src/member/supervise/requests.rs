@@ -227,7 +227,7 @@ impl Supervisor {
             }
         }
         self.halt().await;
-        self.hindered = None;
+        self.blocked = None;
         self.process = Process::Stopped;
         let Some(reason) = archived else {
             self.dir = Some(self.examine().await?);

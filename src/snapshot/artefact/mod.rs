@@ -77,7 +77,7 @@ impl Artefact {
     }
 
     /// A file of etcd-backup-restore, whose name states the format.
-    pub fn foreign(name: &Name, bytes: Bytes) -> Self {
+    pub fn external(name: &Name, bytes: Bytes) -> Self {
         let form = if name.full { Form::Full(name.codec) } else { Form::Events(name.codec) };
         Self { name: name.text.clone(), bytes, form }
     }

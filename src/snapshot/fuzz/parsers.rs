@@ -23,7 +23,7 @@ fuzz_target!(|bytes: &[u8]| {
         _ => "",
     };
     let artefact = match Name::parse(name) {
-        Some(name) => Artefact::foreign(&name, source()),
+        Some(name) => Artefact::external(&name, source()),
         None => match Artefact::open("any", source()) {
             Ok(artefact) => artefact,
             Err(_) => return,

@@ -62,7 +62,7 @@ impl Hashing {
         let compacted = u64::try_from(self.hash.compact_revision).unwrap_or(0);
         // etcd skips this rule if all keys are deleted.
         let released =
-            main <= compacted && self.superseded.living && (row.tombstone || self.superseded.has(number));
+            main <= compacted && self.superseded.live && (row.tombstone || self.superseded.has(number));
         self.number += 1;
         if main <= self.hash.revision && !released && !(main == compacted && row.tombstone) {
             self.hash.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash.hash, key), value);

@@ -50,7 +50,7 @@ pub(crate) struct Superseded {
     bits: Vec<u64>,
     rows: u64,
     /// At least one key is not deleted.
-    pub(crate) living: bool,
+    pub(crate) live: bool,
 }
 
 impl Superseded {
@@ -88,7 +88,7 @@ impl Superseded {
                         if !seen.insert(Place(place)) {
                             found.set(number);
                         } else if !row.tombstone {
-                            found.living = true;
+                            found.live = true;
                         }
                     }
                 }
@@ -166,7 +166,7 @@ mod tests {
                 visited.iter().zip(&keys).all(|(visited, (at, key))| *visited == (*at, newest[key] != *at))
             );
             assert_eq!(visited.len(), keys.len());
-            assert!(found.living);
+            assert!(found.live);
             for (number, (revision, key)) in keys.iter().enumerate() {
                 assert_eq!(found.has(number as u64), newest[key] != *revision, "{revision} with {room}");
             }

@@ -21,7 +21,7 @@ fn chain(bucket: &str, hash: u32, revision: u64) -> Chain {
     names.sort_by_key(|(name, _)| (name.last, name.created));
     let mut artefacts = names.into_iter().map(|(name, file)| {
         let bytes = fs::read(file.path()).unwrap();
-        Artefact::foreign(&name, Arc::new(bytes))
+        Artefact::external(&name, Arc::new(bytes))
     });
     let hash = Some(HashKv { hash, revision, compact_revision: -1 });
     Chain { full: artefacts.next().unwrap(), deltas: artefacts.collect(), hash }

@@ -30,7 +30,7 @@ fn read(name: &str, bytes: &[u8], folder: &Path) {
     fs::write(&log, bytes).unwrap();
     let _ = wal::read(folder);
     let artefact = Artefact::open(name, Arc::new(bytes.to_vec())).ok();
-    let known = Name::parse(name).map(|name| Artefact::foreign(&name, Arc::new(bytes.to_vec())));
+    let known = Name::parse(name).map(|name| Artefact::external(&name, Arc::new(bytes.to_vec())));
     for artefact in artefact.into_iter().chain(known) {
         let _ = artefact.rows(&mut |_, _| Ok(()));
         let _ = artefact.sidecar();

@@ -177,10 +177,10 @@ fn segments_go_on_and_old_ones_may_be_released() {
     other.entry(1, 6, 3);
     let error = read_logs(&[(&a, &one.bytes), (&b, &other.cut().bytes)]).unwrap_err();
     assert!(matches!(&error, Error::Damaged { offset: 0, damage: Damage::Checksum { .. }, .. }), "{error}");
-    let mut foreign = Log { bytes: Vec::new(), crc: one.crc };
-    foreign.crc_record();
-    foreign.metadata(8, 9);
-    let error = read_logs(&[(&a, &one.bytes), (&b, &foreign.bytes)]).unwrap_err();
+    let mut external = Log { bytes: Vec::new(), crc: one.crc };
+    external.crc_record();
+    external.metadata(8, 9);
+    let error = read_logs(&[(&a, &one.bytes), (&b, &external.bytes)]).unwrap_err();
     assert!(error.to_string().contains("belongs to member 8, the log began with member 7"), "{error}");
 
     // A torn end is normal only in the last segment.

@@ -66,7 +66,7 @@ async fn run(binary: PathBuf, seed: u64, length: usize) -> Result<String> {
     let mut done = 0;
     while done < length && result.is_ok() {
         let op = sequence::next(&mut rng, pair.situation());
-        done += usize::from(op != Op::Calm);
+        done += usize::from(op != Op::Stable);
         result = pair.carry_out(op).await;
         if result.is_ok() {
             result = pair.compare_lists().await;

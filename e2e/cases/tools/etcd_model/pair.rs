@@ -18,11 +18,11 @@ use super::sequence::{Op, Situation, Whom};
 use super::{DEADLINE, Reply};
 
 /// Comfortably more than etcd's `HealthInterval`.
-const CALM_MS: u64 = 6_500;
+const STABLE_MS: u64 = 6_500;
 /// Comfortably more than an election.
 const ELECTION_MS: u64 = 3_000;
 /// An id that no member has.
-const NOBODY: MemberId = MemberId(0x1234);
+const NO_MEMBER: MemberId = MemberId(0x1234);
 /// Writes of one [`Op::Write`].
 const WRITES: usize = 60;
 /// Number of seconds after which a refusal is no longer caused by a reconnect or by a starting learner.
@@ -34,7 +34,7 @@ pub(crate) struct Pair {
     pub(crate) real: Etcd,
     /// The number of each real member in the model; `None` if its addition was refused.
     numbers: Vec<Option<At>>,
-    calm: bool,
+    stable: bool,
     pub(crate) story: String,
 }
 
@@ -51,8 +51,8 @@ impl Pair {
         let mut model = Cluster::bootstrap("contract", members, 0, Rng::new(seed, 2));
         (0..3).for_each(|at| model.start(at));
         let numbers = vec![Some(0), Some(1), Some(2)];
-        let mut pair = Self { model, real, numbers, calm: false, story: format!("seed {seed}\n") };
-        pair.pass(CALM_MS).await;
+        let mut pair = Self { model, real, numbers, stable: false, story: format!("seed {seed}\n") };
+        pair.pass(STABLE_MS).await;
         pair.align().await?;
         Ok(pair)
     }
@@ -116,7 +116,7 @@ impl Pair {
             down: members.iter().filter(|(at, _)| node(at).started && !node(at).running).count(),
             voters: members.iter().filter(|(_, learner)| !learner).count(),
             quorum: self.model.true_leader().is_some(),
-            calm: self.calm,
+            stable: self.stable,
         }
     }
 
@@ -212,7 +212,7 @@ impl Pair {
         if target.is_none() && whom != Whom::Unknown {
             return Ok(false);
         }
-        let id = target.map_or(NOBODY, |at| self.model.nodes[at].id);
+        let id = target.map_or(NO_MEMBER, |at| self.model.nodes[at].id);
         let url = target.map(|at| {
             self.model.nodes[at]
                 .conf()
@@ -226,7 +226,7 @@ impl Pair {
                 Some((id, _)) => *id,
                 None => return Ok(false), // without a quorum no member returns ids
             },
-            None => NOBODY.0,
+            None => NO_MEMBER.0,
         };
         let asked = self.asked();
         let sites = if path.ends_with("transfer-leadership") { "targetID" } else { "ID" };
@@ -308,9 +308,9 @@ impl Pair {
     pub(crate) async fn carry_out(&mut self, op: Op) -> Result<()> {
         let _ = writeln!(self.story, "  {op}");
         match op {
-            Op::Calm => {
-                self.pass(CALM_MS).await;
-                self.calm = true;
+            Op::Stable => {
+                self.pass(STABLE_MS).await;
+                self.stable = true;
             }
             Op::Write => {
                 let body = json!({"key": "a2V5", "value": "dmFsdWU="});
@@ -326,7 +326,7 @@ impl Pair {
             Op::AddDuplicate => self.add(true, true).await?,
             Op::StartNew => {
                 self.start_new().await?;
-                self.calm = false;
+                self.stable = false;
             }
             Op::Promote(whom) => {
                 self.member_call(whom, "/v3/cluster/member/promote", Request::Promote).await?;
@@ -341,8 +341,8 @@ impl Pair {
             }
             Op::MoveByFollower => {
                 if let Some(at) = self.whom(Whom::Follower) {
-                    let body = json!({"targetID": NOBODY.0.to_string()});
-                    let request = Request::MoveLeader(NOBODY);
+                    let body = json!({"targetID": NO_MEMBER.0.to_string()});
+                    let request = Request::MoveLeader(NO_MEMBER);
                     self.both(at, request, "/v3/maintenance/transfer-leadership", body).await?;
                 }
             }
@@ -368,7 +368,7 @@ impl Pair {
                     self.real.kill(self.real_of(at).unwrap()).await?;
                     self.model.crash(at);
                     self.pass(ELECTION_MS).await;
-                    self.calm = false;
+                    self.stable = false;
                 }
             }
             Op::Restart => {
@@ -378,7 +378,7 @@ impl Pair {
                     self.real.start(self.real_of(at).unwrap(), "existing", &listed)?;
                     self.model.start(at);
                     self.pass(2_500).await;
-                    self.calm = false;
+                    self.stable = false;
                 }
             }
         }

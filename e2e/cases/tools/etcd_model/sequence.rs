@@ -35,7 +35,7 @@ pub(crate) enum Op {
     Kill(Whom),
     Restart,
     /// Waits longer than etcd's `HealthInterval`.
-    Calm,
+    Stable,
 }
 
 impl fmt::Display for Op {
@@ -54,7 +54,7 @@ pub(crate) struct Situation {
     pub(crate) voters: usize,
     pub(crate) quorum: bool,
     /// No member was restarted recently, so etcd's five-second rule refuses no membership call.
-    pub(crate) calm: bool,
+    pub(crate) stable: bool,
 }
 
 pub(crate) fn next(rng: &mut Rng, s: Situation) -> Op {
@@ -63,8 +63,8 @@ pub(crate) fn next(rng: &mut Rng, s: Situation) -> Op {
         let choices = [Op::Restart, Op::Restart, Op::Restart, Op::Write, Op::AddLearner, Op::Remove(Down)];
         return *rng.pick(&choices).unwrap_or(&Op::Restart);
     }
-    if !s.calm && rng.chance(60) {
-        return Op::Calm;
+    if !s.stable && rng.chance(60) {
+        return Op::Stable;
     }
     let mut choices = vec![
         Op::AddLearner,
@@ -111,5 +111,5 @@ pub(crate) fn next(rng: &mut Rng, s: Situation) -> Op {
         ]);
         choices.extend([Op::Promote(Down), Op::Promote(Down), Op::AddLearner]);
     }
-    *rng.pick(&choices).unwrap_or(&Op::Calm)
+    *rng.pick(&choices).unwrap_or(&Op::Stable)
 }

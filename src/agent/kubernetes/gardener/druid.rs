@@ -113,7 +113,7 @@ impl Pass<'_> {
         let asked = async {
             folder::write(&place, &client_files)?;
             let (roots, leaf) = (Some(place.join("ca.crt")), Some(Pair::at(&place, "client")));
-            let tls = EtcdTls::foreign(Foreign { roots, leaf, unverified: false });
+            let tls = EtcdTls::external(Foreign { roots, leaf, unverified: false });
             let tls = tls.map_err(|error| Fault::from_error(&error))?;
             let read = async {
                 let client = EtcdClient::connect(&endpoints[0], &tls).await?.with_deadline(REQUEST_TIMEOUT);

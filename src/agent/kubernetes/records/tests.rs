@@ -236,9 +236,9 @@ async fn a_namespace_that_ends_is_a_reason() {
     records.store(&record(1), 0).await.unwrap();
     server.lock().ends = true;
     server.delete();
-    let trouble = records.restore(&record(1), false).await.unwrap_err().trouble.unwrap();
-    assert_eq!(trouble.code, quorate_core::reason::Code::NamespaceTerminating);
-    assert_eq!(trouble.place.as_deref(), Some("namespace etcd is being terminated"));
+    let problem = records.restore(&record(1), false).await.unwrap_err().problem.unwrap();
+    assert_eq!(problem.code, quorate_core::reason::Code::NamespaceTerminating);
+    assert_eq!(problem.place.as_deref(), Some("namespace etcd is being terminated"));
     server.lock().ends = false;
     assert_eq!(records.restore(&record(1), false).await, Ok(found(&record(1), 1)));
 }

@@ -13,7 +13,7 @@ impl Shared {
     pub(super) async fn follow_credentials(&self, described: &Described) -> Result<(), Fault> {
         let place = credentials(&self.site.config.state_dir, &self.federation);
         // The record may still adopt after `spec.adopt` was removed.
-        if described.peer_ca.is_some() || (described.valid() && self.foreign.active()) {
+        if described.peer_ca.is_some() || (described.valid() && self.external.active()) {
             let name = names::adopt(self.federation.name.as_str());
             let secret = self.member_objects.secret(&self.federation, &name).await?;
             return secret.map_or(Ok(()), |secret| folder::write(&place, &secret));
@@ -36,9 +36,9 @@ impl Shared {
         };
         for slot in &slots {
             self.load_files(slot).await?;
-            if Options::load(&self.volume(slot).join(options::FILE)).is_ok_and(|member| member.foreign_peers)
+            if Options::load(&self.volume(slot).join(options::FILE)).is_ok_and(|member| member.external_peers)
             {
-                self.foreign.trust(Some(&roots)).map_err(|error| Fault::from_error(&error))?;
+                self.external.trust(Some(&roots)).map_err(|error| Fault::from_error(&error))?;
             }
         }
         Ok(())

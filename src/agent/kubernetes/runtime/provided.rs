@@ -115,7 +115,7 @@ impl Shared {
             let due = async {
                 tokio::time::sleep(wait).await;
                 // A hibernation may last months, and causes no requests.
-                while self.unsupervised().is_some() && !self.foreign.active() {
+                while self.unsupervised().is_some() && !self.external.active() {
                     tokio::time::sleep(RECONCILE_RETRY).await;
                 }
             };

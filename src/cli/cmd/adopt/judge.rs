@@ -120,8 +120,8 @@ fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
         peer_ca: String::new(),
         mode: None,
     };
-    let foreign = Foreign { statuses: &statuses, list: seen.stale.is_none().then_some(&list) };
-    let found = adopt::obstacles(&adopt, &key.name, foreign);
+    let external = Foreign { statuses: &statuses, list: seen.stale.is_none().then_some(&list) };
+    let found = adopt::obstacles(&adopt, &key.name, external);
     if found.is_empty() {
         // Each of the list has answered.
         return vec![ok("members", format!("{} of cluster {:x}", statuses.len(), seen.cluster))];

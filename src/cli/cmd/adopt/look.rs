@@ -10,7 +10,7 @@ use quorate_core::federation::observed::Alarm;
 use quorate_link::causes::chain;
 use quorate_link::etcd::client::{self, EtcdClient};
 use quorate_link::etcd::peer_port::{self, PeerPort};
-use quorate_link::pki::{ETCD_ROOT, ForeignPeers, Leaf, Pair, SitePki};
+use quorate_link::pki::{ETCD_ROOT, ExternalPeers, Leaf, Pair, SitePki};
 use quorate_link::tls::{EtcdTls, Foreign};
 use quorate_link::transport::DialError;
 
@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit for HashKV, which reads the whole database.
 const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 /// The federation's uid in the certificate of the probe, before the federation exists.
-const NOBODY: &str = "00000000-0000-4000-8000-000000000000";
+const PROBE_UID: &str = "00000000-0000-4000-8000-000000000000";
 
 /// The results.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ pub(super) enum PeerAnswer {
 
 pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> Result<Facts, Failure> {
     let pair = Pair { cert: args.cert.clone(), key: args.key.clone() };
-    let tls = foreign(&args.cacert, pair)?;
+    let tls = external(&args.cacert, pair)?;
     let mut facts = Facts { peer_ca: crate::text::read(&args.peer_ca)?, ..Facts::default() };
     let mut clients: BTreeMap<u64, (String, EtcdClient, client::Status)> = BTreeMap::new();
     let mut others = Vec::new();
@@ -145,9 +145,9 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
     Ok(facts)
 }
 
-fn foreign(roots: &Path, leaf: Pair) -> Result<EtcdTls, Failure> {
+fn external(roots: &Path, leaf: Pair) -> Result<EtcdTls, Failure> {
     let files = Foreign { roots: Some(roots.to_owned()), leaf: Some(leaf), unverified: false };
-    EtcdTls::foreign(files).map_err(|error| Failure::new(Exit::Usage, error))
+    EtcdTls::external(files).map_err(|error| Failure::new(Exit::Usage, error))
 }
 
 async fn status_of(endpoint: &str, tls: &EtcdTls) -> Result<(EtcdClient, client::Status), String> {
@@ -210,9 +210,9 @@ async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Fa
     let usage = |error: quorate_link::pki::Error| Failure::new(Exit::Usage, error);
     let pki = SitePki::open(&site.state_dir, site.site.as_str(), &site.trust_domain).map_err(usage)?;
     let folder = tempfile::tempdir()?;
-    let peers = ForeignPeers::new(pki, folder.path().join("foreign"));
+    let peers = ExternalPeers::new(pki, folder.path().join("foreign"));
     peers.trust(Some(&facts.peer_ca)).map_err(usage)?;
-    let leaf = Leaf::Probe { uid: NOBODY.to_owned() };
+    let leaf = Leaf::Probe { uid: PROBE_UID.to_owned() };
     let probe = peers.probe_pair();
     if let Some(ca_key) = &args.peer_ca_key {
         let ca = Pair { cert: args.peer_ca.clone(), key: ca_key.clone() };
@@ -224,7 +224,7 @@ async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Fa
     // Without the key it presents the client certificate. The port rejects that, but first presents its own one.
     let ours = Pair { cert: args.cert.clone(), key: args.key.clone() };
     let shown = if args.peer_ca_key.is_some() { probe } else { ours };
-    let tls = foreign(&args.peer_ca, shown)?;
+    let tls = external(&args.peer_ca, shown)?;
     for url in seen.members.iter().filter_map(|m| m.listed.peer_urls.first()) {
         let answer = match PeerPort::new(url, tls.clone()) {
             Ok(port) => match tokio::time::timeout(REQUEST_TIMEOUT, port.probe()).await {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use quorate_api::manifest::Manifest;
 use quorate_core::condition::{PlanLine, plan_lines};
 use quorate_core::federation::observed::{DataCheck, Link, SiteObservation, SlotOffer};
-use quorate_core::federation::view::{Desired, Life, Maintenance, MemberView, SiteView, Space, Update, View};
+use quorate_core::federation::view::{
+    Desired, Liveness, Maintenance, MemberView, SiteView, Space, Update, View,
+};
 use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::membership::plan;
 use quorate_core::membership::safety;
@@ -70,7 +72,7 @@ fn view(seen: &Seen, wanted: &Manifest, site: &SiteName) -> View {
             slot: Some(Slot::external(site, m.id)),
             learner: m.learner,
             named: true,
-            life: Life::Alive,
+            liveness: Liveness::Alive,
             lag: Some(0),
             list: Some(list.digest()),
             reports_learner: Some(m.learner),

@@ -32,13 +32,13 @@ pub(super) struct Bundle {
 
 /// A bundle in progress.
 #[derive(Default)]
-struct Basket {
+struct Collector {
     files: BTreeMap<String, Vec<u8>>,
     counts: Counts,
     failed: Vec<String>,
 }
 
-impl Basket {
+impl Collector {
     fn text(&mut self, path: impl Into<String>, text: &str) {
         let text = scrub(text, &mut self.counts);
         self.files.insert(path.into(), text.into_bytes());
@@ -94,57 +94,61 @@ pub(super) async fn collect(
     state_dir: &Path,
     logs: &[PathBuf],
 ) -> Result<Bundle, Failure> {
-    let mut basket = Basket::default();
-    basket.json("version.json", &version::plain())?;
+    let mut collector = Collector::default();
+    collector.json("version.json", &version::plain())?;
     let facts = doctor::gather(client, config, state_dir).await?;
     let findings = examine(&facts);
-    basket.json("doctor.json", &doctor::plain(&facts, &findings))?;
-    basket.text("doctor.txt", &doctor::text(&facts, &findings));
+    collector.json("doctor.json", &doctor::plain(&facts, &findings))?;
+    collector.text("doctor.txt", &doctor::text(&facts, &findings));
     if let Ok(agent) = &facts.agent {
-        basket.json("site.json", agent)?;
+        collector.json("site.json", agent)?;
     }
     let metrics = client.metrics().await;
-    if let Some(metrics) = basket.asked("metrics", metrics) {
-        basket.text("metrics.txt", &metrics);
+    if let Some(metrics) = collector.asked("metrics", metrics) {
+        collector.text("metrics.txt", &metrics);
     }
     let log = client.log().await;
-    if let Some(lines) = basket.asked("the agent's log", log) {
-        basket.text("agent.log", &(lines.join("\n") + "\n"));
+    if let Some(lines) = collector.asked("the agent's log", log) {
+        collector.text("agent.log", &(lines.join("\n") + "\n"));
     }
     for log in logs {
         let name = log.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        basket.file(format!("logs/{name}"), log);
+        collector.file(format!("logs/{name}"), log);
     }
     if let Some(config) = config {
-        basket.text("config.yaml", &config.to_yaml());
+        collector.text("config.yaml", &config.to_yaml());
     }
     for report in &facts.federations {
-        federation(&mut basket, client, report).await?;
+        federation(&mut collector, client, report).await?;
     }
-    let left_out = state_folder(&mut basket, state_dir);
+    let left_out = state_folder(&mut collector, state_dir);
     let site = facts.agent.as_ref().map_or_else(|_| "unknown".to_owned(), |agent| agent.site.clone());
-    let readme = readme(&site, &basket, &left_out);
-    basket.text("README.md", &readme);
-    Ok(Bundle { site, files: basket.files })
+    let readme = readme(&site, &collector, &left_out);
+    collector.text("README.md", &readme);
+    Ok(Bundle { site, files: collector.files })
 }
 
-async fn federation(basket: &mut Basket, client: &Client, report: &FederationReport) -> Result<(), Failure> {
+async fn federation(
+    collector: &mut Collector,
+    client: &Client,
+    report: &FederationReport,
+) -> Result<(), Failure> {
     let (namespace, name) = (report.status.namespace.as_str(), report.status.name.as_str());
     let folder = format!("federations/{namespace}.{name}");
-    basket.json(format!("{folder}/status.json"), &report.status)?;
-    basket.json(format!("{folder}/view.json"), report)?;
+    collector.json(format!("{folder}/status.json"), &report.status)?;
+    collector.json(format!("{folder}/view.json"), report)?;
     let events = client.events(namespace, name).await;
-    if let Some(Some(events)) = basket.asked("events", events) {
-        basket.json(format!("{folder}/events.json"), &events)?;
+    if let Some(Some(events)) = collector.asked("events", events) {
+        collector.json(format!("{folder}/events.json"), &events)?;
     }
     if let Some(file) = &report.file {
-        basket.file(format!("{folder}/manifest.yaml"), file);
+        collector.file(format!("{folder}/manifest.yaml"), file);
     }
     Ok(())
 }
 
 /// Adds JSON files, logs and certificates of the state folder, and a list of all its files. Returns what was left out.
-fn state_folder(basket: &mut Basket, state_dir: &Path) -> Vec<String> {
+fn state_folder(collector: &mut Collector, state_dir: &Path) -> Vec<String> {
     let mut list = String::new();
     let mut left_out = Vec::new();
     walk(state_dir, &mut |path, meta| {
@@ -170,12 +174,12 @@ fn state_folder(basket: &mut Basket, state_dir: &Path) -> Vec<String> {
         } else if end == "key" {
             left_out.push(format!("{}: a private key", inside.display()));
         } else if name.starts_with("etcd.log") {
-            basket.etcd_log(to, &path);
+            collector.etcd_log(to, &path);
         } else if end == "json" || end == "log" || end == "crt" {
-            basket.file(to, &path);
+            collector.file(to, &path);
         }
     }
-    basket.text("state-folder.txt", &list);
+    collector.text("state-folder.txt", &list);
     left_out
 }
 
@@ -194,10 +198,10 @@ fn walk(folder: &Path, see: &mut dyn FnMut(&Path, &fs::Metadata)) {
     }
 }
 
-fn readme(site: &str, basket: &Basket, left_out: &[String]) -> String {
-    let Counts { keys, tokens, values, lines } = basket.counts;
+fn readme(site: &str, collector: &Collector, left_out: &[String]) -> String {
+    let Counts { keys, tokens, values, lines } = collector.counts;
     let mut text = format!("# Support bundle of site {site}\n\n## In it\n\n");
-    for (path, content) in &basket.files {
+    for (path, content) in &collector.files {
         let _ = writeln!(text, "- {path} ({})", bytes(content.len() as u64));
     }
     text.push_str(
@@ -215,9 +219,9 @@ fn readme(site: &str, basket: &Basket, left_out: &[String]) -> String {
         text,
         "- {values} values and {lines} lines of etcd's log: requests, responses and traces, which may contain user data."
     );
-    if !basket.failed.is_empty() {
+    if !collector.failed.is_empty() {
         text.push_str("\n## Could not be had\n\n");
-        for failed in &basket.failed {
+        for failed in &collector.failed {
             let _ = writeln!(text, "- {}", failed.replace('\n', "; "));
         }
     }

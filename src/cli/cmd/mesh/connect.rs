@@ -74,7 +74,7 @@ struct Cluster {
 /// Whether a cluster trusts the roots of a site.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Lesson {
+struct Introduction {
     context: String,
     site: String,
     state: State,
@@ -99,7 +99,7 @@ enum State {
 }
 
 /// Compares the roots that each cluster trusts with those of all other sites. Pure.
-fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]) -> Vec<Lesson> {
+fn introductions(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]) -> Vec<Introduction> {
     let mut found = Vec::new();
     for (context, own, _, given) in clusters {
         for (_, site, roots, _) in clusters.iter().filter(|(_, site, ..)| site != own) {
@@ -110,7 +110,7 @@ fn lessons(clusters: &[(String, String, SiteRoots, BTreeMap<String, SiteRoots>)]
                 Some(known) if known.client.is_none() && known.agrees(roots) => State::New,
                 Some(_) => State::Other,
             };
-            found.push(Lesson { context: context.clone(), site: site.clone(), state, address: None });
+            found.push(Introduction { context: context.clone(), site: site.clone(), state, address: None });
         }
     }
     found
@@ -141,32 +141,33 @@ pub(super) async fn run(args: Args) -> Outcome {
         |c: &Cluster| c.given.clone().into_iter().filter(|(site, known)| !rotated(site, known)).collect();
     let view: Vec<_> =
         clusters.iter().map(|c| (c.context.clone(), c.site.clone(), c.roots.clone(), current(c))).collect();
-    let mut lessons = lessons(&view);
+    let mut introductions = introductions(&view);
     let dropped = dropped(&clusters, &replace)?;
-    for lesson in
-        lessons.iter_mut().filter(|lesson| lesson.state == State::Other && replace.contains(&lesson.site))
+    for introduction in introductions
+        .iter_mut()
+        .filter(|introduction| introduction.state == State::Other && replace.contains(&introduction.site))
     {
-        lesson.state = State::Replaced;
+        introduction.state = State::Replaced;
     }
     let mut nowhere = None;
-    for lesson in &mut lessons {
-        let pupil = clusters.iter().find(|cluster| cluster.context == lesson.context);
-        let teacher = clusters.iter().find(|cluster| cluster.site == lesson.site);
-        let (Some(pupil), Some(teacher)) = (pupil, teacher) else { continue };
-        if matches!(lesson.state, State::New | State::Replaced) && !dry_run {
-            teach(pupil, teacher, &service).await?;
+    for introduction in &mut introductions {
+        let target = clusters.iter().find(|cluster| cluster.context == introduction.context);
+        let source = clusters.iter().find(|cluster| cluster.site == introduction.site);
+        let (Some(target), Some(source)) = (target, source) else { continue };
+        if matches!(introduction.state, State::New | State::Replaced) && !dry_run {
+            introduce(target, source, &service).await?;
         }
-        if !address::is_wanted(&pupil.config, &service, &teacher.site) {
+        if !address::is_wanted(&target.config, &service, &source.site) {
             continue;
         }
-        let Some(address) = &teacher.address else {
-            nowhere.get_or_insert_with(|| no_address(pupil, teacher, &namespace, &service));
+        let Some(address) = &source.address else {
+            nowhere.get_or_insert_with(|| no_address(target, source, &namespace, &service));
             continue;
         };
-        lesson.address = Some(address.to_string());
+        introduction.address = Some(address.to_string());
         if !dry_run {
-            let led = pupil.objects.lead(&address::name(&service, &teacher.site), address).await;
-            led.map_err(|error| unreachable(&pupil.context, error))?;
+            let led = target.objects.lead(&address::name(&service, &source.site), address).await;
+            led.map_err(|error| unreachable(&target.context, error))?;
         }
     }
     for (cluster, site) in dropped {
@@ -174,20 +175,20 @@ pub(super) async fn run(args: Args) -> Outcome {
             let deleted = cluster.maps.delete(&bundle_of(&service, site), &DeleteParams::default()).await;
             deleted.map_err(|error| unreachable(&cluster.context, error))?;
         }
-        lessons.push(Lesson {
+        introductions.push(Introduction {
             context: cluster.context.clone(),
             site: site.clone(),
             state: State::Dropped,
             address: None,
         });
     }
-    report(&lessons, dry_run, output)?;
+    report(&introductions, dry_run, output)?;
     if let Some(failure) = nowhere {
         return Err(failure);
     }
-    match lessons.iter().find(|lesson| lesson.state == State::Other) {
+    match introductions.iter().find(|introduction| introduction.state == State::Other) {
         None => Ok(ExitCode::SUCCESS),
-        Some(Lesson { context, site, .. }) => Err(Failure::message(
+        Some(Introduction { context, site, .. }) => Err(Failure::message(
             Exit::Unsafe,
             format!("{context} already trusts other roots for site {site}"),
         )
@@ -221,8 +222,8 @@ fn dropped<'a>(
     Ok(found)
 }
 
-fn no_address(pupil: &Cluster, teacher: &Cluster, namespace: &str, service: &str) -> Failure {
-    let (Cluster { site: own, .. }, Cluster { site, context, .. }) = (pupil, teacher);
+fn no_address(target: &Cluster, source: &Cluster, namespace: &str, service: &str) -> Failure {
+    let (Cluster { site: own, .. }, Cluster { site, context, .. }) = (target, source);
     let message = format!(
         "{own} has no endpoint for site {site}: its chart values contain none, and Service {namespace}/{service} of {context} has \
          no load balancer with an address"
@@ -232,13 +233,13 @@ fn no_address(pupil: &Cluster, teacher: &Cluster, namespace: &str, service: &str
     ))
 }
 
-fn report(lessons: &[Lesson], dry_run: bool, form: Plain) -> Result<(), Failure> {
+fn report(introductions: &[Introduction], dry_run: bool, form: Plain) -> Result<(), Failure> {
     let text = match form {
-        Plain::Json => output::json(&json!({"dryRun": dry_run, "clusters": lessons}))?,
-        Plain::Yaml => output::yaml(&json!({"dryRun": dry_run, "clusters": lessons}))?,
+        Plain::Json => output::json(&json!({"dryRun": dry_run, "clusters": introductions}))?,
+        Plain::Yaml => output::yaml(&json!({"dryRun": dry_run, "clusters": introductions}))?,
         Plain::Table => {
-            let line = |lesson: &Lesson| {
-                let word = match (lesson.state, dry_run) {
+            let line = |introduction: &Introduction| {
+                let word = match (introduction.state, dry_run) {
                     (State::Known, _) => "trusts already",
                     (State::New, false) => "trusts now",
                     (State::New, true) => "would trust",
@@ -248,10 +249,10 @@ fn report(lessons: &[Lesson], dry_run: bool, form: Plain) -> Result<(), Failure>
                     (State::Dropped, false) => "no longer trusts",
                     (State::Dropped, true) => "would no longer trust",
                 };
-                let place = lesson.address.as_ref().map(|at| format!(", at {at}")).unwrap_or_default();
-                format!("{} {word} {}{place}\n", lesson.context, lesson.site)
+                let place = introduction.address.as_ref().map(|at| format!(", at {at}")).unwrap_or_default();
+                format!("{} {word} {}{place}\n", introduction.context, introduction.site)
             };
-            lessons.iter().map(line).collect()
+            introductions.iter().map(line).collect()
         }
     };
     print(&text);
@@ -318,19 +319,19 @@ fn roots_in(map: &ConfigMap) -> Vec<(String, SiteRoots)> {
     map.data.iter().flatten().filter_map(one).collect()
 }
 
-async fn teach(pupil: &Cluster, teacher: &Cluster, service: &str) -> Result<(), Failure> {
-    let name = bundle_of(service, &teacher.site);
+async fn introduce(target: &Cluster, source: &Cluster, service: &str) -> Result<(), Failure> {
+    let name = bundle_of(service, &source.site);
     let map = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {
             "name": name,
             "labels": {"quorate.dev/kind": "peer-bundle", "app.kubernetes.io/part-of": "quorate"},
         },
-        "data": {format!("{}.json", teacher.site): serde_json::to_string_pretty(&teacher.roots).map_err(anyhow::Error::new)?},
+        "data": {format!("{}.json", source.site): serde_json::to_string_pretty(&source.roots).map_err(anyhow::Error::new)?},
     });
     let parameters = PatchParams::apply(address::MANAGER);
-    let applied = pupil.maps.patch(&name, &parameters, &Patch::Apply(map)).await;
-    applied.map(drop).map_err(|error| unreachable(&pupil.context, error))
+    let applied = target.maps.patch(&name, &parameters, &Patch::Apply(map)).await;
+    applied.map(drop).map_err(|error| unreachable(&target.context, error))
 }
 
 #[cfg(test)]
@@ -351,8 +352,10 @@ mod tests {
             ("b".to_owned(), "west".to_owned(), roots("w"), stale),
             ("c".to_owned(), "north".to_owned(), roots("n"), BTreeMap::new()),
         ];
-        let found: Vec<_> =
-            lessons(&clusters).iter().map(|l| format!("{} {} {:?}", l.context, l.site, l.state)).collect();
+        let found: Vec<_> = introductions(&clusters)
+            .iter()
+            .map(|l| format!("{} {} {:?}", l.context, l.site, l.state))
+            .collect();
         let expected =
             ["a west Known", "a north New", "b east Other", "b north New", "c east New", "c west New"];
         assert_eq!(found, expected);

@@ -9,7 +9,7 @@ use quorate_api::config::SiteConfig;
 use quorate_core::federation::view::REACHABLE_MS;
 use quorate_core::id::SiteName;
 use quorate_link::pki::SitePki;
-use quorate_link::pki::invite::{self, Error, Invitation, LocalSite, MAX_LIFE, SiteCard, Token};
+use quorate_link::pki::invite::{self, Error, Invitation, LocalSite, MAX_VALIDITY, SiteCard, Token};
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -104,8 +104,8 @@ pub(super) async fn invite(args: Invite) -> Outcome {
         Some(endpoint) => endpoint,
         None => listener.local_addr()?.to_string(),
     };
-    let life = Duration::from_secs(minutes * 60).min(MAX_LIFE);
-    let invitation = Invitation::new(here, &endpoint, life).map_err(|error| failure(error, &config))?;
+    let validity = Duration::from_secs(minutes * 60).min(MAX_VALIDITY);
+    let invitation = Invitation::new(here, &endpoint, validity).map_err(|error| failure(error, &config))?;
     eprintln!("At the other site, within {minutes} minutes: quorate mesh accept --config FILE <token>");
     let token = invitation.token().to_string();
     print(&match output {

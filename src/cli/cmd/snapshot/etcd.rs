@@ -76,7 +76,7 @@ impl Member {
             let leaf = self.cert.clone().zip(self.key.clone()).map(|(cert, key)| Pair { cert, key });
             let files =
                 Foreign { roots: self.cacert.clone(), leaf, unverified: self.insecure_skip_tls_verify };
-            Some(EtcdTls::foreign(files).map_err(|error| refused(error.into()))?)
+            Some(EtcdTls::external(files).map_err(|error| refused(error.into()))?)
         } else {
             None
         };
@@ -84,7 +84,7 @@ impl Member {
         let mut best: Option<(u8, EtcdClient)> = None;
         let mut silent = Vec::new();
         for endpoint in &named {
-            let client = match EtcdClient::foreign(endpoint, tls.as_ref(), user.clone()).await {
+            let client = match EtcdClient::external(endpoint, tls.as_ref(), user.clone()).await {
                 Ok(client) => client,
                 Err(error) => {
                     silent.push((endpoint, error));
@@ -102,7 +102,7 @@ impl Member {
                 _ => {}
             }
         }
-        let Some((_, client)) = best else { return Err(nobody(&silent)) };
+        let Some((_, client)) = best else { return Err(no_usable_endpoint(&silent)) };
         Ok(self.data_dir.as_ref().map_or_else(|| client.clone(), |folder| client.with_data(folder)))
     }
 
@@ -122,7 +122,7 @@ impl Member {
 }
 
 /// The failure if no endpoint can be used, with the cause for each one.
-fn nobody(silent: &[(&String, etcd::Error)]) -> Failure {
+fn no_usable_endpoint(silent: &[(&String, etcd::Error)]) -> Failure {
     let text: Vec<_> = silent.iter().map(|(endpoint, error)| format!("{endpoint}: {error}")).collect();
     let exit = silent.first().map_or(Exit::Usage, |(_, error)| exit(error));
     Failure::message(exit, text.join("; ")).hint(hint(silent.first().map(|(_, error)| error)))
@@ -151,7 +151,7 @@ const AUTHORITY: &str = "the server's certificate is signed by a CA that this ma
                          with that CA";
 
 /// Whether a store has a certificate from an untrusted CA. Several crates report this, so it searches the texts.
-fn is_stranger(error: &store::Error) -> bool {
+fn is_untrusted(error: &store::Error) -> bool {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     causes.into_iter().any(|cause| cause.to_string().contains("UnknownIssuer"))
 }
@@ -174,7 +174,7 @@ pub(super) fn failed(error: backup::Error) -> Failure {
             let denied = source.kind() == ErrorKind::PermissionDenied;
             (Exit::Usage, denied.then(|| "run this as the user who owns it".to_owned()))
         }
-        backup::Error::Store(error) if is_stranger(error) => (Exit::Unreachable, Some(AUTHORITY.to_owned())),
+        backup::Error::Store(error) if is_untrusted(error) => (Exit::Unreachable, Some(AUTHORITY.to_owned())),
         backup::Error::Store(_) => (Exit::Unreachable, None),
         _ => (Exit::Usage, None),
     };

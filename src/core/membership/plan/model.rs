@@ -6,7 +6,7 @@ use super::next;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::EtcdOptions;
 use crate::federation::observed::{DataCheck, Link, ListedMember, MemberList, SiteObservation, SlotOffer};
-use crate::federation::view::{Desired, LearnerTrack, Life, MemberView, SiteView, Space, Update, View};
+use crate::federation::view::{Desired, LearnerTrack, Liveness, MemberView, SiteView, Space, Update, View};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::intent::LastChange;
 use crate::membership::quorum::{Domain, at_risk};
@@ -199,7 +199,7 @@ fn settle(model: &mut View, desired: &mut Desired) {
     let list = MemberList::new(list.collect());
     let digest = list.digest();
     model.list = Some(list);
-    for member in model.members.iter_mut().filter(|m| m.life.alive()) {
+    for member in model.members.iter_mut().filter(|m| m.liveness.alive()) {
         member.list = Some(digest);
         member.reports_learner = Some(member.learner);
         member.ready = true;
@@ -219,7 +219,7 @@ fn settle(model: &mut View, desired: &mut Desired) {
         let linked = model.members.iter().map(|m| m.id).collect::<Vec<_>>();
         complete_rows(model, &linked);
     }
-    model.learner = model.members.iter().find(|m| m.learner && m.life.alive()).map(|m| LearnerTrack {
+    model.learner = model.members.iter().find(|m| m.learner && m.liveness.alive()).map(|m| LearnerTrack {
         member: m.id,
         good_samples: safety::GOOD_SAMPLES,
         good_ms: safety::PROVEN_MS,
@@ -254,7 +254,7 @@ fn apply(model: &mut View, desired: &mut Desired, step: &Step) {
                 slot: Some(slot.clone()),
                 learner: true,
                 named: true,
-                life: Life::Alive,
+                liveness: Liveness::Alive,
                 lag: Some(0),
                 list: None,
                 reports_learner: Some(true),

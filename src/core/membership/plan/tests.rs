@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::federation::change::Change::{Promote, Remove};
-use crate::federation::observed::{Hindrance, SiteObservation};
+use crate::federation::observed::{Blocker, SiteObservation};
 use crate::id::{IncarnationId, PeerUrl};
 use crate::intent::LastChange;
 use crate::membership::scenario::Story;
@@ -161,8 +161,8 @@ fn an_even_state_is_left_backwards_only_for_a_new_voter_that_stays_away() {
     assert_eq!(back(four, live, |_| {}).as_deref(), Some("Remove 4"));
     assert_eq!(back(four, OperationKind::ScaleDown, |_| {}), None);
     assert_eq!(back(four, live, |view| view.since_change_ms = EVEN_STATE_MS - 1), None, "it may still come");
-    assert_eq!(back(four, live, |view| view.members[3].life = Life::Alive), None);
-    assert_eq!(back(four, live, |view| view.members[1].life = Life::Unknown(Code::Starting)), None);
+    assert_eq!(back(four, live, |view| view.members[3].liveness = Liveness::Alive), None);
+    assert_eq!(back(four, live, |view| view.members[1].liveness = Liveness::Unknown(Code::Starting)), None);
     assert_eq!(back(&format!("{four}\nmember 5 e"), live, |_| {}), None, "the number is odd");
 }
 
@@ -212,8 +212,8 @@ fn the_site_of_a_missing_member_says_why_it_is_missing() {
     assert_eq!(first(&format!("{THREE} unknown"), unrecorded), "NoRecord");
     let learner = format!("{THREE} learner unknown");
     assert_eq!(first(&learner, |_| {}), "LearnerNotAlive");
-    let exits = Hindrance { slot: None, reason: Code::EtcdExits.into() };
-    assert_eq!(first(&learner, |view| observation(view, "north").hindered.push(exits)), "EtcdExits");
+    let exits = Blocker { slot: None, reason: Code::EtcdExits.into() };
+    assert_eq!(first(&learner, |view| observation(view, "north").blocked.push(exits)), "EtcdExits");
 }
 
 #[test]

@@ -63,13 +63,13 @@ fn nothing_changes_while_something_else_goes_on() {
 #[test]
 fn a_voter_of_which_nothing_is_known_is_not_one_of_three_to_give_up() {
     let remove = StepKind::Change(Remove { member: MemberId(3), learner: false });
-    let verdict = |life| {
+    let verdict = |liveness| {
         verdict(i3_no_healthy_removal_while_degraded, &remove, |view, _| {
-            (third(view).learner, third(view).life) = (false, life);
+            (third(view).learner, third(view).liveness) = (false, liveness);
         })
     };
-    assert_eq!(verdict(Life::DeadAttested), Ok(()));
-    assert_eq!(verdict(Life::Unknown(Code::PeerUnreachable)), Err(Code::LostMemberUnconfirmed));
+    assert_eq!(verdict(Liveness::DeadAttested), Ok(()));
+    assert_eq!(verdict(Liveness::Unknown(Code::PeerUnreachable)), Err(Code::LostMemberUnconfirmed));
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn an_exception_is_for_one_rule_and_one_operation() {
         let step = Proposed { view: &view, desired: &desired, kind, operation };
         (step.exempt(crate::reason::Rule::I13), step.exempt(crate::reason::Rule::I3), step.needs_exception())
     };
-    let (calm, restless) = ("override I13 ScaleUp", "override I13 ScaleUp\nelections 2");
+    let (stable, restless) = ("override I13 ScaleUp", "override I13 ScaleUp\nelections 2");
     assert_eq!(reported(restless, &PROMOTE, OperationKind::ScaleUp), (true, false, true));
-    assert_eq!(reported(calm, &PROMOTE, OperationKind::ScaleUp), (true, false, false));
+    assert_eq!(reported(stable, &PROMOTE, OperationKind::ScaleUp), (true, false, false));
     assert_eq!(reported(restless, &PROMOTE, OperationKind::ScaleDown), (false, false, false));
     assert_eq!(reported("elections 2", &PROMOTE, OperationKind::ScaleUp), (false, false, false));
     assert_eq!(
@@ -214,10 +214,11 @@ fn only_the_freed_url_has_to_rest() {
 
 #[test]
 fn a_learner_that_is_not_promoted_hears_why() {
-    let lives = |code| verdict(i9_promotable, &PROMOTE, |view, _| third(view).life = Life::Unknown(code));
-    assert_eq!(lives(Code::LearnerUnreachable), Err(Code::LearnerUnreachable));
-    assert_eq!(lives(Code::LearnerLagging), Err(Code::LearnerLagging));
-    assert_eq!(lives(Code::PeerUnreachable), Err(Code::LearnerNotAlive));
+    let alive =
+        |code| verdict(i9_promotable, &PROMOTE, |view, _| third(view).liveness = Liveness::Unknown(code));
+    assert_eq!(alive(Code::LearnerUnreachable), Err(Code::LearnerUnreachable));
+    assert_eq!(alive(Code::LearnerLagging), Err(Code::LearnerLagging));
+    assert_eq!(alive(Code::PeerUnreachable), Err(Code::LearnerNotAlive));
     let proven = |good_samples, good_ms| {
         verdict(i9_promotable, &PROMOTE, |view, _| {
             let track = view.learner.as_mut().unwrap();
@@ -266,7 +267,7 @@ fn leadership_goes_to_a_close_voter_with_a_future() {
     assert_eq!(moved(2, |_| {}), Ok(()));
     assert_eq!(moved(3, |_| {}), Err(Code::NoTransferee), "a learner");
     assert_eq!(moved(2, |m| m.lag = Some(TRANSFEREE_LAG + 1)), Err(Code::NoTransferee));
-    assert_eq!(moved(2, |m| m.life = Life::Unknown(Code::Starting)), Err(Code::NoTransferee));
+    assert_eq!(moved(2, |m| m.liveness = Liveness::Unknown(Code::Starting)), Err(Code::NoTransferee));
 }
 
 #[test]
@@ -290,7 +291,7 @@ fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live
     let verdict = |missing: usize| {
         verdict(i16_updates_are_for_voters, &update, |view, desired| {
             third(view).learner = false;
-            view.members[missing].life = Life::Unknown(Code::PeerUnreachable);
+            view.members[missing].liveness = Liveness::Unknown(Code::PeerUnreachable);
             desired.url_changes = vec![(MemberId(2), url.clone(), true)];
         })
     };
@@ -332,7 +333,7 @@ fn leadership_waits_until_a_site_has_followed_the_new_url_of_its_member() {
 #[test]
 fn a_lost_quorum_names_a_voter_that_does_not_run() {
     let mut view = Story::read("wish east west\nmember 1 east leader\nmember 2 west unknown").view();
-    (view.leader, view.members[0].life) = (None, Life::Unknown(Code::QuorumLost));
+    (view.leader, view.members[0].liveness) = (None, Liveness::Unknown(Code::QuorumLost));
     assert_eq!(i11_quorum_lost_hands_off(&view).unwrap_err().member, Some(MemberId(2)));
 }
 

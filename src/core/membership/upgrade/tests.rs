@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::federation::observed::{Alarm, AlarmKind, Installed};
-use crate::federation::view::{Life, Update};
+use crate::federation::view::{Liveness, Update};
 use crate::membership::scenario::Story;
 use crate::membership::{plan, preview};
 
@@ -25,7 +25,7 @@ fn case(runs: [&str; 3], wanted: &str) -> Case {
         (m.version, m.storage) = (Some(version(own)), runs.map(version).into_iter().min());
     }
     desired.options.version = wanted.into();
-    desired.update = Update { soak_ms: 60_000, calm_ms: 60_000, ..Update::default() };
+    desired.update = Update { soak_ms: 60_000, stable_ms: 60_000, ..Update::default() };
     let mut case = Case { view, desired };
     for site in 0..3 {
         case.finds(site, Ok(version(wanted)));
@@ -47,9 +47,9 @@ impl Case {
         }
     }
 
-    fn stop(&mut self, at: usize, life: Life) {
+    fn stop(&mut self, at: usize, liveness: Liveness) {
         let m = &mut self.view.members[at];
-        (m.life, m.options, m.version, m.storage, m.downgrading) = (life, None, None, None, false);
+        (m.liveness, m.options, m.version, m.storage, m.downgrading) = (liveness, None, None, None, false);
     }
 
     fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
@@ -68,7 +68,7 @@ impl Case {
 }
 
 const OLD: [&str; 3] = ["3.6"; 3];
-const AWAY: Life = Life::Unknown(Code::Starting);
+const AWAY: Liveness = Liveness::Unknown(Code::Starting);
 
 #[test]
 fn each_check_alone_holds_up_the_first_restart() {
@@ -95,8 +95,8 @@ fn each_check_alone_holds_up_the_first_restart() {
     assert_eq!(reported(|c| c.format(5, false)), "StorageVersionPending 1");
     assert_eq!(reported(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
     assert_eq!(reported(|c| c.desired.update.pause = true), "UpdatePaused 2");
-    assert_eq!(reported(|c| c.desired.update.calm_ms = c.view.settle_ms - 1), "Soaking 2");
-    assert_eq!(reported(|c| c.desired.update.calm_ms = c.view.settle_ms), "Restart(2)");
+    assert_eq!(reported(|c| c.desired.update.stable_ms = c.view.settle_ms - 1), "Soaking 2");
+    assert_eq!(reported(|c| c.desired.update.stable_ms = c.view.settle_ms), "Restart(2)");
     let backed = |age_s| {
         let change = |c: &mut Case| {
             c.desired.max_backup_age_s = Some(900);
@@ -125,13 +125,13 @@ fn a_check_in_advance_skips_the_waits_and_keeps_the_refusals() {
 
 #[test]
 fn the_soak_time_follows_the_first_member_and_precedes_the_point_of_no_return() {
-    let reported = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.calm_ms -= 1).next();
+    let reported = |runs, wanted| case(runs, wanted).with(|c| c.desired.update.stable_ms -= 1).next();
     assert_eq!(reported(["3.6", "3.6.17", "3.6"], "3.6.17"), "Soaking 3");
     assert_eq!(reported(["3.6", "3.6.17", "3.6.17"], "3.6.17"), "Restart(1)");
     assert_eq!(reported(["3.6", "3.7", "3.7"], "3.7"), "Soaking 1");
     assert_eq!(reported(["3.6", "3.7", "3.7"], "3.6"), "Restart(2)", "a rollback does not wait");
     let lowered = case(["3.7", "3.6", "3.7"], "3.6").with(|c| c.format(6, true));
-    assert_eq!(lowered.with(|c| c.desired.update.calm_ms -= 1).next(), "Soaking 3");
+    assert_eq!(lowered.with(|c| c.desired.update.stable_ms -= 1).next(), "Soaking 3");
     let last = |case: Case| is_last_chance(&case.view, &case.desired);
     assert!(!last(case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.stop(2, AWAY))));
 }
@@ -141,11 +141,11 @@ fn a_change_is_over_when_every_voter_is_back_with_the_new_format() {
     let reported =
         |change: fn(&mut Case)| case(OLD, "3.6").with(|c| c.desired.update.begun = true).with(change).next();
     assert_eq!(reported(|_| {}), "nothing");
-    assert_eq!(reported(|c| c.view.members[2].life = AWAY), "HealthUnproven 3");
+    assert_eq!(reported(|c| c.view.members[2].liveness = AWAY), "HealthUnproven 3");
     assert_eq!(reported(|c| c.format(5, false)), "StorageVersionPending 1");
     assert_eq!(reported(|c| c.format(6, true)), "StorageVersionPending 1");
     assert_eq!(case(OLD, "3.6").with(|c| c.stop(2, AWAY)).next(), "nothing");
-    let away = case(OLD, "3.6").with(|c| c.view.members[2].life = AWAY);
+    let away = case(OLD, "3.6").with(|c| c.view.members[2].liveness = AWAY);
     assert_eq!(done(&away.view, &away.desired), 2);
 }
 
@@ -163,9 +163,9 @@ fn a_downgrade_needs_the_permission_and_lowered_data() {
     assert_eq!(lowered("3.5", |_| {}), "Restart(2)");
     assert_eq!(lowered("3.6", |_| {}), "CancelDowngrade");
     assert_eq!(lowered("3.6", |c| c.desired.update.allow_downgrade = false), "CancelDowngrade");
-    assert_eq!(lowered("3.5", |c| c.stop(2, Life::DeadAttested)), "CancelDowngrade");
+    assert_eq!(lowered("3.5", |c| c.stop(2, Liveness::DeadAttested)), "CancelDowngrade");
     assert_eq!(lowered("3.5", |c| drop(c.view.members.pop())), "CancelDowngrade");
-    assert_eq!(allowed(OLD, "3.5").with(|c| c.stop(2, Life::DeadAttested)).next(), "HealthUnproven 3");
+    assert_eq!(allowed(OLD, "3.5").with(|c| c.stop(2, Liveness::DeadAttested)).next(), "HealthUnproven 3");
     assert_eq!(case(["3.7.3", "3.7.4", "3.7.3"], "3.7.3").next(), "Restart(2)", "back to what others run");
 }
 
@@ -198,7 +198,7 @@ fn an_exited_member_gets_the_version_of_the_spec_only_if_that_starts_and_was_che
         for_exited_member(&view, &desired, &view.members[2], granted).unwrap_or_default()
     };
     assert_eq!(given(OLD, "3.7", "3.6", |_| {}), "3.6");
-    let outdated = |c: &mut Case| (c.view.members[1].life, c.view.members[1].downgrading) = (AWAY, true);
+    let outdated = |c: &mut Case| (c.view.members[1].liveness, c.view.members[1].downgrading) = (AWAY, true);
     assert_eq!(given(OLD, "3.7", "3.6", outdated), "3.6", "only alive members tell the format");
     assert_eq!(given(OLD, "3.5", "3.5", |_| {}), "3.6", "the format was raised without it");
     assert_eq!(given(OLD, "3.6", "3.7", |_| {}), "3.7");

@@ -60,26 +60,26 @@ fn a_supervisor_that_asks_before_a_start_hears_what_the_others_have_seen() {
 fn a_rebuilt_record_attests_no_loss_of_an_etcd_that_starts_again() {
     for process in [Process::Starting, Process::Exited, Process::Unknown] {
         let mut play = Play::three(&THREE);
-        let life = |p: &Play| p.record("west")?.incarnations.first().map(|i| (i.id, i.state));
-        let before = life(&play);
+        let incarnation = |p: &Play| p.record("west")?.incarnations.first().map(|i| (i.id, i.state));
+        let before = incarnation(&play);
         play.end("west", process.clone());
         restart_with(&mut play, None);
         if process == Process::Unknown {
-            play.keeps(30, |p| life(p).is_none());
+            play.keeps(30, |p| incarnation(p).is_none());
         } else {
-            play.until(30, |p| life(p).is_some());
+            play.until(30, |p| incarnation(p).is_some());
         }
         play.returns("west");
-        play.until(30, |p| p.settled(3) && life(p) == before);
+        play.until(30, |p| p.settled(3) && incarnation(p) == before);
         assert_eq!(play.calls().len(), 4, "{process:?}: nothing had to be replaced");
     }
 }
 
 #[test]
 fn a_site_that_forgot_everything_does_not_begin_anew() {
-    for member_lives in [true, false] {
+    for member_is_alive in [true, false] {
         let mut play = Play::three(&THREE);
-        if !member_lives {
+        if !member_is_alive {
             play.0.lose_volume(play.number("west"), 0);
         }
         // The agent finds neither a record nor a volume.
@@ -88,7 +88,7 @@ fn a_site_that_forgot_everything_does_not_begin_anew() {
         play.set("west").volumes = volumes;
         play.until(10, |p| !p.log(Some("west"), "RecordRecovered").is_empty());
         play.until(60, |p| p.settled(3) && p.running("west") == 1);
-        assert_eq!((play.bootstrap_limit(), play.calls().contains(&"Remove")), (1, !member_lives));
+        assert_eq!((play.bootstrap_limit(), play.calls().contains(&"Remove")), (1, !member_is_alive));
     }
 }
 
@@ -156,8 +156,8 @@ fn what_is_cleared_up_after_the_end_comes_back_only_with_its_federation() {
 #[test]
 fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     let mut play = Play::three(&THREE);
-    let trouble = Reason::new(Code::NamespaceTerminating).place("namespace etcd is being terminated");
-    delete_record(&mut play, "west", Err(Failure { text: trouble.to_string(), trouble: Some(trouble) }));
+    let problem = Reason::new(Code::NamespaceTerminating).place("namespace etcd is being terminated");
+    delete_record(&mut play, "west", Err(Failure { text: problem.to_string(), problem: Some(problem) }));
     play.delete(&["west"]);
     let named = |p: &Play| {
         let ready = p.condition("west", ConditionType::Ready);
@@ -168,10 +168,7 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     play.until(5, |p| {
         let west =
             p.published("east").view.unwrap().site(&site("west")).unwrap().observation.clone().unwrap();
-        west.hindered
-            .iter()
-            .map(|hindrance| json!(hindrance)["reason"]["code"].clone())
-            .eq([json!("HostFault")])
+        west.blocked.iter().map(|blocker| json!(blocker)["reason"]["code"].clone()).eq([json!("HostFault")])
     });
 
     // Deleted at every site, it ends here without a record, and the FederatedEtcd can be removed.

@@ -21,7 +21,7 @@ use super::{SitePki, TrustFolder};
 use crate::identity;
 
 /// The longest validity of a token.
-pub const MAX_LIFE: Duration = Duration::from_mins(15);
+pub const MAX_VALIDITY: Duration = Duration::from_mins(15);
 
 /// Why an invitation failed.
 #[derive(Debug, thiserror::Error)]

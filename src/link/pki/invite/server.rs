@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::wire::{Message, Proof, Prover, Session, SiteCard, receive, send};
-use super::{Error, LocalSite, MAX_LIFE, Token};
+use super::{Error, LocalSite, MAX_VALIDITY, Token};
 use crate::clock::Clock;
 use crate::durable::sha256_hex;
 use crate::pki::Root;
@@ -30,8 +30,8 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Creates a token that points to `endpoint` (host:port) and is valid for `life`, at most 15 minutes.
-    pub fn new(local: LocalSite, endpoint: &str, life: Duration) -> Result<Self, Error> {
+    /// Creates a token that points to `endpoint` (host:port) and is valid for `validity`, at most 15 minutes.
+    pub fn new(local: LocalSite, endpoint: &str, validity: Duration) -> Result<Self, Error> {
         let path = local.pki.root_path(Root::Agent);
         let text = pem::read(&path).map_err(super::super::Error::from)?;
         let roots = pem::certificates(&path, &text).map_err(super::super::Error::from)?;
@@ -44,7 +44,7 @@ impl Invitation {
             endpoint: endpoint.to_owned(),
             root_sha256: sha256_hex(root),
             secret,
-            expires: Clock::unix_seconds() + life.min(MAX_LIFE).as_secs(),
+            expires: Clock::unix_seconds() + validity.min(MAX_VALIDITY).as_secs(),
         };
         Ok(Self { local, token })
     }

@@ -35,7 +35,7 @@ type Waiting = JoinHandle<Result<SiteCard, Error>>;
 async fn inviting(site: &Site) -> (Token, Waiting) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
-    let invitation = Invitation::new(site.local.clone(), &endpoint, MAX_LIFE * 2).unwrap();
+    let invitation = Invitation::new(site.local.clone(), &endpoint, MAX_VALIDITY * 2).unwrap();
     let token = invitation.token().clone();
     assert!(token.expires <= crate::clock::Clock::unix_seconds() + 15 * 60, "never longer");
     (token.to_string().parse().unwrap(), tokio::spawn(invite(listener, invitation)))
@@ -113,7 +113,7 @@ async fn guessing_ends_the_invitation() {
 async fn another_root_than_the_promised_one_is_refused() {
     let [east, false_east, west] = ["east", "east", "west"].map(site);
     let (token, waiting) = inviting(&false_east).await;
-    let promised = Invitation::new(east.local.clone(), &token.endpoint, MAX_LIFE).unwrap();
+    let promised = Invitation::new(east.local.clone(), &token.endpoint, MAX_VALIDITY).unwrap();
     let token = Token { root_sha256: promised.token().root_sha256.clone(), ..token };
     let error = accept(&token, &west.local).await.unwrap_err();
     assert!(matches!(error, Error::OtherRoot), "{error}");
@@ -229,7 +229,7 @@ fn junk_is_not_a_token() {
     for text in ["", "quorate1.", "quorate2.abc", "quorate1.!!!", "quorate1.e30"] {
         assert!(matches!(text.parse::<Token>(), Err(Error::Token(_))), "{text}");
     }
-    let token = Invitation::new(site("east").local, "127.0.0.1:1", MAX_LIFE).unwrap().token().clone();
+    let token = Invitation::new(site("east").local, "127.0.0.1:1", MAX_VALIDITY).unwrap().token().clone();
     assert_eq!(format!(" {token}\n").parse::<Token>().unwrap(), token);
     assert!(!format!("{token:?}").contains("secret"));
 }

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-use super::{Error, MAX_LIFE};
+use super::{Error, MAX_VALIDITY};
 use crate::identity;
 
 const PREFIX: &str = "quorate1.";
@@ -35,7 +35,7 @@ impl Token {
     pub(super) fn check_time(&self, now: u64) -> Result<Duration, Error> {
         match self.expires.checked_sub(now) {
             // A longer validity than any real token has: the token is forged, or a clock is wrong.
-            Some(left) if left > MAX_LIFE.as_secs() => {
+            Some(left) if left > MAX_VALIDITY.as_secs() => {
                 Err(Error::Token("it claims to be valid for too long"))
             }
             Some(left) if left > 0 => Ok(Duration::from_secs(left)),

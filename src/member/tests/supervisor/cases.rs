@@ -36,7 +36,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("an_old_copy_of_the_etcd_directory_is_refused", || Box::pin(old_copy())),
     ("a_host_that_was_put_back_does_not_start_its_etcd_if_agents_saw_more", || Box::pin(put_back())),
     ("a_fenced_etcd_never_starts_again", || Box::pin(fenced())),
-    ("the_etcd_member_api_admits_its_own_agent_only", || Box::pin(strangers())),
+    ("the_etcd_member_api_admits_its_own_agent_only", || Box::pin(outsiders())),
     ("clients_of_an_etcd_ask_for_backups_at_a_borrowed_port", || Box::pin(borrowed())),
     ("etcd_reports_and_logs_are_told", || Box::pin(reported())),
     ("etcd_starts_again_after_an_upgrade_replaced_the_program", || Box::pin(upgraded())),
@@ -488,7 +488,7 @@ async fn fenced() {
     assert!(member.data().symlink_metadata().is_err());
 }
 
-async fn strangers() {
+async fn outsiders() {
     let east = Site::new("east");
     let west = Site::new("west");
     let mut member = Member::new(&east, 0);
@@ -559,10 +559,10 @@ async fn borrowed() {
     assert_eq!((answer.unwrap(), question.as_str()), (("504".to_owned(), "not yet".to_owned()), path));
     // Like etcd itself, it refuses clients without a certificate and those with a certificate of another site.
     let other = Site::new("west");
-    let stranger = Pair::at(other.state.path(), "user");
-    other.pki.ensure(&Leaf::User { name: "ann".into() }, &stranger).unwrap();
+    let outsider = Pair::at(other.state.path(), "user");
+    other.pki.ensure(&Leaf::User { name: "ann".into() }, &outsider).unwrap();
     assert_eq!(asked(&member, port, path, None).await, None);
-    assert_eq!(asked(&member, port, path, Some(&stranger)).await, None);
+    assert_eq!(asked(&member, port, path, Some(&outsider)).await, None);
 
     // When the agent disconnects, the port is closed until the next agent opens it.
     drop((replies, questions));
@@ -651,9 +651,9 @@ async fn no_binary() {
     let report = member.until("exited", |report| report.process == Process::Exited).await;
     let words = report.last_words.unwrap();
     assert!(words.contains("3.6.0 is asked for"), "{words}");
-    let hindered = report.hindered.unwrap();
-    assert_eq!(hindered.code, Code::EtcdOtherVersion);
-    assert!(hindered.code.remedy().contains("install"), "{}", hindered.code.remedy());
+    let blocked = report.blocked.unwrap();
+    assert_eq!(blocked.code, Code::EtcdOtherVersion);
+    assert!(blocked.code.remedy().contains("install"), "{}", blocked.code.remedy());
     assert!(member.data().symlink_metadata().is_err(), "nothing was touched");
     assert!(report.incarnation.unwrap().state < IncarnationState::Started, "its one start is not spent");
     assert!(member.http("/readyz").await.contains("3.6.0 is asked for"));
