@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_cli::cmd::demo::Args;
-use quorate_harness::mesh::{self, Mesh, Place, Plan};
+use quorate_harness::mesh::{self, Mesh, Plan, SiteAddress};
 use quorate_harness::process::random_id;
 use quorate_harness::watch::Watch;
 use quorate_link::clock::Clock;
@@ -31,7 +31,7 @@ const FEDERATION: &str = "main";
 const UP: Duration = Duration::from_secs(30);
 
 /// The running demo.
-struct Stage {
+struct RunningDemo {
     mesh: Mesh,
     /// The sites of the federation, without the spare one.
     sites: Vec<String>,
@@ -44,7 +44,7 @@ struct Stage {
     clock: Clock,
 }
 
-impl Stage {
+impl RunningDemo {
     /// Starts all agents with the manifest in place, and waits until the last one is up; returns when that was.
     async fn raise(&self) -> Result<Duration> {
         let Self { mesh, sites, story, .. } = self;
@@ -94,7 +94,7 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
     let mut hangup = signal(SignalKind::hangup())?;
     let plan = Plan {
         id: random_id().to_string(),
-        sites: Place::on_loopback(&args.sites, args.network),
+        sites: SiteAddress::on_loopback(&args.sites, args.network),
         binary: quorate,
         etcd: etcd.clone(),
         folder,
@@ -104,7 +104,7 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
     let mesh = Mesh::lay_out(plan)?;
     let shutdown = Shutdown::new();
     mesh.run.collect_dead(&shutdown);
-    let stage = Stage {
+    let stage = RunningDemo {
         mesh,
         sites: sites.to_vec(),
         spare: spare.clone(),
@@ -128,7 +128,7 @@ pub async fn run(args: Args, quorate: PathBuf) -> Result<ExitCode> {
         }
     }
     shutdown.start();
-    let Stage { mesh, story, .. } = stage;
+    let RunningDemo { mesh, story, .. } = stage;
     tokio::task::spawn_blocking(move || drop(mesh)).await?;
     match &args.dir {
         Some(folder) => story.line(&format!("stopped; everything is in {}", folder.display())),

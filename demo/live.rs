@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::application::{Application, Home};
-use super::{FEDERATION, Stage};
+use super::{FEDERATION, RunningDemo};
 use quorate_harness::mesh::{NAMESPACE, Site};
 use quorate_harness::watch::{settled, table};
 
@@ -16,8 +16,8 @@ const LINE_EVERY: Duration = Duration::from_secs(1);
 /// Without a terminal the state cannot replace the previous line, so only one of this many is printed.
 const LOG_LINE_EVERY: u32 = 30;
 
-pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
-    let Stage { mesh, sites, story, clock, .. } = stage;
+pub(super) async fn run(stage: &RunningDemo) -> Result<ExitCode> {
+    let RunningDemo { mesh, sites, story, clock, .. } = stage;
     story.chapter("four sites, each with its own agent, trust roots and state folder");
     stage.raise().await?;
     let watch = stage.watch();
@@ -60,8 +60,8 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn suggestions(stage: &Stage) -> Result<String> {
-    let Stage { mesh, sites, spare, etcd, .. } = stage;
+fn suggestions(stage: &RunningDemo) -> Result<String> {
+    let RunningDemo { mesh, sites, spare, etcd, .. } = stage;
     let quorate = stage.mesh.binary().display().to_string();
     let first = mesh.site(sites.first().context("no sites")?)?;
     let second = mesh.site(sites.get(1).context("no second site")?)?;

@@ -13,7 +13,7 @@ use quorate_link::etcd::EtcdClient;
 use serde::Serialize;
 
 use super::application::{Application, Home};
-use super::{Stage, UP};
+use super::{RunningDemo, UP};
 use quorate_harness::bare::{Bare, Timers};
 use quorate_harness::mesh::{Site, wipe};
 use quorate_harness::process::Kind;
@@ -74,7 +74,7 @@ impl Figures {
 }
 
 struct Tour<'a> {
-    stage: &'a Stage,
+    stage: &'a RunningDemo,
     /// When the last agent was up.
     zero: Duration,
     watch: Watch,
@@ -84,7 +84,7 @@ struct Tour<'a> {
     figures: Figures,
 }
 
-pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
+pub(super) async fn run(stage: &RunningDemo) -> Result<ExitCode> {
     let begun = stage.clock.elapsed();
     let mut tour = Box::pin(begin(stage)).await?;
     tour.grow().await?;
@@ -105,7 +105,7 @@ pub(super) async fn run(stage: &Stage) -> Result<ExitCode> {
 }
 
 /// Starts the agents; time counts from the moment when the last one is up.
-async fn begin(stage: &Stage) -> Result<Tour<'_>> {
+async fn begin(stage: &RunningDemo) -> Result<Tour<'_>> {
     let story = &stage.story;
     story.chapter("four sites, each with its own agent, trust roots and state folder");
     let zero = stage.raise().await?;
@@ -165,7 +165,7 @@ impl<'a> Tour<'a> {
 
     async fn leader(&self) -> Result<&'a Site> {
         let begun = self.now();
-        let stage: &'a Stage = self.stage;
+        let stage: &'a RunningDemo = self.stage;
         loop {
             match stage.mesh.leader().await {
                 Some(site) => return Ok(site),
@@ -259,7 +259,7 @@ impl<'a> Tour<'a> {
 
     /// Kills the leader's site, and the leader of a bare cluster, in turn.
     async fn failover(&mut self) -> Result<()> {
-        let Stage { mesh, sites, etcd, .. } = self.stage;
+        let RunningDemo { mesh, sites, etcd, .. } = self.stage;
         self.stage.story.chapter("the leader's site fails and returns, compared with a bare etcd cluster");
         let running = mesh.run.of(sites.first().context("no sites")?, Kind::Etcd);
         let timers = Timers::of(running.first().context("no etcd runs")?);

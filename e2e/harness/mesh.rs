@@ -50,7 +50,7 @@ pub struct Site {
     pub address: Ipv4Addr,
     /// The folder with all its files.
     pub folder: PathBuf,
-    /// See [`Place::network`].
+    /// See [`SiteAddress::network`].
     pub network: Option<PathBuf>,
     /// Its zones; none is the default one.
     pub zones: Vec<String>,
@@ -177,7 +177,7 @@ pub struct Mesh {
 
 /// Where a site is.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct SiteAddress {
     /// Its name.
     pub name: String,
     /// Where its listeners bind.
@@ -188,7 +188,7 @@ pub struct Place {
     pub zones: Vec<String>,
 }
 
-impl Place {
+impl SiteAddress {
     /// Site n at `127.<network>.n.1`, in the network namespace of the caller.
     pub fn on_loopback(sites: &[String], network: u8) -> Vec<Self> {
         let place = |(number, name): (u8, &String)| Self {
@@ -207,7 +207,7 @@ pub struct Plan {
     /// The id of the mesh.
     pub id: String,
     /// The sites.
-    pub sites: Vec<Place>,
+    pub sites: Vec<SiteAddress>,
     /// The `quorate` to run.
     pub binary: PathBuf,
     /// The folder with `etcd`.
@@ -223,7 +223,7 @@ pub struct Plan {
 impl Mesh {
     /// Creates the folders, roots, trust and settings of all sites. Starts nothing.
     pub fn lay_out(plan: Plan) -> Result<Self> {
-        let site = |place: Place| Site {
+        let site = |place: SiteAddress| Site {
             folder: plan.folder.join(&place.name),
             name: place.name,
             address: place.address,

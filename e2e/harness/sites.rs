@@ -20,7 +20,7 @@ use quorate_link::clock::Clock;
 use quorate_link::drain::Shutdown;
 
 use crate::case::Minor;
-use crate::mesh::{Mesh, NAMESPACE, Place, Plan, Site, manifest};
+use crate::mesh::{Mesh, NAMESPACE, Plan, Site, SiteAddress, manifest};
 use crate::net::{self, Net};
 use crate::observer::Observer;
 use crate::programs::{binary, etcd};
@@ -87,21 +87,21 @@ impl Sites {
     /// Creates sites with these names on loopback. Starts nothing.
     pub fn loopback(minor: Minor, names: &[&str]) -> Result<Self> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        Self::at(Place::on_loopback(&names, NETWORK), None, minor)
+        Self::at(SiteAddress::on_loopback(&names, NETWORK), None, minor)
     }
 
     /// Creates these sites of a network, each with these zones. Starts nothing.
     pub fn in_network(net: &Arc<Net>, minor: Minor, names: &[&str], zones: &[&str]) -> Result<Self> {
-        let place = |name: &&str| -> Result<Place> {
+        let place = |name: &&str| -> Result<SiteAddress> {
             let name = (*name).to_owned();
             let zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
-            Ok(Place { address: net.address(&name)?, network: Some(net.path(&name)?), zones, name })
+            Ok(SiteAddress { address: net.address(&name)?, network: Some(net.path(&name)?), zones, name })
         };
         let places = names.iter().map(place).collect::<Result<_>>()?;
         Self::at(places, Some(Arc::clone(net)), minor)
     }
 
-    fn at(places: Vec<Place>, net: Option<Arc<Net>>, minor: Minor) -> Result<Self> {
+    fn at(places: Vec<SiteAddress>, net: Option<Arc<Net>>, minor: Minor) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("quorate-e2e-").tempdir()?;
         let names: Vec<String> = places.iter().map(|place| place.name.clone()).collect();
         let range = if net.is_some() { net::RANGE } else { "127.0.0.0/8" };

@@ -17,7 +17,7 @@ const REASON: &str = "        ";
 
 /// The results of one function.
 #[derive(Debug, Default, Clone)]
-struct Known {
+struct FunctionResults {
     digest: String,
     caught: usize,
     /// With their explanations; empty if there is none yet.
@@ -26,7 +26,7 @@ struct Known {
 
 /// The results by file and function name.
 #[derive(Debug, Default)]
-pub(crate) struct Record(BTreeMap<(String, String), Known>);
+pub(crate) struct Record(BTreeMap<(String, String), FunctionResults>);
 
 /// Totals over all functions.
 #[derive(Debug, Serialize)]
@@ -59,7 +59,11 @@ impl Record {
                 let mut word = || words.next().ok_or_else(wrong);
                 let (digest, caught, file, name) = (word()?, word()?, word()?, word()?);
                 let key = (file.to_owned(), name.to_owned());
-                let known = Known { digest: digest.to_owned(), caught: caught.parse()?, ..Known::default() };
+                let known = FunctionResults {
+                    digest: digest.to_owned(),
+                    caught: caught.parse()?,
+                    ..FunctionResults::default()
+                };
                 record.0.insert(key.clone(), known);
                 last = Some(key);
             }
@@ -74,7 +78,7 @@ impl Record {
 
     /// Whether this version of the function was tried and all its survivors are explained.
     pub(crate) fn knows(&self, function: &Function) -> bool {
-        let settled = |known: &Known| known.survivors.values().all(|reason| !reason.is_empty());
+        let settled = |known: &FunctionResults| known.survivors.values().all(|reason| !reason.is_empty());
         self.0.get(&key(function)).is_some_and(|known| known.digest == function.digest && settled(known))
     }
 
@@ -83,7 +87,7 @@ impl Record {
         let known = self.0.entry(key(function)).or_default();
         let reason = |what: &String| known.survivors.get(what).cloned().unwrap_or_default();
         let survivors = survivors.iter().map(|what| (what.clone(), reason(what))).collect();
-        *known = Known { digest: function.digest.clone(), caught, survivors };
+        *known = FunctionResults { digest: function.digest.clone(), caught, survivors };
     }
 
     pub(crate) fn figures(&self) -> Figures {

@@ -19,7 +19,7 @@ use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::words::status as seen;
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
-use quorate_link::tls::{EtcdTls, Foreign};
+use quorate_link::tls::{EtcdTls, ExternalTls};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
 use crate::ports::{DataHash, Fault, Target};
@@ -236,7 +236,7 @@ impl EtcdPorts {
             // While an etcd is adopted, its CA signs the probe certificate and is trusted for local members too.
             let ExternalAccess { peers, .. } = &self.external_access;
             let roots = peers.site_roots(site.as_str()).map_err(|error| crate::chain(&error))?;
-            let files = Foreign { roots: Some(roots), leaf: Some(peers.probe_pair()), unverified: false };
+            let files = ExternalTls { roots: Some(roots), leaf: Some(peers.probe_pair()), unverified: false };
             let tls = EtcdTls::external(files).map_err(|error| crate::chain(&error))?;
             return PeerPort::new(&url.0, tls).map_err(|error| crate::chain(&error));
         }
@@ -268,7 +268,7 @@ impl EtcdPorts {
         }
         let folder = &self.external_access.credentials;
         let (roots, leaf) = (Some(folder.join("ca.crt")), Some(Pair::at(folder, "client")));
-        let tls = EtcdTls::external(Foreign { roots, leaf, unverified: false });
+        let tls = EtcdTls::external(ExternalTls { roots, leaf, unverified: false });
         let connected = match tls {
             Ok(tls) => EtcdClient::connect(endpoint, &tls).await.map_err(|error| error.to_string()),
             Err(error) => Err(crate::chain(&error)),

@@ -21,7 +21,7 @@ use crate::federation::{Federation, Handle, Names, Ports, Settings};
 use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
 use crate::ports::{Records, Runtime};
-use crate::process::{ProcessAdoption, credentials, external_peers};
+use crate::process::{AdoptionFiles, credentials, external_peers};
 use crate::rotation::{Local, Members, Rotator};
 use crate::sponsorship::Sponsored;
 use crate::store;
@@ -113,7 +113,7 @@ impl Site {
             )),
             runtime: Arc::clone(&runtime),
             sponsored: Sponsored::new(pki, federation, &folder, runtime.certificates()),
-            adoption: ProcessAdoption::new(
+            adoption: AdoptionFiles::new(
                 external,
                 federation.clone(),
                 &folder,

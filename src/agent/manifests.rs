@@ -39,14 +39,14 @@ pub struct Changes {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Memory {
-    described: Vec<(FederationKey, Place)>,
+    described: Vec<(FederationKey, Origin)>,
     deleted: BTreeSet<FederationKey>,
 }
 
 /// Where a federation was described last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Place {
+struct Origin {
     file: PathBuf,
     folder: FolderId,
     /// It vanished together with all others. The deletion of one of them proves nothing about the rest.
@@ -56,14 +56,14 @@ struct Place {
 
 /// The content of all files.
 #[derive(Debug, Default)]
-struct Found {
+struct Scanned {
     federations: BTreeMap<FederationKey, (PathBuf, Arc<Manifest>)>,
     /// Described in a file with the extension that deletes.
     deleted: BTreeSet<FederationKey>,
     problems: BTreeMap<PathBuf, String>,
 }
 
-impl Found {
+impl Scanned {
     fn problem(&mut self, path: &Path, text: &str) {
         let all = self.problems.entry(path.to_owned()).or_default();
         if !all.is_empty() {
@@ -87,14 +87,14 @@ fn documents(bytes: &[u8]) -> Result<Vec<manifest::Document>, String> {
 pub struct Folder {
     path: PathBuf,
     known: BTreeMap<FederationKey, Arc<Manifest>>,
-    places: BTreeMap<FederationKey, Place>,
+    places: BTreeMap<FederationKey, Origin>,
     deleted: BTreeSet<FederationKey>,
     /// Deletions reported since the start.
     reported: BTreeSet<FederationKey>,
     /// How many reads in a row did not find a federation.
     absent: BTreeMap<FederationKey, u32>,
     texts: BTreeMap<PathBuf, Vec<u8>>,
-    found: Found,
+    found: Scanned,
     problems: BTreeMap<PathBuf, String>,
     here: Option<(SiteName, Vec<ZoneName>)>,
     /// The state file, and its content.
@@ -188,7 +188,7 @@ impl Folder {
         for (key, (file, manifest)) in &self.found.federations {
             self.deleted.remove(key);
             self.absent.remove(key);
-            self.places.insert(key.clone(), Place { file: file.clone(), folder, together: false });
+            self.places.insert(key.clone(), Origin { file: file.clone(), folder, together: false });
             if self.known.get(key) != Some(manifest) {
                 changed.push(Arc::clone(manifest));
                 self.known.insert(key.clone(), Arc::clone(manifest));
@@ -200,7 +200,7 @@ impl Folder {
     /// The federations that are missing from the folder: deleted or, in doubt, left unchanged.
     fn judge(&mut self, state: FolderState, problems: &mut BTreeMap<PathBuf, String>) {
         let there = |key: &FederationKey| state.folder.is_some() && self.found.federations.contains_key(key);
-        let absent: Vec<(FederationKey, Place)> = self
+        let absent: Vec<(FederationKey, Origin)> = self
             .places
             .iter()
             .filter(|(key, _)| !there(key))
@@ -239,8 +239,8 @@ impl Folder {
         }
     }
 
-    fn parse(&self, files: &BTreeMap<PathBuf, Vec<u8>>) -> Found {
-        let mut found = Found::default();
+    fn parse(&self, files: &BTreeMap<PathBuf, Vec<u8>>) -> Scanned {
+        let mut found = Scanned::default();
         let mut described = BTreeMap::<FederationKey, Vec<(PathBuf, Manifest)>>::new();
         for (path, text) in files {
             let documents = match documents(text) {
@@ -270,7 +270,7 @@ impl Folder {
 
     /// Selects the file if several describe a federation: the one that did so before. Users copy a file before they
     /// change it; neither the copy nor, after an error in the original, its content may become effective.
-    fn choose(&self, key: &FederationKey, mut files: Vec<(PathBuf, Manifest)>, found: &mut Found) {
+    fn choose(&self, key: &FederationKey, mut files: Vec<(PathBuf, Manifest)>, found: &mut Scanned) {
         let before = self.places.get(key).map(|place| &place.file);
         let mut own = files.iter().position(|(path, _)| Some(path) == before);
         if own.is_none() {

@@ -8,7 +8,7 @@ use std::future::Future;
 use futures::stream::BoxStream;
 use quorate_core::controller::Failure;
 pub use quorate_core::controller::{
-    DataHash, Loaded, Others, Publication, RemovalNotice, Sender, Serving, Supervised, Target,
+    DataHash, Loaded, Publication, RemoteMembers, RemovalNotice, Sender, Serving, Supervised, Target,
 };
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
@@ -96,7 +96,7 @@ pub trait Runtime: Send + Sync + 'static {
         Vec::new()
     }
     /// Passes on what is known about the members of other sites. Does not block.
-    fn reach(&self, others: Others);
+    fn reach(&self, others: RemoteMembers);
     /// Sets the sites whose applications use this etcd; empty if it does not exist or is being deleted. Does not block.
     fn share(&self, uid: Option<Uid>, sites: Vec<SiteName>);
     /// Renews certificates and bundles that have changed, without waiting for the next periodic check.
@@ -113,7 +113,7 @@ pub trait Runtime: Send + Sync + 'static {
 pub type Variables = Vec<(OsString, OsString)>;
 
 /// The bytes of a file, as a stream.
-pub type Parts = BoxStream<'static, Result<Vec<u8>, Interrupted>>;
+pub type ByteStream = BoxStream<'static, Result<Vec<u8>, Interrupted>>;
 
 /// Why a backup file was not received.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -86,13 +86,13 @@ impl<T: Runtime> Members for Local<T> {
         let starting = status.conditions.is_empty() && self.clock.now_ms() < STARTING_MS;
         if starting || supervisors.reports().len() < listed {
             let place = format!("a member of {}/{} has no supervisor", status.namespace, status.name);
-            return future::ready(vec![Reason::new(Code::RootsUnknown).site(&self.site).place(place)])
+            return future::ready(vec![Reason::new(Code::RootsUnknown).site(&self.site).detail(place)])
                 .boxed();
         }
         let late = (!self.runtime.applications_current()).then(|| {
             let place =
                 format!("Secret {}/{}-client-tls, or that of an EtcdUser,", status.namespace, status.name);
-            Reason::new(Code::RootsUndelivered).site(&self.site).place(place)
+            Reason::new(Code::RootsUndelivered).site(&self.site).detail(place)
         });
         supervisors.survey(from, demand).map(|waits| waits.into_iter().chain(late).collect()).boxed()
     }

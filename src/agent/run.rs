@@ -34,7 +34,7 @@ use crate::ports::Fault;
 use crate::process::{Addresses, ProcessHost};
 use crate::registry::Registry;
 use crate::rotation::Rotator;
-use crate::store::{self, Fixed, StateFolder};
+use crate::store::{self, SiteIdentity, StateFolder};
 
 /// How often manifests are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -113,7 +113,7 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
         active = cluster(&config, &executable) => active?,
         () = shutdown.signalled() => return Ok(()),
     };
-    let fixed = Fixed {
+    let fixed = SiteIdentity {
         site: config.site.clone(),
         mesh: config.mesh.clone(),
         trust_domain: config.trust_domain.clone(),

@@ -7,7 +7,7 @@ use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::pki::{ExternalPeers, Pair, Scope, SitePki};
 
 use crate::ports::Fault;
-use crate::process::{ProcessAdoption, kinds_of};
+use crate::process::{AdoptionFiles, kinds_of};
 
 /// The files of one federation for that. To them a sponsor is an external CA that is trusted already.
 #[derive(Debug, Clone)]
@@ -16,7 +16,7 @@ pub struct Sponsored {
     federation: FederationKey,
     peers: ExternalPeers,
     /// The requests and certificates of the local slots.
-    pub certificates: ProcessAdoption,
+    pub certificates: AdoptionFiles,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
@@ -29,7 +29,7 @@ impl Sponsored {
     pub fn new(pki: &SitePki, federation: &FederationKey, folder: &Path, certificates: &'static str) -> Self {
         let own = folder.join("sponsor");
         let peers = ExternalPeers::new(pki.clone(), own.clone());
-        let certificates = ProcessAdoption::new(peers.clone(), federation.clone(), folder, certificates, own);
+        let certificates = AdoptionFiles::new(peers.clone(), federation.clone(), folder, certificates, own);
         Self { pki: pki.clone(), federation: federation.clone(), peers, certificates }
     }
 

@@ -51,7 +51,7 @@ pub enum Error {
 /// The identity of a site; fixed at the first start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Fixed {
+pub struct SiteIdentity {
     /// The site's name.
     pub site: SiteName,
     /// The mesh.
@@ -60,7 +60,7 @@ pub struct Fixed {
     pub trust_domain: String,
 }
 
-impl Fixed {
+impl SiteIdentity {
     /// The identity in a state folder; none if it has none yet.
     pub fn read(root: &Path) -> Result<Option<Self>, Error> {
         Ok(durable::read(&root.join(SITE_FILE), SITE)?)
@@ -76,11 +76,11 @@ pub struct StateFolder {
 
 impl StateFolder {
     /// Locks the folder and checks that it belongs to this site; the first start writes the identity.
-    pub fn open(root: &Path, fixed: &Fixed) -> Result<Self, Error> {
+    pub fn open(root: &Path, fixed: &SiteIdentity) -> Result<Self, Error> {
         durable::create_folder(root)?;
         let lock = Lock::acquire(root)?;
         let path = root.join(SITE_FILE);
-        match Fixed::read(root)? {
+        match SiteIdentity::read(root)? {
             None => {
                 durable::write(&path, SITE, fixed)?;
             }
@@ -238,8 +238,12 @@ impl Records for FileRecords {
 mod tests {
     use super::*;
 
-    fn fixed(site: &str) -> Fixed {
-        Fixed { site: SiteName::new(site).unwrap(), mesh: "m".to_owned(), trust_domain: "t.test".to_owned() }
+    fn fixed(site: &str) -> SiteIdentity {
+        SiteIdentity {
+            site: SiteName::new(site).unwrap(),
+            mesh: "m".to_owned(),
+            trust_domain: "t.test".to_owned(),
+        }
     }
 
     fn key() -> FederationKey {

@@ -32,21 +32,21 @@ const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// An agent that can be asked.
 #[derive(Debug, Clone)]
 pub struct Client {
-    way: Way,
+    transport: Transport,
     deadline: Duration,
 }
 
 #[derive(Debug, Clone)]
-enum Way {
+enum Transport {
     Socket(PathBuf),
     Pod(Pod),
 }
 
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.way {
-            Way::Socket(path) => write!(f, "{}", path.display()),
-            Way::Pod(pod) => write!(f, "{pod}"),
+        match &self.transport {
+            Transport::Socket(path) => write!(f, "{}", path.display()),
+            Transport::Pod(pod) => write!(f, "{pod}"),
         }
     }
 }
@@ -54,19 +54,19 @@ impl fmt::Display for Client {
 impl Client {
     /// Uses this socket.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
-        Self { way: Way::Socket(socket.into()), deadline: DEADLINE }
+        Self { transport: Transport::Socket(socket.into()), deadline: DEADLINE }
     }
 
     /// Asks in a pod.
     pub fn in_pod(pod: Pod) -> Self {
-        Self { way: Way::Pod(pod), deadline: KUBECTL_TIMEOUT }
+        Self { transport: Transport::Pod(pod), deadline: KUBECTL_TIMEOUT }
     }
 
     /// The pods behind it, if it is not an agent of this machine.
     pub fn pod(&self) -> Option<&Pod> {
-        match &self.way {
-            Way::Socket(_) => None,
-            Way::Pod(pod) => Some(pod),
+        match &self.transport {
+            Transport::Socket(_) => None,
+            Transport::Pod(pod) => Some(pod),
         }
     }
 
@@ -197,9 +197,9 @@ impl Client {
 
     /// One request: GET, or POST to start an action.
     pub(crate) async fn exchange(&self, path: &str, post: bool) -> Result<(u16, Bytes), Failure> {
-        let socket = match &self.way {
-            Way::Socket(socket) => socket,
-            Way::Pod(pod) => return pod.ask(path, post).await,
+        let socket = match &self.transport {
+            Transport::Socket(socket) => socket,
+            Transport::Pod(pod) => return pod.ask(path, post).await,
         };
         let stream = UnixStream::connect(socket).await.map_err(|error| self.unreachable(error))?;
         let broken = |error: anyhow::Error| {

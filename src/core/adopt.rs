@@ -12,7 +12,7 @@ use crate::reason::{Code, Reason};
 
 /// What was observed of an external etcd through its declared endpoints.
 #[derive(Debug, Clone, Copy)]
-pub struct Foreign<'a> {
+pub struct ExternalEtcd<'a> {
     /// The statuses, one for each member that answered.
     pub statuses: &'a [Status],
     /// The linearizable list, from the member that leads; none if no endpoint leads to the leader.
@@ -20,7 +20,7 @@ pub struct Foreign<'a> {
 }
 
 /// Everything that blocks the adoption, worst first.
-pub fn obstacles(adopt: &AdoptSpec, federation: &ObjectName, seen: Foreign<'_>) -> Vec<Reason> {
+pub fn obstacles(adopt: &AdoptSpec, federation: &ObjectName, seen: ExternalEtcd<'_>) -> Vec<Reason> {
     let about = |code: Code| Reason::new(code).site(&adopt.cluster);
     let Some(first) = seen.statuses.first() else {
         return vec![about(Code::AdoptUnreachable)];
@@ -67,7 +67,7 @@ pub fn taken(
     adopt: &AdoptSpec,
     epoch: Epoch,
     federation: &ObjectName,
-    seen: Foreign<'_>,
+    seen: ExternalEtcd<'_>,
 ) -> Result<Seeded, Reason> {
     if let Some(reason) = obstacles(adopt, federation, seen).into_iter().next() {
         return Err(reason);
@@ -194,7 +194,7 @@ mod tests {
 
     fn codes(statuses: &[Status], list: Option<&MemberList>) -> Vec<Code> {
         let name = ObjectName::new("main").unwrap();
-        let found = obstacles(&adopt(), &name, Foreign { statuses, list });
+        let found = obstacles(&adopt(), &name, ExternalEtcd { statuses, list });
         found.into_iter().map(|reason| reason.code).collect()
     }
 
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(found, expected);
         let name = ObjectName::new("main").unwrap();
         let statuses = [status(0xc, 1, 1)];
-        let seen = Foreign { statuses: &statuses, list: Some(&good) };
+        let seen = ExternalEtcd { statuses: &statuses, list: Some(&good) };
         let seeded = taken(&adopt(), Epoch(1), &name, seen).unwrap();
         assert_eq!((seeded.cluster, seeded.member), (ClusterId(0xc), MemberId(1)));
     }

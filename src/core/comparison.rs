@@ -22,7 +22,7 @@ pub const fn is_small(db_size: u64) -> bool {
 
 /// Where a hash comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum HashSource {
     /// From memory, of the data before a compaction.
     Remembered,
     /// From all data, by two members at the same time.
@@ -33,13 +33,13 @@ pub enum Way {
 
 /// How to compare a member. The data of a `new` one were never compared; any other reads all its data only for a step
 /// that `waits` for it.
-pub const fn way(db_size: u64, new: bool, waits: bool) -> Way {
+pub const fn hash_source(db_size: u64, new: bool, waits: bool) -> HashSource {
     if is_small(db_size) {
-        Way::Small
+        HashSource::Small
     } else if new || waits {
-        Way::Large
+        HashSource::Large
     } else {
-        Way::Remembered
+        HashSource::Remembered
     }
 }
 
@@ -51,11 +51,11 @@ pub const fn limit_ms(db_size: u64) -> u64 {
 /// How long the member rests after so many comparisons without a result, of which the last one took so long, and
 /// whether all others rest with it: a member that did not answer in time keeps reading. One that refused, such as a
 /// learner that is not ready yet, has read nothing.
-pub fn rest_ms(way: Way, took_ms: u64, misses: u32) -> (u64, bool) {
-    match way {
-        Way::Remembered => (LATER_MS, false),
-        Way::Small => (0, false),
-        Way::Large => (took_ms.saturating_mul(1 << misses.min(6)).min(PAUSE_MS), true),
+pub fn rest_ms(hash_source: HashSource, took_ms: u64, misses: u32) -> (u64, bool) {
+    match hash_source {
+        HashSource::Remembered => (LATER_MS, false),
+        HashSource::Small => (0, false),
+        HashSource::Large => (took_ms.saturating_mul(1 << misses.min(6)).min(PAUSE_MS), true),
     }
 }
 
@@ -67,19 +67,28 @@ mod tests {
 
     #[test]
     fn large_data_are_read_only_where_a_step_waits_for_it() {
-        assert_eq!([way(SMALL, false, false), way(SMALL, true, true)], [Way::Small; 2]);
-        assert_eq!(way(2 * GB, false, false), Way::Remembered);
-        assert_eq!([way(2 * GB, true, false), way(2 * GB, false, true)], [Way::Large; 2]);
+        assert_eq!(
+            [hash_source(SMALL, false, false), hash_source(SMALL, true, true)],
+            [HashSource::Small; 2]
+        );
+        assert_eq!(hash_source(2 * GB, false, false), HashSource::Remembered);
+        assert_eq!(
+            [hash_source(2 * GB, true, false), hash_source(2 * GB, false, true)],
+            [HashSource::Large; 2]
+        );
     }
 
     #[test]
     fn whoever_did_not_answer_is_not_asked_again_before_it_could() {
         assert!(limit_ms(8 * GB) > 160_000);
         for misses in 1..40 {
-            let (rest, all) = rest_ms(Way::Large, limit_ms(8 * GB), misses);
+            let (rest, all) = rest_ms(HashSource::Large, limit_ms(8 * GB), misses);
             assert!(all && (limit_ms(8 * GB)..=PAUSE_MS).contains(&rest));
-            assert!(rest_ms(Way::Large, 10, misses).0 < 1_000, "whoever refuses at once is asked again soon");
+            assert!(
+                rest_ms(HashSource::Large, 10, misses).0 < 1_000,
+                "whoever refuses at once is asked again soon"
+            );
         }
-        assert_eq!(rest_ms(Way::Small, limit_ms(SMALL), 9), (0, false));
+        assert_eq!(rest_ms(HashSource::Small, limit_ms(SMALL), 9), (0, false));
     }
 }

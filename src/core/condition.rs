@@ -508,7 +508,7 @@ fn at_risk_condition(view: &View) -> Condition {
     let risky = at_risk(view, false);
     let now = arithmetic(view);
     let crowded = crowded(view).map(|(site, node, alive)| {
-        Reason::new(Code::VotersOnOneNode).site(site).place(node).numbers(alive as u64, now.voters as u64)
+        Reason::new(Code::VotersOnOneNode).site(site).detail(node).numbers(alive as u64, now.voters as u64)
     });
     match risky.first() {
         // A single voter is at risk by design; the layout shows that already.

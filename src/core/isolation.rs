@@ -13,7 +13,7 @@ use crate::federation::observed::SiteObservation;
 use crate::federation::view::View;
 use crate::id::{Digest, SiteName};
 use crate::reason::{Code, Reason};
-use crate::rotation::Held;
+use crate::rotation::MemberRoots;
 
 /// The certificates without a scope that a site has issued to federations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub enum Delivery {
 }
 
 impl Delivery {
-    fn of(held: &Held, current: impl Fn(&[Digest]) -> bool) -> Self {
+    fn of(held: &MemberRoots, current: impl Fn(&[Digest]) -> bool) -> Self {
         match &held.loaded {
             _ if !current(&held.files) => Self::Undelivered,
             Some(loaded) if !current(loaded) => Self::Unread,
@@ -78,7 +78,7 @@ pub struct BundleState {
 
 impl BundleIndex {
     /// The answer of a supervisor, with the roots of the sites in place of the constrained ones.
-    pub fn resolve(&self, held: &Held) -> Held {
+    pub fn resolve(&self, held: &MemberRoots) -> MemberRoots {
         let constrained = |roots: &[Digest]| {
             roots.iter().any(|root| self.constrained.contains_key(root))
                 && !self.constrained.values().any(|root| roots.contains(root))
@@ -87,7 +87,7 @@ impl BundleIndex {
             |roots: &[Digest]| self.users.iter().all(|(root, trusted)| roots.contains(root) == *trusted);
         let original =
             |roots: &[Digest]| roots.iter().map(|root| *self.constrained.get(root).unwrap_or(root)).collect();
-        Held {
+        MemberRoots {
             files: original(&held.files),
             loaded: held.loaded.as_deref().map(original),
             issuers: original(&held.issuers),
@@ -126,12 +126,12 @@ pub struct Admission {
 /// Why a member with constrained roots still admits certificates that a site of the mesh has issued to others.
 pub fn issued_by(site: &SiteName, issuers: &Issuers, trusted: &[Digest], unix_s: u64) -> Option<Reason> {
     let reason = match issuers.get(site) {
-        None => Reason::new(Code::IsolationUnknown).place("its agent has not reported"),
+        None => Reason::new(Code::IsolationUnknown).detail("its agent has not reported"),
         Some(None) => Reason::new(Code::UnscopedIssuer),
         Some(Some(Unscoped { roots, until_s, until })) => {
             let valid = unix_s < *until_s && roots.iter().any(|root| trusted.contains(root));
             valid
-                .then(|| Reason::new(Code::UnscopedCertificates).numbers(*until_s, 0).place(until.clone()))?
+                .then(|| Reason::new(Code::UnscopedCertificates).numbers(*until_s, 0).detail(until.clone()))?
         }
     };
     Some(reason.site(site))
@@ -172,14 +172,14 @@ pub fn status(view: &View) -> Option<IsolationStatus> {
     hosts(view).next()?;
     let exposure =
         longest(hosts(view).filter_map(|(site, observation)| match observation.map(|o| &o.admission) {
-            None => Some(Reason::new(Code::IsolationUnknown).site(site).place("its agent is unreachable")),
+            None => Some(Reason::new(Code::IsolationUnknown).site(site).detail("its agent is unreachable")),
             Some(None) => Some(Reason::new(Code::UnscopedIssuer).site(site)),
             Some(Some(admission)) => admission.exposure.clone(),
         }));
     let ending = exposure.as_ref().filter(|reason| reason.code == Code::UnscopedCertificates);
     Some(IsolationStatus {
         isolated: exposure.is_none(),
-        until: ending.and_then(|reason| reason.place.as_deref()).map(str::to_owned),
+        until: ending.and_then(|reason| reason.detail.as_deref()).map(str::to_owned),
         reason: exposure.as_ref().map(|reason| reason.code.name().to_owned()),
         message: exposure.map(|reason| format!("{reason}; {}", reason.code.remedy())),
     })

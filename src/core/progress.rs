@@ -63,7 +63,7 @@ pub fn status(
         }
     }
     let closed = window::open(view, desired).err();
-    let next = closed.and_then(|reason| reason.place).map(String::from);
+    let next = closed.and_then(|reason| reason.detail).map(String::from);
     (!due.is_empty() || next.is_some()).then_some(MaintenanceStatus { due, next })
 }
 

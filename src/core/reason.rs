@@ -665,15 +665,15 @@ pub struct Reason {
     #[schemars(extend("format" = "int64"))]
     pub need: u64,
     /// The affected place on the host of that site.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "place", default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
-    pub place: Option<SmolStr>,
+    pub detail: Option<SmolStr>,
 }
 
 impl Reason {
     /// A reason without details.
     pub const fn new(code: Code) -> Self {
-        Self { code, member: None, site: None, have: 0, need: 0, place: None }
+        Self { code, member: None, site: None, have: 0, need: 0, detail: None }
     }
 
     /// Names the member. No member has the id 0: etcd 3.5 uses it for an unknown one.
@@ -707,8 +707,8 @@ impl Reason {
 
     /// Names the place.
     #[must_use]
-    pub fn place(mut self, place: impl Into<SmolStr>) -> Self {
-        self.place = Some(place.into());
+    pub fn detail(mut self, detail: impl Into<SmolStr>) -> Self {
+        self.detail = Some(detail.into());
         self
     }
 
@@ -736,7 +736,7 @@ impl fmt::Display for Reason {
         let text = text.replace("{member}", &member).replace("{site}", &site);
         let text = text.replace("{have}", &self.have.to_string()).replace("{need}", &self.need.to_string());
         // Last, since the place may contain any text.
-        f.write_str(&text.replace("{place}", self.place.as_deref().unwrap_or("(not known)")))
+        f.write_str(&text.replace("{place}", self.detail.as_deref().unwrap_or("(not known)")))
     }
 }
 
@@ -753,7 +753,7 @@ mod tests {
             text.starts_with("I3 LostMemberUnconfirmed: member ab at site west is unreachable"),
             "{text}"
         );
-        let reason = Reason::new(Code::PortInUse).site(&site).place("10.0.0.1:2380");
+        let reason = Reason::new(Code::PortInUse).site(&site).detail("10.0.0.1:2380");
         assert_eq!(reason.to_string(), "PortInUse: another process listens on 10.0.0.1:2380 at site west");
         let reason = Reason::new(Code::AlarmActive).member(MemberId(0));
         assert_eq!(

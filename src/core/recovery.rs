@@ -110,7 +110,7 @@ fn gathered(s: Situation<'_>, sites: &[SiteName], epoch: Epoch) -> Result<(), Re
     let site =
         sites.iter().find(|site| s.observation(site).and_then(|o| o.backup.as_ref()).is_some_and(behind));
     site.map_or(Ok(()), |site| {
-        Err(Reason::new(Code::BackupAuditing).site(site).place("a restore takes the best copy"))
+        Err(Reason::new(Code::BackupAuditing).site(site).detail("a restore takes the best copy"))
     })
 }
 

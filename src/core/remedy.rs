@@ -403,7 +403,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::OptionsRejected => vec![correct("spec.etcd"), correct("spec.version")],
         C::QuotaTooLarge => vec![case.repair(Fault::Member), correct("spec.etcd.quotaBytes")],
         C::QuotaTooSmall | C::DatabaseFull => vec![correct("spec.etcd.quotaBytes"), Remedy::command(RECLAIM)],
-        C::AlarmActive if reason.place.as_deref() == Some(AlarmKind::Corrupt.name()) => {
+        C::AlarmActive if reason.detail.as_deref() == Some(AlarmKind::Corrupt.name()) => {
             [case.repair(Fault::Member)].into_iter().chain(case.finish_pending()).collect()
         }
         // No restart for space, and no other quota, can pass a pending intent.

@@ -57,7 +57,7 @@ pub struct Demand {
 
 /// The roots of one member, as its supervisor finds them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct MemberRoots {
     /// In its files.
     pub files: Vec<Digest>,
     /// Read by its etcd at the start; none while it does not run.
@@ -69,7 +69,7 @@ pub struct Held {
     pub bundles: BundleState,
 }
 
-impl Held {
+impl MemberRoots {
     /// The roots that its etcd trusts, or will trust when it starts.
     pub fn trusted(&self) -> &[Digest] {
         self.loaded.as_ref().unwrap_or(&self.files)
@@ -167,7 +167,7 @@ impl Rotation {
 
 impl Demand {
     /// Whether it holds for a member. [`Code::RootsUnread`] asks for a restart, and only one that helps.
-    pub fn judge(&self, held: &Held) -> Result<(), Code> {
+    pub fn judge(&self, held: &MemberRoots) -> Result<(), Code> {
         let apart = |roots: &[Digest]| {
             self.together.iter().any(|(old, new)| roots.contains(old) && !roots.contains(new))
         };

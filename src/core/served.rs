@@ -63,7 +63,7 @@ pub fn accepted(view: &View) -> Result<(), Reason> {
         Some((site, rejected)) => Err(Reason::new(Code::OptionsRejected)
             .member(rejected.member)
             .site(site)
-            .place(rejected.line.clone())),
+            .detail(rejected.line.clone())),
         None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@
 use crate::adopt::CertificateKind;
 use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{Digest, SiteName, Slot};
-use crate::rotation::Held;
+use crate::rotation::MemberRoots;
 
 /// The roots that an agent trusts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,12 +28,12 @@ impl Roots {
     }
 
     /// Whether the files of a member have the peer roots of all sites.
-    pub fn delivered(&self, held: &Held) -> bool {
+    pub fn delivered(&self, held: &MemberRoots) -> bool {
         self.peers.iter().all(|(_, root)| held.files.contains(root))
     }
 
     /// The sites whose peer root a running etcd would read at a restart, and has not read.
-    pub fn unread<'a>(&'a self, held: &'a Held) -> impl Iterator<Item = &'a SiteName> {
+    pub fn unread<'a>(&'a self, held: &'a MemberRoots) -> impl Iterator<Item = &'a SiteName> {
         let unread = |root: &Digest| held.loaded.as_ref().is_some_and(|loaded| !loaded.contains(root));
         self.peers
             .iter()
@@ -42,7 +42,7 @@ impl Roots {
     }
 
     /// Whether a running etcd still trusts a site that another one has replaced, and would not after a restart.
-    pub fn trusts_replaced(&self, held: &Held) -> bool {
+    pub fn trusts_replaced(&self, held: &MemberRoots) -> bool {
         let withdrawn = |root: &Digest| !self.all.contains(root) && !held.files.contains(root);
         held.loaded.iter().flatten().any(withdrawn) && self.unread(held).next().is_some()
     }

@@ -15,7 +15,7 @@ pub fn problem(error: &(dyn Error + 'static)) -> Option<Reason> {
     let mut cause = Some(error);
     while let Some(this) = cause {
         if let Some(refusal) = this.downcast_ref::<io::Error>() {
-            return Some(Reason::new(code(refusal)).place(chain(error)));
+            return Some(Reason::new(code(refusal)).detail(chain(error)));
         }
         cause = this.source();
     }
@@ -24,7 +24,7 @@ pub fn problem(error: &(dyn Error + 'static)) -> Option<Reason> {
 
 /// The host fault behind an I/O error; `what` describes the failed operation and its path.
 pub fn refused(what: impl Display, error: &io::Error) -> Reason {
-    Reason::new(code(error)).place(format!("{what}: {error}"))
+    Reason::new(code(error)).detail(format!("{what}: {error}"))
 }
 
 fn code(error: &io::Error) -> Code {
@@ -41,9 +41,11 @@ pub fn listens(address: SocketAddr) -> Result<(), Reason> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            Err(Reason::new(Code::PortInUse).place(address.to_string()))
+            Err(Reason::new(Code::PortInUse).detail(address.to_string()))
         }
-        Err(error) => Err(Reason::new(Code::HostFault).place(format!("cannot listen on {address}: {error}"))),
+        Err(error) => {
+            Err(Reason::new(Code::HostFault).detail(format!("cannot listen on {address}: {error}")))
+        }
     }
 }
 
@@ -55,7 +57,7 @@ pub fn full(path: &Path) -> Option<Reason> {
     let room = disk.f_bavail.saturating_mul(disk.f_frsize);
     // Some file systems count no inodes.
     let full = room < ROOM || (disk.f_files > 0 && disk.f_ffree == 0);
-    full.then(|| Reason::new(Code::DiskFull).place(path.display().to_string()))
+    full.then(|| Reason::new(Code::DiskFull).detail(path.display().to_string()))
 }
 
 /// The host fault that the last log lines of a process report, if any; `place` is where the process writes.
@@ -66,7 +68,7 @@ pub fn last_words(words: &str, place: &str) -> Option<Reason> {
         words if words.contains("read-only file system") => Code::StateNotWritable,
         _ => return None,
     };
-    Some(Reason::new(code).place(place))
+    Some(Reason::new(code).detail(place))
 }
 
 #[cfg(test)]
@@ -82,7 +84,7 @@ mod tests {
         };
         let full = refused(io::ErrorKind::StorageFull).unwrap();
         assert_eq!(full.code, Code::DiskFull);
-        assert!(full.place.as_ref().unwrap().starts_with("cannot write /state/record.json: "), "{full:?}");
+        assert!(full.detail.as_ref().unwrap().starts_with("cannot write /state/record.json: "), "{full:?}");
         assert_eq!(refused(io::ErrorKind::ReadOnlyFilesystem).unwrap().code, Code::StateNotWritable);
         assert_eq!(refused(io::ErrorKind::Other).unwrap().code, Code::HostFault);
         let reason = super::refused("cannot open /x", &io::ErrorKind::PermissionDenied.into());
@@ -99,7 +101,7 @@ mod tests {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = holder.local_addr().unwrap();
         let reason = listens(address).unwrap_err();
-        assert_eq!((reason.code, reason.place), (Code::PortInUse, Some(address.to_string().into())));
+        assert_eq!((reason.code, reason.detail), (Code::PortInUse, Some(address.to_string().into())));
         drop(holder);
         listens(address).unwrap();
         // An address that is not of this host.

@@ -16,7 +16,7 @@ use quorate_api::member::{
 };
 use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
-use quorate_core::rotation::Held;
+use quorate_core::rotation::MemberRoots;
 use quorate_link::causes::chain;
 use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
@@ -168,7 +168,8 @@ impl Member for Api {
     async fn roots(&self, _: Call<RootsRequest>) -> Result<Response<Report>, Status> {
         // The files first: an etcd that starts after the question below reads these or newer ones.
         let held = pki::held(&self.options.certificates).map_err(|error| Status::internal(chain(&error)))?;
-        document(format::HELD, &Held { loaded: self.ask(Request::Roots).await?, ..held }).map(Response::new)
+        document(format::HELD, &MemberRoots { loaded: self.ask(Request::Roots).await?, ..held })
+            .map(Response::new)
     }
 
     async fn fence(&self, call: Call<FenceRequest>) -> Result<Response<Report>, Status> {

@@ -40,7 +40,7 @@ impl Preflight {
         let (rows, v2) = read.await.map_err(|error| error.to_string())??;
         self.without_v2.store(v2.is_none(), Ordering::Relaxed);
         Ok(match v2 {
-            Some(place) => Err(Reason::new(Code::V2Data).place(place)),
+            Some(place) => Err(Reason::new(Code::V2Data).detail(place)),
             None => same(&rows.iter().map(|m| (m.id, m.learner)).collect(), &listed),
         })
     }
@@ -54,13 +54,13 @@ fn same(rows: &Members, listed: &Members) -> Result<(), Reason> {
         None => "missing",
     };
     let place = format!("{id:x} is {} there, and {} in the member list", role(rows), role(listed));
-    Err(Reason::new(Code::MemberRowsDiffer).place(place))
+    Err(Reason::new(Code::MemberRowsDiffer).detail(place))
 }
 
 #[test]
 fn the_member_that_differs_is_named() {
     let listed = Members::from([(1, false), (0xb, false)]);
-    let differs = |rows: &[(u64, bool)]| same(&rows.iter().copied().collect(), &listed).err()?.place;
+    let differs = |rows: &[(u64, bool)]| same(&rows.iter().copied().collect(), &listed).err()?.detail;
     assert_eq!(differs(&[(1, false), (0xb, false)]), None);
     assert_eq!(
         differs(&[(1, false), (0xb, true)]).unwrap(),

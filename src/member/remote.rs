@@ -81,13 +81,13 @@ pub(crate) async fn serve(
 }
 
 /// The last request or answer on a connection.
-struct Last {
+struct LastActivity {
     clock: Clock,
     /// Its time in ms, times two; odd if it was a request.
     moved: AtomicU64,
 }
 
-impl Last {
+impl LastActivity {
     fn note(&self, request: bool) {
         self.moved.store(self.clock.now_ms() << 1 | u64::from(request), Ordering::Relaxed);
     }
@@ -115,7 +115,7 @@ async fn lead(
     for stream in [&application, &etcd] {
         stream.set_nodelay(true)?;
     }
-    let last = Last { clock: Clock::start(), moved: AtomicU64::new(1) };
+    let last = LastActivity { clock: Clock::start(), moved: AtomicU64::new(1) };
     let (from_application, to_application) = application.split();
     let (from_etcd, to_etcd) = etcd.split();
     let both = async {

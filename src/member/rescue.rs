@@ -71,7 +71,7 @@ pub(crate) async fn replayed(
 ) -> Result<Replayed, Reason> {
     let from = volume.archive().join(folder);
     let failed = |why: String| {
-        Reason::new(Code::HostFault).place(format!("cannot replay the log of {}: {why}", from.display()))
+        Reason::new(Code::HostFault).detail(format!("cannot replay the log of {}: {why}", from.display()))
     };
     if !volume.archived().unwrap_or_default().iter().any(|known| known == folder) {
         return Err(failed("it does not exist".to_owned()));

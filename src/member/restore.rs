@@ -23,12 +23,12 @@ use tempfile::NamedTempFile;
 use tokio::io::AsyncWriteExt as _;
 use tonic::Status;
 
-use crate::guard::{self, How, Permit};
+use crate::guard::{self, Permit, StartMode};
 use crate::volume::Volume;
 use crate::{itself, rescue};
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Reason {
-    let other = || Reason::new(Code::HostFault).place(format!("cannot restore: {}", chain(error)));
+    let other = || Reason::new(Code::HostFault).detail(format!("cannot restore: {}", chain(error)));
     host::problem(error).unwrap_or_else(other)
 }
 
@@ -41,7 +41,7 @@ pub async fn in_advance(options: &Options, grant: Grant) -> Result<(), Reason> {
         return Ok(());
     }
     let log = io::stderr().as_fd().try_clone_to_owned().map_err(|error| failed(&error))?;
-    let permit = Permit { how: How::New, incarnation: guard::planned(&grant), grant };
+    let permit = Permit { how: StartMode::New, incarnation: guard::planned(&grant), grant };
     made(options, &volume, &permit, log.into()).await.map(drop)
 }
 
@@ -78,7 +78,7 @@ async fn made(options: &Options, volume: &Volume, permit: &Permit, log: File) ->
         fs::remove_dir_all(earlier).map_err(|error| failed(&error))?;
     }
     match &grant.restore {
-        None => return Err(Reason::new(Code::HostFault).place("the grant names nothing to restore")),
+        None => return Err(Reason::new(Code::HostFault).detail("the grant names nothing to restore")),
         Some(Origin::Backup(place)) => run(grant, place, &folder).await?,
         Some(Origin::Left(archived)) => {
             let rescued = rescue::replayed(options, volume, permit, archived, log).await?;
@@ -107,7 +107,7 @@ async fn run(grant: &Grant, place: &str, folder: &Path) -> Result<(), Reason> {
     let text = String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
     if !output.status.success() {
         let why = format!("cannot restore {place}: {} ({})", text.trim(), output.status);
-        return Err(Reason::new(Code::HostFault).place(why));
+        return Err(Reason::new(Code::HostFault).detail(why));
     }
     tracing::info!(place, result = %text.split_whitespace().collect::<String>(), "restored");
     Ok(())
@@ -119,7 +119,7 @@ fn starts_on(folder: &Path, version: &str) -> Result<(), Reason> {
     let stored = inspect::stored(&database).map_err(|error| failed(&error))?;
     match stored.storage_version.as_deref().map(minor).filter(|needed| *needed > minor(version)) {
         Some(needed) => Err(Reason::new(Code::BackupNewer)
-            .place(format!("the data need etcd 3.{needed}, and the spec names {version}"))),
+            .detail(format!("the data need etcd 3.{needed}, and the spec names {version}"))),
         None => Ok(()),
     }
 }

@@ -36,7 +36,7 @@ const MEMORY: u64 = 640 << 20;
 
 /// The input of the process: JSON on its standard input.
 #[derive(Serialize, Deserialize)]
-struct Order {
+struct SegmentJob {
     options: Options,
     epoch: u32,
     after: Option<u64>,
@@ -53,7 +53,7 @@ pub(crate) async fn made(
     alone: bool,
 ) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
     let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
-    let order = Order { options: Options::clone(options), epoch, after, alone };
+    let order = SegmentJob { options: Options::clone(options), epoch, after, alone };
     let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
     let mut child = itself::command()
         .map_err(failed)?
@@ -120,7 +120,7 @@ async fn make() -> Result<(), Error> {
     limit().map_err(io("/proc/self"))?;
     let mut order = Vec::new();
     io::stdin().read_to_end(&mut order).map_err(io("standard input"))?;
-    let Order { options, epoch, after, alone } =
+    let SegmentJob { options, epoch, after, alone } =
         serde_json::from_slice(&order).map_err(|error| io("standard input")(error.into()))?;
     let client: EtcdClient = sample::client(&options).await.ok_or_else(|| {
         let source = io::Error::other("the certificates of the member cannot be used");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::inspect::Glance;
+use crate::inspect::Summary;
 use crate::mvcc::HashKv;
 
 /// A backup file as described by its name or its manifest entry.
@@ -84,10 +84,10 @@ pub fn plans(files: &[Listed], restore_point: RestorePoint) -> Vec<Plan<'_>> {
 
 /// Groups files by etcd cluster, because revisions are comparable only within one: across clusters, the highest one
 /// only shows which cluster had the most writes.
-pub fn by_etcd(mut files: Vec<(Listed, Glance)>) -> Vec<Vec<Listed>> {
+pub fn by_etcd(mut files: Vec<(Listed, Summary)>) -> Vec<Vec<Listed>> {
     files.sort_by_key(|(file, _)| (file.last, file.created));
     let mut etcds: Vec<(BTreeSet<u64>, Vec<Listed>)> = Vec::new();
-    for (file, Glance { members, .. }) in files {
+    for (file, Summary { members, .. }) in files {
         // Members are replaced one at a time, so successive snapshots of a cluster share some.
         match etcds.iter_mut().find(|(known, _)| !known.is_disjoint(&members) || *known == members) {
             Some((known, of)) => {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn snapshots_of_two_etcds_stay_apart() {
         let of = |key: &str, last: u64, members: &[u64]| {
-            (self::file(key, 0, last), Glance { revision: last, members: members.iter().copied().collect() })
+            (self::file(key, 0, last), Summary { revision: last, members: members.iter().copied().collect() })
         };
         let files = vec![of("c", 30, &[3, 4]), of("a", 10, &[1, 2]), of("x", 99, &[8]), of("b", 20, &[2, 3])];
         let keys = |files: &Vec<Listed>| files.iter().map(|file| file.key.clone()).collect::<String>();

@@ -9,7 +9,7 @@ use std::io::BufWriter;
 
 use crate::Error;
 use crate::artefact::Artefact;
-use crate::bolt::{Behind, Db, Edit, Rows, Tail};
+use crate::bolt::{Db, Edit, OffsetWriter, Rows, Tail};
 use crate::inspect::{Member, members};
 use crate::mvcc::{self, Compaction, Contents, HashKv, Hashing, Revision, Row, name};
 use crate::proto::Message;
@@ -116,7 +116,7 @@ pub(crate) fn prove(live: HashKv, found: HashKv) -> Result<u64, Error> {
 
 /// Incremental backups that are being merged into a database.
 struct Merge<'a> {
-    edit: Edit<BufWriter<Behind<'a>>>,
+    edit: Edit<BufWriter<OffsetWriter<'a>>>,
     tail: Tail,
     meta: Rows,
     until: Option<u64>,

@@ -66,7 +66,7 @@ pub(crate) fn members<S: Source>(db: &Db<S>, buckets: &[Bucket]) -> Result<Vec<M
 
 /// What can be read without a full scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Glance {
+pub struct Summary {
     /// Its last revision.
     pub revision: u64,
     /// The ids of all members, which identify the cluster.
@@ -74,13 +74,13 @@ pub struct Glance {
 }
 
 /// Reads the last revision and the members of a database.
-pub fn glance<S: Source>(source: S) -> Result<Glance, Error> {
+pub fn summary<S: Source>(source: S) -> Result<Summary, Error> {
     let length = source.size()?;
     let db = Db::open(source, length - length % SECTOR)?;
     let buckets = db.buckets()?;
     let revision = mvcc::revision(&db, &buckets, mvcc::compaction(&db, &buckets)?)?;
     let members = members(&db, &buckets)?.into_iter().map(|member| member.id).collect();
-    Ok(Glance { revision, members })
+    Ok(Summary { revision, members })
 }
 
 /// What etcd has stored about its cluster.

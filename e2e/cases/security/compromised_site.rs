@@ -184,12 +184,12 @@ fn addresses(minor: Minor) -> Result<Outcome> {
                 ..attacker.truth()?
             };
             while tokio::time::timeout(Duration::from_millis(50), listener.accept()).await.is_ok() {}
-            let (reported, came) = tokio::join!(
+            let (reported, outcome) = tokio::join!(
                 attacker.publish(&lie, 15),
                 tokio::time::timeout(Duration::from_secs(10), listener.accept())
             );
             reported?;
-            ensure!(came.is_ok() == dialled, "a connection to {address}: {}", came.is_ok());
+            ensure!(outcome.is_ok() == dialled, "a connection to {address}: {}", outcome.is_ok());
         }
         Ok(())
     })

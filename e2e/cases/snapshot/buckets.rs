@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::program::{done, json, passes, text};
 use super::proxy::{Answer, Proxy};
-use super::stores::{Place, Running};
+use super::stores::{Running, TestStore};
 use quorate_plain_etcd::{Etcd, soon};
 
 pub(super) const CASES: Cases = Cases::of(
@@ -43,7 +43,7 @@ fn error(status: u16, code: &str) -> Answer {
 }
 
 /// An etcd with enough data for an upload in several parts, and an empty bucket.
-fn begin(folder: &Path) -> (Etcd, Place) {
+fn begin(folder: &Path) -> (Etcd, TestStore) {
     let etcd = Etcd::start("3.6", &folder.join("data"));
     for number in 0..24_u32 {
         // Random data, which cannot be compressed.
@@ -51,14 +51,14 @@ fn begin(folder: &Path) -> (Etcd, Place) {
         let random: String = (0..16_000).map(text).collect();
         etcd.put(&random[..1_000_000]);
     }
-    (etcd, Place::start("gofakes3", &folder.join("store")))
+    (etcd, TestStore::start("gofakes3", &folder.join("store")))
 }
 
-fn save(place: &Place, etcd: &Etcd) -> Command {
+fn save(place: &TestStore, etcd: &Etcd) -> Command {
     place.quorate(&["save", &place.url, "--endpoint", &etcd.endpoint()])
 }
 
-fn whole(place: &Place, etcd: &Etcd) {
+fn whole(place: &TestStore, etcd: &Etcd) {
     let verified = json(&mut place.quorate(&["verify", &place.url]));
     assert_eq!(verified["hashKV"], etcd.hash().hash, "{verified}");
 }
@@ -118,7 +118,7 @@ fn object_lock() {
 fn versions() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let place = Place::start("gofakes3", &folder.path().join("store"));
+    let place = TestStore::start("gofakes3", &folder.path().join("store"));
     let (_, at) = place.environment.iter().find(|(name, _)| *name == "AWS_ENDPOINT").unwrap();
     let bucket = |query: &str, args: &[&str]| {
         let url = format!("{at}/backups?{query}");

@@ -8,7 +8,7 @@ use quorate_harness::case::{Case, Cases, Minor, Suite};
 use serde_json::Value;
 
 use super::program::{done, json, passes};
-use super::stores::{Place, Running};
+use super::stores::{Running, TestStore};
 use quorate_plain_etcd::Etcd;
 
 pub(super) const CASES: Cases = Cases::of(
@@ -45,7 +45,7 @@ struct Follower {
 }
 
 impl Follower {
-    fn start(place: &Place, url: &str, etcd: &Etcd) -> Self {
+    fn start(place: &TestStore, url: &str, etcd: &Etcd) -> Self {
         let endpoint = etcd.endpoint();
         let args = ["follow", url, "--endpoint", &endpoint, "--every", "1", "--hash-each", "1"];
         let child = place.quorate(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -74,7 +74,7 @@ impl Follower {
 }
 
 /// The backup contains all data of the live etcd.
-fn whole(place: &Place, url: &str, etcd: &Etcd) {
+fn whole(place: &TestStore, url: &str, etcd: &Etcd) {
     let verified = json(&mut place.quorate(&["verify", url]));
     assert_eq!(verified["hashKV"], etcd.hash().hash, "{verified}");
 }
@@ -83,7 +83,7 @@ fn whole(place: &Place, url: &str, etcd: &Etcd) {
 fn deposed(kind: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let place = Place::start(kind, &folder.path().join("store"));
+    let place = TestStore::start(kind, &folder.path().join("store"));
     let mut old = Follower::start(&place, &place.url, &etcd);
     assert_eq!(old.saved().unwrap(), "full");
     old.signal("-STOP");
@@ -105,7 +105,7 @@ fn deposed(kind: &str) {
 fn at_once(kind: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let place = Place::start(kind, &folder.path().join("store"));
+    let place = TestStore::start(kind, &folder.path().join("store"));
     let mut both = [(); 2].map(|()| Follower::start(&place, &place.url, &etcd));
     // In each round both write a file, until one of them finds the name of its file taken.
     let refused = (0..100).find_map(|_| {
@@ -144,7 +144,7 @@ fn spoil(from: &TcpStream, to: &TcpStream, word: &'static [u8]) {
 }
 
 /// The environment for the same store through a proxy, so that the server does not recognise a word.
-fn without(place: &Place, word: &'static [u8]) -> Vec<(&'static str, String)> {
+fn without(place: &TestStore, word: &'static [u8]) -> Vec<(&'static str, String)> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let mut environment = place.environment.clone();
@@ -166,7 +166,7 @@ fn without(place: &Place, word: &'static [u8]) -> Vec<(&'static str, String)> {
 fn careless() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let mut place = Place::start("gofakes3", &folder.path().join("store"));
+    let mut place = TestStore::start("gofakes3", &folder.path().join("store"));
     place.environment = without(&place, b"if-none-match");
     let urls = ["east", "west"].map(|site| format!("{}/{site}", place.url));
     let mut both = urls.each_ref().map(|url| Follower::start(&place, url, &etcd));
@@ -190,7 +190,7 @@ fn careless() {
 fn locked() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
-    let mut place = Place::start("gofakes3", &folder.path().join("store"));
+    let mut place = TestStore::start("gofakes3", &folder.path().join("store"));
     let free = place.environment.clone();
     place.environment = without(&place, b"?delete");
     for _ in 0..3 {

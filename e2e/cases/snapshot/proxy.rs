@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::stores::Place;
+use super::stores::TestStore;
 
 /// The answer to a request that is not forwarded.
 pub(crate) struct Answer(pub(crate) u16, pub(crate) String);
@@ -41,7 +41,7 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// Replaces the server of a place, with TLS if there is an acceptor.
-    pub(crate) fn before(place: &mut Place, rule: Rule, tls: Option<TlsAcceptor>) -> Self {
+    pub(crate) fn before(place: &mut TestStore, rule: Rule, tls: Option<TlsAcceptor>) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();

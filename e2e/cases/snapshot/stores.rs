@@ -30,7 +30,7 @@ pub(super) const CASES: Cases = Cases::of(
 );
 
 /// A server or a folder for backups.
-pub(crate) struct Place {
+pub(crate) struct TestStore {
     pub(crate) url: String,
     pub(crate) environment: Vec<(&'static str, String)>,
     _server: Option<Running>,
@@ -55,7 +55,7 @@ impl Running {
     }
 }
 
-impl Place {
+impl TestStore {
     /// Starts a store in a new folder.
     pub(crate) fn start(kind: &str, folder: &Path) -> Self {
         std::fs::create_dir(folder).unwrap();
@@ -104,7 +104,7 @@ pub(crate) fn follow(kind: &str, minor: &str) {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let etcd = Etcd::start(minor, &path("data"));
-    let place = Place::start(kind, &path("store"));
+    let place = TestStore::start(kind, &path("store"));
     let endpoint = etcd.endpoint();
     let follow = ["follow", &place.url, "--endpoint", &endpoint, "--every", "1", "--hash-each", "1"];
     let mut following = Running(place.quorate(&follow).stdout(Stdio::piped()).spawn().unwrap());
@@ -164,7 +164,7 @@ fn interrupted() {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &folder.path().join("data"));
     for round in 0..5 {
-        let place = Place::start("folder", &folder.path().join(format!("store-{round}")));
+        let place = TestStore::start("folder", &folder.path().join(format!("store-{round}")));
         let mut follow = place.quorate(&["follow", &place.url, "--endpoint", &etcd.endpoint()]);
         let mut following = Running(follow.stdout(Stdio::piped()).spawn().unwrap());
         let mut lines = BufReader::new(following.0.stdout.take().unwrap()).lines();

@@ -54,14 +54,14 @@ fn raise(gaps: &mut Gaps, cluster: &str, gap: u64) {
 }
 
 /// An API server in each cluster with a user who creates objects all the time.
-struct Field<'a> {
+struct Applications<'a> {
     clusters: &'a [Cluster],
     users: Vec<User>,
     figure: Figure,
     gaps: Gaps,
 }
 
-impl<'a> Field<'a> {
+impl<'a> Applications<'a> {
     async fn start(clusters: &'a [Cluster], figure: Figure) -> Result<Self> {
         mesh::main(clusters).await?;
         futures::future::try_join_all(
@@ -164,32 +164,32 @@ fn one_by_one(
     something: impl AsyncFn(&Cluster) -> Result<()> + 'static,
 ) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let mut field = Field::start(&clusters, figure).await?;
+        let mut applications = Applications::start(&clusters, figure).await?;
         let mut result = Ok(());
         for cluster in &clusters {
             result = async {
-                field.at_home().await?;
+                applications.at_home().await?;
                 let done = async {
                     something(cluster).await?;
                     mesh::until_settled(&clusters, MAIN, 3, HEALED).await
                 };
-                field.during(None, done).await
+                applications.during(None, done).await
             }
             .await;
             if result.is_err() {
                 break;
             }
         }
-        field.end(result).await
+        applications.end(result).await
     }
     .boxed_local()
 }
 
 fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let mut field = Field::start(&clusters, PLANNED).await?;
+        let mut applications = Applications::start(&clusters, PLANNED).await?;
         let result = async {
-            field.at_home().await?;
+            applications.at_home().await?;
             let there_and_back = async {
                 for voters in [5_u8, 3] {
                     let wanted = format!("--replicas={voters}");
@@ -202,19 +202,19 @@ fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 }
                 Ok(())
             };
-            field.during(None, there_and_back).await
+            applications.during(None, there_and_back).await
         };
         let result = result.await;
-        field.end(result).await
+        applications.end(result).await
     }
     .boxed_local()
 }
 
 fn leader(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let mut field = Field::start(&clusters, LEADER_OFF).await?;
+        let mut applications = Applications::start(&clusters, LEADER_OFF).await?;
         let result = async {
-            field.at_home().await?;
+            applications.at_home().await?;
             let status = mesh::status(&clusters[0], MAIN).await?;
             let members = status["members"].as_array().context("no members")?;
             let leader = members.iter().find(|member| member["leader"] == true).context("no leader")?;
@@ -226,10 +226,10 @@ fn leader(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 cluster.script("start", &[]).await?;
                 mesh::until_settled(&clusters, MAIN, 3, HEALED).await
             };
-            field.during(Some(cluster), off_and_on).await
+            applications.during(Some(cluster), off_and_on).await
         };
         let result = result.await;
-        field.end(result).await
+        applications.end(result).await
     }
     .boxed_local()
 }

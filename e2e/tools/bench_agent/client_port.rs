@@ -10,7 +10,7 @@ use http_body_util::combinators::BoxBody;
 use prost::Message;
 
 use crate::fleet::{DB_SIZE, INDEX, REVISION, TERM, VERSION, host};
-use crate::member::Place;
+use crate::member::MemberRef;
 use crate::supervisor::HASH;
 
 #[derive(Clone, PartialEq, Message)]
@@ -87,7 +87,7 @@ struct Empty {
 }
 
 /// Answers a call. An unknown one gets the code for unimplemented methods, as from etcd.
-pub(crate) fn answer(place: &Place, path: &str) -> Response<BoxBody<Bytes, Infallible>> {
+pub(crate) fn answer(place: &MemberRef, path: &str) -> Response<BoxBody<Bytes, Infallible>> {
     let federation = place.federation();
     let header = Some(Header {
         cluster_id: federation.cluster.0,

@@ -37,13 +37,13 @@ pub(crate) enum Port {
 
 /// The member of a federation at a site.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct MemberRef {
     pub(crate) fleet: Arc<Vec<Federation>>,
     pub(crate) number: usize,
     pub(crate) site: usize,
 }
 
-impl Place {
+impl MemberRef {
     pub(crate) fn federation(&self) -> &Federation {
         &self.fleet[self.number]
     }
@@ -94,7 +94,7 @@ impl Members {
         stream.set_nodelay(true)?;
         let IpAddr::V4(address) = stream.local_addr()?.ip() else { return Ok(()) };
         let (number, site) = fleet::at(address).context("no member has this address")?;
-        let place = Place { fleet: Arc::clone(&self.fleet), number, site };
+        let place = MemberRef { fleet: Arc::clone(&self.fleet), number, site };
         place.fleet.get(number).and_then(|f| f.members.get(site)).context("no member has this address")?;
         let etcd = port != Port::Supervisor;
         if etcd && !place.runs() {
@@ -118,7 +118,7 @@ impl Members {
         }
     }
 
-    fn config(&self, port: Port, place: &Place) -> Result<Arc<ServerConfig>> {
+    fn config(&self, port: Port, place: &MemberRef) -> Result<Arc<ServerConfig>> {
         let member = place.member();
         let name = match port {
             Port::Peer => format!("peers-{}", member.slot.site),
@@ -160,7 +160,7 @@ impl Members {
 /// Answers all requests of one connection.
 async fn answer(
     port: Port,
-    place: Place,
+    place: MemberRef,
     measured: &SitePki,
     stream: TokioIo<tokio_rustls::server::TlsStream<TcpStream>>,
 ) -> Result<()> {

@@ -6,11 +6,11 @@ use http_body_util::Full;
 use serde_json::json;
 
 use crate::fleet::{REVISION, VERSION};
-use crate::member::Place;
+use crate::member::MemberRef;
 use crate::supervisor::HASH;
 
 /// The answer to a request.
-pub(crate) fn answer(place: &Place, path: &str) -> Response<Full<Bytes>> {
+pub(crate) fn answer(place: &MemberRef, path: &str) -> Response<Full<Bytes>> {
     let federation = place.federation();
     let body = match path {
         "/members" => federation

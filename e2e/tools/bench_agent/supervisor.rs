@@ -10,7 +10,7 @@ use quorate_api::member::{
     ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart, SegmentRequest,
     StopRequest, VouchRequest, WatchRequest,
 };
-use quorate_core::rotation::Held;
+use quorate_core::rotation::MemberRoots;
 use quorate_link::options::Certificates;
 use quorate_link::pki;
 use quorate_member::sample;
@@ -23,10 +23,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::fleet::Federation;
 use crate::fleet::REVISION;
-use crate::member::Place;
+use crate::member::MemberRef;
 
 /// The supervisor of one member, and the state folder in which the agent has the files of its Secret.
-pub(crate) struct Supervisor(pub(crate) Place, pub(crate) std::path::PathBuf);
+pub(crate) struct Supervisor(pub(crate) MemberRef, pub(crate) std::path::PathBuf);
 
 impl Supervisor {
     fn report(&self) -> Result<Response<Report>, Status> {
@@ -34,7 +34,7 @@ impl Supervisor {
     }
 }
 
-fn report(place: &Place, runs: bool) -> Result<Report, Status> {
+fn report(place: &MemberRef, runs: bool) -> Result<Report, Status> {
     let report = place.federation().report(place.site, runs);
     let body = serde_json::to_vec(&report).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Report { format: format::REPORT.to_owned(), body, age_ms: 0 })
@@ -157,7 +157,7 @@ impl Member for Supervisor {
         let folder = quorate_agent::store::folder(&self.1, key).join("members").join(name);
         let held = pki::held(&Certificates::in_folder(&folder))
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        let body = serde_json::to_vec(&Held { loaded: Some(held.files.clone()), ..held });
+        let body = serde_json::to_vec(&MemberRoots { loaded: Some(held.files.clone()), ..held });
         let body = body.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(Report { format: format::HELD.to_owned(), body, age_ms: 0 }))
     }

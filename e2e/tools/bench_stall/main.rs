@@ -95,16 +95,16 @@ impl Users {
 #[tokio::main]
 async fn main() -> Result<()> {
     let options = Options::parse();
-    let field = Sites::loopback(Minor::V3_6, &SITES)?;
+    let sites = Sites::loopback(Minor::V3_6, &SITES)?;
     let backup = format!("backup: {{fullIntervalSeconds: 600, changesIntervalSeconds: {INTERVAL_S}}}");
-    let spec = field.spec(&SITES, &["etcd: {quotaBytes: 8589934592}", &backup]);
-    field.bootstrap(&spec, &SITES).await?;
-    let result = compare(&field, &options).await;
-    result.map_err(|error| field.explain(&error))
+    let spec = sites.spec(&SITES, &["etcd: {quotaBytes: 8589934592}", &backup]);
+    sites.bootstrap(&spec, &SITES).await?;
+    let result = compare(&sites, &options).await;
+    result.map_err(|error| sites.explain(&error))
 }
 
-async fn compare(field: &Sites, options: &Options) -> Result<()> {
-    let run = &field.mesh.run;
+async fn compare(applications: &Sites, options: &Options) -> Result<()> {
+    let run = &applications.mesh.run;
     let running = run.of(SITES[0], Kind::Etcd);
     let timers = Timers::of(running.first().context("no etcd runs")?);
     let bare = Bare::start(run, etcd(Minor::V3_6)?, NETWORK, timers)?;
@@ -112,7 +112,7 @@ async fn compare(field: &Sites, options: &Options) -> Result<()> {
     let place = |url: &str, root: &Path, pair: &Pair| {
         format!("{url},{},{},{}", root.display(), pair.cert.display(), pair.key.display())
     };
-    let sites = field.mesh.sites.iter().map(|site| {
+    let sites = applications.mesh.sites.iter().map(|site| {
         let url = format!("https://{}:{CLIENT_PORT}", site.address);
         Ok(place(&url, &site.pki()?.root_path(Root::Client), &site.user_pair()))
     });
@@ -124,14 +124,14 @@ async fn compare(field: &Sites, options: &Options) -> Result<()> {
         Users::fill(options, others),
     )
     .await?;
-    let db = field.site(SITES[0])?.client().await?.status().await?.db_size;
-    let (hashes, begun) = (hashes(field).await?, Clock::unix_seconds().cast_signed());
+    let db = applications.site(SITES[0])?.client().await?.status().await?.db_size;
+    let (hashes, begun) = (hashes(applications).await?, Clock::unix_seconds().cast_signed());
     // Together: the etcd that was full first would otherwise measure how the other one is filled.
     futures::future::try_join(ours.start(), theirs.start()).await?;
-    events(field, &bare, options).await?;
-    let compared = compared(field).await?;
+    events(applications, &bare, options).await?;
+    let compared = compared(applications).await?;
     let (ours, theirs) = futures::future::try_join(ours.end(), theirs.end()).await?;
-    let (hashes, made) = (self::hashes(field).await? - hashes, backups(field, begun).await?);
+    let (hashes, made) = (self::hashes(applications).await? - hashes, backups(applications, begun).await?);
     bare.stop(run);
     #[expect(clippy::cast_precision_loss, reason = "for people")]
     let gib = db as f64 / f64::from(1 << 30);
@@ -153,69 +153,69 @@ async fn compare(field: &Sites, options: &Options) -> Result<()> {
 
 /// The events during the load: an agent restarts, a full backup is requested, and leadership moves in both clusters.
 /// Both are compacted, because quorate compares members by the hashes of compactions.
-async fn events(field: &Sites, bare: &Bare, options: &Options) -> Result<()> {
+async fn events(sites: &Sites, bare: &Bare, options: &Options) -> Result<()> {
     let (clock, length) = (Clock::start(), Duration::from_secs(options.seconds));
     let until =
         async |part: f64| tokio::time::sleep(length.mul_f64(part).saturating_sub(clock.elapsed())).await;
     until(0.1).await;
-    compact(field, bare, 100).await?;
+    compact(sites, bare, 100).await?;
     until(0.25).await;
-    let leader = field.leader().await?;
+    let leader = sites.leader().await?;
     eprintln!("the agent of {leader} restarts");
-    field.mesh.run.kill(&leader, Kind::Agent);
-    field.gone(&leader, &[Kind::Agent], UP).await?;
-    field.mesh.start(field.site(&leader)?)?;
-    field.mesh.up(field.site(&leader)?, UP).await?;
-    field.settled(&SITES).await?;
+    sites.mesh.run.kill(&leader, Kind::Agent);
+    sites.gone(&leader, &[Kind::Agent], UP).await?;
+    sites.mesh.start(sites.site(&leader)?)?;
+    sites.mesh.up(sites.site(&leader)?, UP).await?;
+    sites.settled(&SITES).await?;
     until(0.4).await;
     // An incremental backup cannot contain a new role, so a full one follows at once.
     eprintln!("a full backup");
-    let site = field.site(&leader)?;
+    let site = sites.site(&leader)?;
     let (pair, root) = (site.user_pair(), site.pki()?.root_path(Root::Client));
     let mut role = Command::new(etcd(Minor::V3_6)?.join("etcdctl"));
     role.arg(format!("--endpoints=https://{}:{CLIENT_PORT}", site.address)).arg("--cacert").arg(root);
     role.arg("--cert").arg(pair.cert).arg("--key").arg(pair.key).args(["role", "add", "bench"]);
     ensure!(role.stdout(Stdio::null()).status().await?.success(), "etcdctl role add");
     until(0.5).await;
-    compact(field, bare, 200).await?;
+    compact(sites, bare, 200).await?;
     until(0.6).await;
-    let next = field.other_than(&[&leader])?;
+    let next = sites.other_than(&[&leader])?;
     eprintln!("leadership moves from {leader} to {next}, and in the other etcd");
-    let target = field.site(&next)?.client().await?.status().await?.header.member_id;
-    field.site(&leader)?.client().await?.move_leader(target).await?;
+    let target = sites.site(&next)?.client().await?.status().await?.header.member_id;
+    sites.site(&leader)?.client().await?.move_leader(target).await?;
     let (first, clients) = (bare.healthy(UP).await?, bare.clients().await?);
     let leads = clients.get(usize::from(first) - 1).context("no leader")?;
     let other = clients.get(usize::from(first) % clients.len()).context("no follower")?;
     leads.move_leader(other.status().await?.header.member_id).await?;
     until(0.8).await;
-    compact(field, bare, 300).await?;
+    compact(sites, bare, 300).await?;
     until(1.0).await;
     Ok(())
 }
 
 /// Compacts both clusters at an early revision. etcd reads everything before it and blocks writes meanwhile: for seconds
 /// if gigabytes are not in the page cache, which would hide every stall that quorate causes.
-async fn compact(field: &Sites, bare: &Bare, revision: i64) -> Result<()> {
+async fn compact(sites: &Sites, bare: &Bare, revision: i64) -> Result<()> {
     eprintln!("both are compacted");
     let theirs = bare.clients().await?.pop().context("no member")?;
-    for client in [field.site(SITES[0])?.client().await?, theirs] {
+    for client in [sites.site(SITES[0])?.client().await?, theirs] {
         client.compact(revision).await?;
     }
     Ok(())
 }
 
 /// How many members were found to have the data of the current leader.
-async fn compared(field: &Sites) -> Result<usize> {
-    let socket = field.site(&field.leader().await?)?.socket();
+async fn compared(sites: &Sites) -> Result<usize> {
+    let socket = sites.site(&sites.leader().await?)?.socket();
     let (_, body) = socket::get(&socket, &format!("/v1/federations/{NAMESPACE}/{FEDERATION}/view")).await?;
     let report: FederationReport = serde_json::from_slice(&body)?;
     Ok(report.view.context("no view")?.checks.iter().filter(|check| check.equal).count())
 }
 
 /// How often the members have read all their data for a hash.
-async fn hashes(field: &Sites) -> Result<u64> {
+async fn hashes(sites: &Sites) -> Result<u64> {
     let mut all = 0;
-    for site in &field.mesh.sites {
+    for site in &sites.mesh.sites {
         let metrics = probe::get((site.address, METRICS).into(), "/metrics").await?;
         let count = metrics.lines().find_map(|line| line.strip_prefix(HASHES)?.trim().parse::<u64>().ok());
         all += count.with_context(|| format!("etcd does not count {HASHES}"))?;
@@ -232,10 +232,10 @@ struct Made {
 }
 
 /// The backups since a time in seconds since 1970, from the manifests of all sites.
-async fn backups(field: &Sites, begun: i64) -> Result<Made> {
+async fn backups(sites: &Sites, begun: i64) -> Result<Made> {
     let mut files = BTreeMap::new();
     for site in SITES {
-        let journal = field.backups(site).await?;
+        let journal = sites.backups(site).await?;
         for entry in journal.entries.iter().filter(|entry| created(entry) >= begun) {
             files.extend(entry.segment.as_ref().map(|file| ((created(entry), file.id.clone()), file.kind)));
         }

@@ -79,8 +79,8 @@ impl Fault {
 }
 
 /// Whether a voter may lose its data permanently: all voters are alive, and the cluster tolerates the loss of a member.
-fn spare(field: &Sites) -> bool {
-    let statuses = field.watch.statuses();
+fn spare(sites: &Sites) -> bool {
+    let statuses = sites.watch.statuses();
     let executing = statuses.values().find(|s| s.executor.as_deref() == Some(s.observed_from.as_str()));
     executing.is_some_and(|status| {
         let now = &status.arithmetic;
@@ -114,12 +114,12 @@ impl Struck {
     /// Injects a fault at a site, or between it and another one. Returns `None` if that is not possible there now.
     pub(crate) fn by(
         fault: Fault,
-        field: &Sites,
+        sites: &Sites,
         machines: &Machines,
         site: &str,
         other: &str,
     ) -> Result<Option<Self>> {
-        let (run, net, place) = (&field.mesh.run, field.net()?, field.site(site)?);
+        let (run, net, place) = (&sites.mesh.run, sites.net()?, sites.site(site)?);
         let mut struck = Self { site: site.to_owned(), ..Self::default() };
         // Without a member at this site, the fault would only affect the agent.
         let member = !run.of(site, Kind::Etcd).is_empty();
@@ -140,7 +140,7 @@ impl Struck {
                 struck.stopped.iter().for_each(|process| process.signal(Signal::STOP));
                 !struck.stopped.is_empty()
             }
-            Fault::Wipe => spare(field) && wipe(&field.mesh, place).is_ok(),
+            Fault::Wipe => spare(sites) && wipe(&sites.mesh, place).is_ok(),
             Fault::Isolate => net.isolate(site, Traffic::All).is_ok(),
             Fault::Deafen => net.deafen(site).is_ok(),
             Fault::CutLink => net.cut(site, other, Traffic::All).is_ok(),
@@ -171,20 +171,20 @@ impl Struck {
     }
 
     /// Undoes the fault.
-    pub(crate) async fn mend(self, field: &Sites, machines: &Machines, timeout: Duration) -> Result<()> {
+    pub(crate) async fn mend(self, sites: &Sites, machines: &Machines, timeout: Duration) -> Result<()> {
         let Self { site, stopped, restart, frozen, full } = self;
         drop((frozen, full));
-        let place = field.site(&site)?;
-        field.net()?.heal()?;
+        let place = sites.site(&site)?;
+        sites.net()?.heal()?;
         machines.set_clock(place, "+0")?;
         for process in &stopped {
             process.signal(Signal::CONT);
         }
         if restart {
-            field.mesh.run.kill(&site, Kind::Agent);
-            field.gone(&site, &[Kind::Agent], timeout).await?;
-            machines.start(field, place)?;
-            field.mesh.up(place, timeout).await.with_context(|| format!("the agent of {site}"))?;
+            sites.mesh.run.kill(&site, Kind::Agent);
+            sites.gone(&site, &[Kind::Agent], timeout).await?;
+            machines.start(sites, place)?;
+            sites.mesh.up(place, timeout).await.with_context(|| format!("the agent of {site}"))?;
         }
         Ok(())
     }

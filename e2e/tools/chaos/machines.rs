@@ -25,8 +25,8 @@ pub(crate) struct Machines {
 
 impl Machines {
     /// Sets up each site before anything is started. The mounts end with the mount namespace of this process.
-    pub(crate) fn below(field: &Sites) -> Result<Self> {
-        for site in &field.mesh.sites {
+    pub(crate) fn below(sites: &Sites) -> Result<Self> {
+        for site in &sites.mesh.sites {
             let (state, old, image) = (site.state(), site.folder.join("old"), site.folder.join("disk"));
             fs::File::create(&image)?.set_len(DISK)?;
             run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
@@ -36,12 +36,12 @@ impl Machines {
             run(Command::new("cp").arg("-a").arg(old.join(".")).arg(&state))?;
             fs::copy(binary()?, program_of(site))?;
         }
-        Ok(Self { skew: Skew::new(field.folder().to_owned(), &field.names)?, program: binary()? })
+        Ok(Self { skew: Skew::new(sites.folder().to_owned(), &sites.names)?, program: binary()? })
     }
 
     /// Starts the agent of a site.
-    pub(crate) fn start(&self, field: &Sites, site: &Site) -> Result<()> {
-        let mesh = &field.mesh;
+    pub(crate) fn start(&self, sites: &Sites, site: &Site) -> Result<()> {
+        let mesh = &sites.mesh;
         let mut agent = mesh.spawn_other(&site.name, site, site.network.as_deref(), &program_of(site));
         agent.args(["agent", "--config"]).arg(site.config());
         self.skew.rule(&site.name, &mut agent);

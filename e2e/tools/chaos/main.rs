@@ -68,7 +68,7 @@ fn main() -> Result<ExitCode> {
     let net = Net::new(&SITES)?;
     let line = net::within(&net, |net| async move {
         let field = Arc::new(Sites::in_network(&net, options.etcd, &SITES, &[])?);
-        let stage = Stage {
+        let stage = ChaosRun {
             machines: Machines::below(&field)?,
             timeline: Timeline::start(&field.names),
             length: Duration::from_secs(options.minutes * 60),
@@ -84,11 +84,11 @@ fn main() -> Result<ExitCode> {
 }
 
 /// A spec with one voter in each of these sites.
-fn desired(field: &Sites, sites: &[&str]) -> String {
-    field.spec(sites, &[&format!("members: {}", sites.len())])
+fn desired(applications: &Sites, sites: &[&str]) -> String {
+    applications.spec(sites, &[&format!("members: {}", sites.len())])
 }
 
-struct Stage {
+struct ChaosRun {
     field: Arc<Sites>,
     machines: Machines,
     timeline: Timeline,
@@ -98,7 +98,7 @@ struct Stage {
     folder: PathBuf,
 }
 
-impl Stage {
+impl ChaosRun {
     async fn play(&self, seed: u64) -> Result<serde_json::Value> {
         let Self { field, timeline, .. } = self;
         let first = desired(field, &SITES[..3]);

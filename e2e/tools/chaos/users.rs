@@ -33,13 +33,13 @@ pub(crate) struct Verdict {
 
 impl Users {
     /// Starts the clients, which save histories with errors in the folder.
-    pub(crate) fn start(field: &Sites, folder: &Path) -> Result<Self> {
+    pub(crate) fn start(sites: &Sites, folder: &Path) -> Result<Self> {
         let program = std::env::var_os("QUORATE_LINEAR")
             .map(PathBuf::from)
             .context("QUORATE_LINEAR names no program")?;
         let mut users = Command::new(program);
         users.arg(folder).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        for site in &field.mesh.sites {
+        for site in &sites.mesh.sites {
             let (pki, pair) = (site.pki()?, site.user_pair());
             let files = [pki.root_path(Root::Client), pair.cert, pair.key];
             let files = files.map(|file| file.display().to_string()).join(",");

@@ -15,7 +15,7 @@ pub(crate) fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {
 
 /// The refusal of a store.
 pub(crate) fn forbidden(site: &SiteName, url: &str, why: &str) -> Fault {
-    Fault::host(Reason::new(Code::StoreForbidden).site(site).place(format!("{url}: {why}")))
+    Fault::host(Reason::new(Code::StoreForbidden).site(site).detail(format!("{url}: {why}")))
 }
 
 /// Whether a fault is such a refusal, which does not pass by itself.

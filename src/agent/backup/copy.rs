@@ -47,7 +47,7 @@ impl<R: Runtime> Backups<R> {
         let Attempts { site, place, good, wait } = attempts;
         tracing::debug!(federation = %self.names.federation, to = place, %fault, "backup not copied yet");
         if at_once || good.elapsed() > REPORT_AFTER {
-            let problem = Reason::new(Code::BackupNotCopied).site(site).place(format!("{place}: {fault}"));
+            let problem = Reason::new(Code::BackupNotCopied).site(site).detail(format!("{place}: {fault}"));
             self.local_backups.set_problem(place, Some(problem));
         }
         tokio::time::sleep(wait.pause()).await;
@@ -93,7 +93,7 @@ impl<R: Runtime> Backups<R> {
         let mut standbys = self.peers.standbys();
         while needs_standbys(assignment.others.len()) {
             let here = standbys.borrow_and_update().clone();
-            let copies = here.iter().map(|(pod, way)| self.copy_to_standby(assignment, pod, way));
+            let copies = here.iter().map(|(pod, channel)| self.copy_to_standby(assignment, pod, channel));
             // They never return; without any there is nothing to do.
             let copies = future::join_all(copies).then(|_| future::pending());
             tokio::select! {
@@ -110,13 +110,13 @@ impl<R: Runtime> Backups<R> {
     }
 
     /// A standby replica publishes nothing. It lists its files for each offer, and counts while it accepts them.
-    async fn copy_to_standby(&self, assignment: &Assignment, pod: &str, way: &Channel) {
+    async fn copy_to_standby(&self, assignment: &Assignment, pod: &str, channel: &Channel) {
         let (mut files, mut attempts) =
             (self.local_backups.0.files.subscribe(), Attempts::new(&self.names.site, pod));
         loop {
             files.mark_unchanged();
             let offered = self.offered();
-            let replicated = Box::pin(self.replicate(assignment, way, &offered, None)).await;
+            let replicated = Box::pin(self.replicate(assignment, channel, &offered, None)).await;
             let holds = replicated.is_ok() && !offered.is_empty();
             self.local_backups.edit_state(|local| {
                 if holds { local.standbys.insert(pod.to_owned()) } else { local.standbys.remove(pod) }

@@ -130,7 +130,7 @@ mod tests {
             let (trust_domain, leaf, trust) = ("t.test".into(), pki.agent_pair(), Trust::Folder(pki.trust()));
             let tls = TlsStore::load(Source { trust_domain, leaf, trust }).unwrap();
             let address = SocketAddr::new(config.address, config.ports.agent).to_string();
-            let way = dial::connect(&address, &tls, Identity::agent("east")).unwrap();
+            let channel = dial::connect(&address, &tls, Identity::agent("east")).unwrap();
             let setup = Setup {
                 site: pki.site().parse().unwrap(),
                 mesh: config.mesh.clone(),
@@ -142,7 +142,7 @@ mod tests {
                 memory: state.path().join("peers.json"),
                 clock: Clock::start(),
             };
-            (FederationPeers::new(Mesh::new(setup, Metrics::shared()).unwrap(), key.clone()), way)
+            (FederationPeers::new(Mesh::new(setup, Metrics::shared()).unwrap(), key.clone()), channel)
         };
         let (entry, bytes) = copy().await;
         let saved = Store::open(&state.path().join("saved").to_string_lossy()).unwrap();
@@ -153,20 +153,20 @@ mod tests {
 
         let offer = Offer { files: vec![FileId(1)], most: 1 << 20, ..Offer::default() };
         let from = Sender { uid: Some(UID), epoch: Epoch(1) };
-        let (outsider, way) = call(&west.1);
-        let refused = outsider.lacks(&way, from, &offer).await.unwrap_err().to_string();
+        let (outsider, channel) = call(&west.1);
+        let refused = outsider.lacks(&channel, from, &offer).await.unwrap_err().to_string();
         assert!(refused.contains("CertificateUnknown"), "{refused}");
-        let (active, way) = call(&east.1);
-        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
-        active.send_file(&way, from, &entry, saved.clone()).await.unwrap();
-        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), []);
+        let (active, channel) = call(&east.1);
+        assert_eq!(active.lacks(&channel, from, &offer).await.unwrap(), offer.files);
+        active.send_file(&channel, from, &entry, saved.clone()).await.unwrap();
+        assert_eq!(active.lacks(&channel, from, &offer).await.unwrap(), []);
         // A file that is deleted there is asked for again.
         let root = vault::root(&config);
         std::fs::remove_file(vault::folder(&root, &key).join(folder(&entry.federation)).join(&segment.key))
             .unwrap();
-        assert_eq!(active.lacks(&way, from, &offer).await.unwrap(), offer.files);
-        active.send_file(&way, from, &entry, saved).await.unwrap();
-        active.lacks(&way, from, &Offer { deleted: true, ..Offer::default() }).await.unwrap();
+        assert_eq!(active.lacks(&channel, from, &offer).await.unwrap(), offer.files);
+        active.send_file(&channel, from, &entry, saved).await.unwrap();
+        active.lacks(&channel, from, &Offer { deleted: true, ..Offer::default() }).await.unwrap();
         assert!(leftovers::list(&root, true, |_, _| true).await.unwrap()[0].backups.deleted_at.is_some());
         assert_eq!(shutdown.finish(Duration::from_secs(5)).await, 0);
 

@@ -235,7 +235,7 @@ impl<R: Runtime> Backups<R> {
                 }
                 if let Err(fault) = pruned {
                     let problem = Reason::new(Code::BackupUnverified).site(&self.names.site);
-                    self.local_backups.set_problem(&key, Some(problem.place(format!("{url}: {fault}"))));
+                    self.local_backups.set_problem(&key, Some(problem.detail(format!("{url}: {fault}"))));
                 }
                 tokio::time::sleep(wait.pause()).await;
             }

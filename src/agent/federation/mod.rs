@@ -32,7 +32,7 @@ use crate::etcd::EtcdPorts;
 use crate::metrics::Metrics;
 use crate::peers::FederationPeers;
 use crate::ports::{Records, Runtime};
-use crate::process::ProcessAdoption;
+use crate::process::AdoptionFiles;
 use crate::supervisors::Version;
 use facts::Adapters;
 pub use message::Handle;
@@ -65,7 +65,7 @@ pub struct Ports<T, R> {
     /// The host of its members.
     pub runtime: Arc<T>,
     /// The CA of an external etcd.
-    pub adoption: ProcessAdoption,
+    pub adoption: AdoptionFiles,
     /// The peer certificates that another site signs.
     pub sponsored: crate::sponsorship::Sponsored,
     /// The other agents.

@@ -15,7 +15,7 @@ use super::{Federation, Ports, reads};
 use crate::backup::vault::LocalBackups;
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Records, Runtime};
-use crate::process::{ProcessAdoption, Wanted};
+use crate::process::{AdoptionFiles, Wanted};
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -61,7 +61,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 self.spawn(|io| async move { Input::Disarmed(alarm, io.etcd.disarm(&slot, alarm).await) });
             }
             Command::Inspect(version) => self.spawn(|io| async move {
-                let late = |_| Err(Reason::new(Code::HostFault).place(format!("etcd {version} does not answer to --version")));
+                let late = |_| Err(Reason::new(Code::HostFault).detail(format!("etcd {version} does not answer to --version")));
                 let found = tokio::time::timeout(ACTION_TIMEOUT, Box::pin(inspect(&*io.runtime, &version))).await.unwrap_or_else(late);
                 Input::Inspected(version, found)
             }),
@@ -240,7 +240,7 @@ async fn sponsorship<T: Runtime, R>(
 /// Has the external CA or a sponsor sign what the local slots need, here or at another site. Returns how many necessary certificates
 /// are still missing, and the last error.
 async fn certify(
-    files: &ProcessAdoption,
+    files: &AdoptionFiles,
     peers: &FederationPeers,
     uid: Uid,
     me: &SiteName,

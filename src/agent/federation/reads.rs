@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::comparison::Way;
+use quorate_core::comparison::HashSource;
 use quorate_core::controller::{Comparison, Hashes, Sampled};
 use quorate_core::federation::observed::{ListedMember, MemberList, Status};
 use quorate_core::federation::spec::AdoptSpec;
@@ -70,19 +70,19 @@ pub(super) async fn revision(etcd: &EtcdPorts, slots: &[Slot]) -> Option<Revisio
 
 /// Both hashes of a comparison.
 pub(super) async fn hashes(etcd: &EtcdPorts, comparison: &Comparison) -> Option<Hashes> {
-    let Comparison { way, slot, instead, target, revision, limit_ms } = comparison;
+    let Comparison { hash_source, slot, instead, target, revision, limit_ms } = comparison;
     let (revision, limit) = (*revision, Duration::from_millis(*limit_ms));
-    match way {
-        Way::Remembered => {
+    match hash_source {
+        HashSource::Remembered => {
             let (revision, ours) = etcd.remembered(slot).await?;
             Some(Hashes { revision, ours, theirs: etcd.peer_hash(target, revision, limit).await? })
         }
-        Way::Small => {
+        HashSource::Small => {
             let (ours, theirs) = (etcd.hash(slot, revision, limit), etcd.peer_hash(target, revision, limit));
             let (ours, theirs) = Box::pin(futures::future::join(ours, theirs)).await;
             Some(Hashes { revision, ours: ours?, theirs: theirs? })
         }
-        Way::Large => {
+        HashSource::Large => {
             let theirs = etcd.peer_hash(target, revision, limit).await?;
             let ours = match instead {
                 Some(follower) => etcd.peer_hash(follower, revision, limit).await?,

@@ -25,7 +25,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The URL of a store, and its own credentials if it has any.
-pub(crate) type Place = (String, Option<Variables>);
+pub(crate) type StoreAccess = (String, Option<Variables>);
 
 /// One snapshot. Some fields have no meaning here, but clients require them.
 #[derive(Debug, Serialize)]
@@ -78,7 +78,7 @@ fn saved(published: &Published, how: Work, SaveReport { revision, request }: Sav
 }
 
 /// Waits until the store, if there is one, has the newest full snapshot, and marks it as final there.
-async fn stored(federation: &Handle, store: Option<Place>) -> Result<(), Fault> {
+async fn stored(federation: &Handle, store: Option<StoreAccess>) -> Result<(), Fault> {
     let Some((url, credentials)) = store else { return Ok(()) };
     loop {
         let published = federation.published();
@@ -124,7 +124,7 @@ fn metrics(status: &Status, newest: Option<&Copies>) -> String {
 pub(crate) async fn answer(
     federation: Handle,
     asked: String,
-    store: BoxFuture<'_, Result<Option<Place>, Fault>>,
+    store: BoxFuture<'_, Result<Option<StoreAccess>, Fault>>,
 ) -> (u16, Vec<u8>) {
     let (path, query) = asked.split_once('?').unwrap_or((&asked, ""));
     let is_final = query.split('&').any(|part| part == "final=true");

@@ -14,10 +14,10 @@ use super::objects::{self, Owner};
 use super::{image, trouble};
 
 /// The result of a Job: the exact version, or why no member could be started with it.
-pub(super) type Found = Result<Version, Reason>;
+pub(super) type CheckResult = Result<Version, Reason>;
 
 /// What the pod of a Job has written before it ended.
-fn result(pod: &Pod) -> Option<Found> {
+fn result(pod: &Pod) -> Option<CheckResult> {
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
     let ended = containers
         .iter()
@@ -37,10 +37,10 @@ impl MemberObjects {
         site: &SiteName,
         section: &Kubernetes,
         version: &str,
-    ) -> Result<Found, Reason> {
-        let missing = |fault| Reason::new(Code::EtcdMissing).place(format!("{version} ({fault})"));
+    ) -> Result<CheckResult, Reason> {
+        let missing = |fault| Reason::new(Code::EtcdMissing).detail(format!("{version} ({fault})"));
         let image = image::found(section, version).map_err(missing)?;
-        let unchecked = |why: String| Reason::new(Code::VersionUnchecked).place(format!("{version}, {why}"));
+        let unchecked = |why: String| Reason::new(Code::VersionUnchecked).detail(format!("{version}, {why}"));
         let described = self.described(federation).await.map_err(|fault| unchecked(fault.to_string()))?;
         let owner = Owner { federation, reference: described.owner.as_ref() };
         let job = objects::check_job(&owner, &described.section(site, section), version, &image);

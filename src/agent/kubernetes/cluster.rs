@@ -63,7 +63,7 @@ pub(super) fn refusal(error: &kube::Error) -> Fault {
         let mut causes = status.details.iter().flat_map(|details| &details.causes);
         let ends = causes.find(|cause| cause.reason == TERMINATING);
         fault.problem =
-            ends.map(|cause| Reason::new(Code::NamespaceTerminating).place(cause.message.as_str()));
+            ends.map(|cause| Reason::new(Code::NamespaceTerminating).detail(cause.message.as_str()));
     }
     fault
 }

@@ -41,11 +41,11 @@ pub(super) struct SpecWatcher {
     shutdown: Shutdown,
     events: Events,
     /// The last state of each object, and the federations whose status is written.
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<Watched>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Watched {
     manifests: BTreeMap<FederationKey, Arc<Manifest>>,
     problems: BTreeMap<FederationKey, String>,
     reporting: BTreeMap<FederationKey, watch::Sender<Option<String>>>,
@@ -247,7 +247,7 @@ impl SpecWatcher {
         }
     }
 
-    fn report_problems(&self, known: &Known) {
+    fn report_problems(&self, known: &Watched) {
         let reported = known.problems.iter().map(|(key, problem)| format!("{key}: {problem}"));
         self.registry.set_problems(reported.collect());
     }

@@ -18,7 +18,7 @@ const NODES: usize = 20;
 
 /// The inputs for the addresses of one member.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen<'a> {
+pub(super) struct AddressSources<'a> {
     /// How members are exposed.
     pub(super) exposure: &'a Exposure,
     /// Its pod.
@@ -33,7 +33,7 @@ pub(super) struct Seen<'a> {
 
 /// The addresses of a member, sorted; empty until the Kubernetes cluster has assigned one. For host names of load
 /// balancers see [`hosts`].
-pub(super) fn addresses(seen: &Seen<'_>) -> Vec<SocketAddr> {
+pub(super) fn addresses(seen: &AddressSources<'_>) -> Vec<SocketAddr> {
     let own: Option<IpAddr> = seen.exposure.address.as_ref().and_then(|address| address.parse().ok());
     let found: BTreeSet<SocketAddr> = match seen.exposure.mode {
         ExposureMode::PodNetwork => {
@@ -62,7 +62,7 @@ pub(super) fn addresses(seen: &Seen<'_>) -> Vec<SocketAddr> {
 }
 
 /// The host names to resolve, with their port: a configured one, or those of load balancers without an IP address.
-pub(super) fn hosts(seen: &Seen<'_>) -> Vec<(String, u16)> {
+pub(super) fn hosts(seen: &AddressSources<'_>) -> Vec<(String, u16)> {
     let named = |mode| matches!(mode, ExposureMode::SharedLoadBalancer | ExposureMode::LoadBalancerPerMember);
     let own = seen.exposure.address.as_ref().filter(|address| address.parse::<IpAddr>().is_err());
     match (own, named(seen.exposure.mode)) {
@@ -128,7 +128,7 @@ fn few(nodes: &[&Node]) -> Vec<IpAddr> {
     found.into_iter().map(|(_, address)| address).take(NODES).collect()
 }
 
-fn node_port(seen: &Seen<'_>) -> Option<u16> {
+fn node_port(seen: &AddressSources<'_>) -> Option<u16> {
     let ports = seen.service?.spec.as_ref()?.ports.as_ref()?;
     let port = ports.iter().find(|port| port.port == i32::from(seen.port.1))?;
     u16::try_from(port.node_port?).ok()
@@ -152,7 +152,7 @@ mod tests {
         Exposure { mode, ..Exposure::default() }
     }
 
-    fn read(seen: &Seen<'_>) -> Vec<String> {
+    fn read(seen: &AddressSources<'_>) -> Vec<String> {
         addresses(seen).iter().map(ToString::to_string).collect()
     }
 
@@ -183,9 +183,10 @@ mod tests {
         for (mode, expected) in modes {
             let exposure = exposure(mode);
             let (pod, service) = (Some(&pod), Some(&service));
-            let seen = Seen { exposure: &exposure, pod, service, port: (Port::Peer, 2381), nodes: &nodes };
+            let seen =
+                AddressSources { exposure: &exposure, pod, service, port: (Port::Peer, 2381), nodes: &nodes };
             assert_eq!(read(&seen), expected, "{mode:?}");
-            let blind = Seen { pod: None, service: None, nodes: &[], ..seen };
+            let blind = AddressSources { pod: None, service: None, nodes: &[], ..seen };
             assert!(read(&blind).is_empty(), "{mode:?}");
             let balanced =
                 matches!(mode, ExposureMode::SharedLoadBalancer | ExposureMode::LoadBalancerPerMember);
@@ -215,11 +216,16 @@ mod tests {
     fn a_configured_address_goes_before_what_the_cluster_says() {
         let own = |mode, address: &str| Exposure { address: Some(address.to_owned()), ..exposure(mode) };
         let external = own(ExposureMode::External, "198.51.100.1");
-        let seen =
-            Seen { exposure: &external, pod: None, service: None, port: (Port::Peer, 2383), nodes: &[] };
+        let seen = AddressSources {
+            exposure: &external,
+            pod: None,
+            service: None,
+            port: (Port::Peer, 2383),
+            nodes: &[],
+        };
         assert_eq!(read(&seen), ["198.51.100.1:2383"]);
         let named = own(ExposureMode::External, "etcd.example.com");
-        let seen = Seen { exposure: &named, ..seen };
+        let seen = AddressSources { exposure: &named, ..seen };
         assert!(read(&seen).is_empty());
         assert_eq!(hosts(&seen), [("etcd.example.com".to_owned(), 2383)]);
     }

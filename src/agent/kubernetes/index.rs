@@ -26,19 +26,19 @@ use super::{names, trouble};
 pub(super) const PAGE: u32 = 50;
 
 /// Namespace (empty for cluster-wide objects) and name.
-type Place = (String, String);
+type ObjectKey = (String, String);
 
 /// Notifies the federations that a change affects; cheap to clone. With a thousand federations it would be too
 /// expensive if each checked all its objects after every change.
 #[derive(Clone, Default)]
-pub(super) struct Changes(Arc<Mutex<BTreeMap<Place, watch::Sender<u64>>>>);
+pub(super) struct Changes(Arc<Mutex<BTreeMap<ObjectKey, watch::Sender<u64>>>>);
 
 impl Changes {
     /// Counts the changes of objects that belong to a federation, and of those that belong to none.
     pub(super) fn of(&self, federation: &FederationKey) -> watch::Receiver<u64> {
-        let place = (federation.namespace.to_string(), federation.name.to_string());
+        let key = (federation.namespace.to_string(), federation.name.to_string());
         let mut all = self.0.lock();
-        all.entry(place).or_default().subscribe()
+        all.entry(key).or_default().subscribe()
     }
 
     /// Notifies the federations that an object can belong to by its name alone.
@@ -54,25 +54,25 @@ impl Changes {
     }
 
     /// Notifies the federation that an object belongs to, or all.
-    pub(super) fn notify(&self, federation: Option<&Place>) {
+    pub(super) fn notify(&self, federation: Option<&ObjectKey>) {
         let all = self.0.lock();
         let wake = |changes: &watch::Sender<u64>| changes.send_modify(|count| *count += 1);
         match federation {
-            Some(place) => all.get(place).into_iter().for_each(wake),
+            Some(key) => all.get(key).into_iter().for_each(wake),
             None => all.values().for_each(wake),
         }
     }
 }
 
 /// The federation in the labels of an object.
-fn federation<K: Resource<DynamicType = ()>>(object: &K) -> Option<Place> {
+fn federation<K: Resource<DynamicType = ()>>(object: &K) -> Option<ObjectKey> {
     let name = object.labels().get(names::FEDERATION)?;
     Some((object.namespace().unwrap_or_default(), name.clone()))
 }
 
 /// The objects of one kind; cheap to clone.
 pub(super) struct Index<K> {
-    objects: Arc<Mutex<BTreeMap<Place, Arc<K>>>>,
+    objects: Arc<Mutex<BTreeMap<ObjectKey, Arc<K>>>>,
     changes: Changes,
 }
 
@@ -82,7 +82,7 @@ impl<K> Clone for Index<K> {
     }
 }
 
-fn place<K: Resource<DynamicType = ()>>(object: &K) -> Place {
+fn object_key<K: Resource<DynamicType = ()>>(object: &K) -> ObjectKey {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
@@ -169,8 +169,8 @@ where
     fn put(&self, mut object: K) {
         let concerned = federation(&object);
         trim(&mut object);
-        let place = place(&object);
-        self.objects.lock().insert(place, Arc::new(object));
+        let key = object_key(&object);
+        self.objects.lock().insert(key, Arc::new(object));
         self.changes.notify(concerned.as_ref());
     }
 
@@ -209,20 +209,20 @@ where
             match event {
                 watcher::Event::Init => named.clear(),
                 watcher::Event::InitApply(object) => {
-                    named.insert(place(&object));
+                    named.insert(object_key(&object));
                     self.put(object);
                 }
                 watcher::Event::InitDone => {
                     // Objects missing from the new list were deleted while the watch was interrupted.
                     let ours = |of: &str| namespace.as_deref().is_none_or(|namespace| namespace == of);
                     let mut all = self.objects.lock();
-                    all.retain(|place, _| !ours(&place.0) || named.contains(place));
+                    all.retain(|key, _| !ours(&key.0) || named.contains(key));
                     drop(all);
                     self.changes.notify(None);
                 }
                 watcher::Event::Apply(object) => self.put(object),
                 watcher::Event::Delete(object) => {
-                    self.objects.lock().remove(&place(&object));
+                    self.objects.lock().remove(&object_key(&object));
                     self.changes.notify(federation(&object).as_ref());
                 }
             }

@@ -23,7 +23,7 @@ use super::records::RECORD_KEY;
 use super::watch::events_of;
 
 /// Namespace and name of a Secret.
-type Place = (Box<str>, Box<str>);
+type ObjectKey = (Box<str>, Box<str>);
 
 /// One record's Secret.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ struct Entry {
 /// See the module; cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct RecordWatch {
-    entries: Arc<Mutex<BTreeMap<Place, Entry>>>,
+    entries: Arc<Mutex<BTreeMap<ObjectKey, Entry>>>,
     changes: watch::Sender<()>,
 }
 
@@ -52,7 +52,7 @@ fn text(secret: &Secret) -> Option<Digest> {
     Some(Digest::of(text))
 }
 
-fn place(secret: &Secret) -> Place {
+fn object_key(secret: &Secret) -> ObjectKey {
     (secret.namespace().unwrap_or_default().into(), secret.name_any().into())
 }
 
@@ -69,7 +69,7 @@ impl RecordWatch {
     /// another Secret of this name was deleted meanwhile.
     pub(super) fn applied(&self, secret: &Secret, gap: bool) -> bool {
         let mut entries = self.entries.lock();
-        let entry = entries.entry(place(secret)).or_default();
+        let entry = entries.entry(object_key(secret)).or_default();
         let now = uid(secret);
         let before = entry.text.filter(|_| !gap || entry.uid == now);
         entry.federation = federation(secret);
@@ -89,7 +89,7 @@ impl RecordWatch {
     /// Processes a deletion; `secret` is the last state.
     pub(super) fn deleted(&self, secret: &Secret) {
         let mut entries = self.entries.lock();
-        let entry = entries.entry(place(secret)).or_default();
+        let entry = entries.entry(object_key(secret)).or_default();
         entry.text = text(secret).or(entry.text);
         (entry.uid, entry.deleted) = (None, uid(secret));
         drop(entries);
@@ -103,7 +103,7 @@ impl RecordWatch {
     }
 
     /// Secrets missing from the list were deleted while the watch was interrupted, perhaps after further writes.
-    fn list_ends(&self, namespace: Option<&str>) -> Vec<(Place, Box<str>)> {
+    fn list_ends(&self, namespace: Option<&str>) -> Vec<(ObjectKey, Box<str>)> {
         let mut entries = self.entries.lock();
         let ours = entries.iter_mut().filter(|((of, _), _)| namespace.is_none_or(|name| name == &**of));
         let mut gone = Vec::new();
@@ -135,7 +135,7 @@ impl RecordWatch {
         uid: &str,
         timeout: Duration,
     ) -> Option<Digest> {
-        let place: Place = (namespace.into(), name.into());
+        let place: ObjectKey = (namespace.into(), name.into());
         let mut changes = self.changes.subscribe();
         let seen = async {
             loop {
@@ -171,7 +171,7 @@ impl RecordWatch {
                 watcher::Event::Init => self.list_begins(namespace.as_deref()),
                 watcher::Event::InitApply(secret) => {
                     if self.applied(&secret, true) {
-                        healing.record_deleted(place(&secret), &federation(&secret));
+                        healing.record_deleted(object_key(&secret), &federation(&secret));
                     }
                 }
                 watcher::Event::Apply(secret) => {
@@ -179,7 +179,7 @@ impl RecordWatch {
                 }
                 watcher::Event::Delete(secret) => {
                     self.deleted(&secret);
-                    healing.record_deleted(place(&secret), &federation(&secret));
+                    healing.record_deleted(object_key(&secret), &federation(&secret));
                 }
                 watcher::Event::InitDone => {
                     for (place, federation) in self.list_ends(namespace.as_deref()) {

@@ -14,7 +14,7 @@ use quorate_link::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::cluster::MemberObjects;
-use super::exposure::{self, Seen};
+use super::exposure::{self, AddressSources};
 use super::index::{Changes, Index};
 use super::objects::Port;
 use super::refusals::Refusals;
@@ -275,7 +275,7 @@ impl PeerRouting {
         let service = service.and_then(|service| self.cache.services.get(namespace, &service));
         let nodes = self.cache.nodes.of("");
         let nodes: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
-        let seen = Seen {
+        let seen = AddressSources {
             exposure,
             pod: pod.as_deref(),
             service: service.as_deref(),

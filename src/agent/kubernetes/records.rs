@@ -58,7 +58,7 @@ struct State {
     /// The agent's own count of the versions.
     count: u64,
     /// The version of the Secret; none if it does not exist.
-    at: Option<At>,
+    at: Option<SecretVersion>,
     /// The digest of the record at the last read or write.
     text: Option<Digest>,
     /// The digests of the records whose writes have had no answer since then. Any of them may have taken effect. None
@@ -77,12 +77,12 @@ impl State {
 
 /// One version of the Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct At {
+struct SecretVersion {
     uid: String,
     version: String,
 }
 
-impl At {
+impl SecretVersion {
     fn of(secret: &Secret) -> Option<Self> {
         let ObjectMeta { uid, resource_version, .. } = &secret.metadata;
         Some(Self { uid: uid.clone()?, version: resource_version.clone()? })
@@ -92,14 +92,14 @@ impl At {
 /// The result of reading the Secret.
 struct Read {
     loaded: Loaded,
-    at: Option<At>,
+    at: Option<SecretVersion>,
     text: Option<Digest>,
 }
 
 /// The outcome of a write.
-enum Sent {
+enum WriteOutcome {
     /// It is durable.
-    Written(Option<At>),
+    Written(Option<SecretVersion>),
     /// The Secret has a newer version.
     Conflict,
     /// The Secret does not exist any more.
@@ -155,7 +155,7 @@ impl SecretRecords {
         let Some(secret) = self.secrets.get_opt(&name).await? else {
             return Ok(Read { loaded: self.absent().await?, at: None, text: None });
         };
-        let (at, place) = (At::of(&secret), place(&name, RECORD_KEY));
+        let (at, place) = (SecretVersion::of(&secret), place(&name, RECORD_KEY));
         let Some(text) = data(secret.data, RECORD_KEY) else {
             return Ok(Read { loaded: Loaded::Unreadable(format!("{place} is not there")), at, text: None });
         };
@@ -169,7 +169,7 @@ impl SecretRecords {
     /// The version that may be overwritten after a conflict: the Secret contains a record of this agent, and only
     /// labels or annotations have changed. Anything else means that another agent is active; this one stops, and has to
     /// read all its state again after the next start.
-    async fn conflict(&self, state: &State) -> Result<Option<At>, Fault> {
+    async fn conflict(&self, state: &State) -> Result<Option<SecretVersion>, Fault> {
         match self.read().await {
             Ok(Read { at, text: Some(text), .. }) if state.is_ours(text) => Ok(at),
             Ok(_) => Err(self.end()),
@@ -190,7 +190,7 @@ impl SecretRecords {
     }
 
     /// Writes a record over a version of the Secret, or creates the Secret.
-    async fn send(&self, text: &[u8], over: Option<&At>) -> Result<Sent, Fault> {
+    async fn send(&self, text: &[u8], over: Option<&SecretVersion>) -> Result<WriteOutcome, Fault> {
         let name = names::record(&self.federation.name);
         let mut secret = self.secret(&name, "record", Some((RECORD_KEY, text.to_vec())));
         secret.metadata.resource_version = over.map(|at| at.version.clone());
@@ -201,9 +201,11 @@ impl SecretRecords {
             }
         };
         match tokio::time::timeout(WRITE_TIMEOUT, written).await {
-            Ok(Ok(written)) => Ok(Sent::Written(At::of(&written))),
-            Ok(Err(kube::Error::Api(status))) if status.code == 409 => Ok(Sent::Conflict),
-            Ok(Err(kube::Error::Api(status))) if status.code == 404 && over.is_some() => Ok(Sent::Gone),
+            Ok(Ok(written)) => Ok(WriteOutcome::Written(SecretVersion::of(&written))),
+            Ok(Err(kube::Error::Api(status))) if status.code == 409 => Ok(WriteOutcome::Conflict),
+            Ok(Err(kube::Error::Api(status))) if status.code == 404 && over.is_some() => {
+                Ok(WriteOutcome::Gone)
+            }
             Ok(Err(error)) => Err(refusal(&error)),
             Err(_) => Err(Fault::new(format!("no answer to a write of {}", place(&name, RECORD_KEY)))),
         }
@@ -266,17 +268,17 @@ impl Records for SecretRecords {
         let sent = Digest::of(&text);
         state.unsure.insert(sent);
         let mut written = self.send(&text, state.at.as_ref()).await?;
-        if matches!(written, Sent::Conflict) {
+        if matches!(written, WriteOutcome::Conflict) {
             state.at = self.conflict(&state).await?;
             written = self.send(&text, state.at.as_ref()).await?;
         }
         match written {
-            Sent::Written(at) => {
+            WriteOutcome::Written(at) => {
                 *state = State { count: state.count + 1, at, text: Some(sent), ..State::default() };
                 Ok(state.count)
             }
-            Sent::Conflict => Err(Fault::new("the record is changed while it is written")),
-            Sent::Gone => {
+            WriteOutcome::Conflict => Err(Fault::new("the record is changed while it is written")),
+            WriteOutcome::Gone => {
                 state.gone = true;
                 Err(Fault::new(DELETED))
             }

@@ -26,7 +26,7 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
-use super::check::Found;
+use super::check::CheckResult;
 use super::cluster::{MemberObjects, Workload};
 use super::front::ClientAccess;
 use super::objects::{has_other_supervisor, port};
@@ -36,12 +36,12 @@ use super::topology::{Topology, update};
 use super::{folder, names, paths};
 use crate::etcd::Listen;
 use crate::host::Site;
-use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
+use crate::ports::{Fault, RemoteMembers, Runtime, Serving, Supervised, Variables};
 use crate::process::external_peers;
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::bundles::Sources;
-use crate::supervisors::files::{Lasting, Subject};
+use crate::supervisors::files::{Subject, ValidityCache};
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);
@@ -49,7 +49,7 @@ const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 const RECONCILE_RETRY: Duration = Duration::from_secs(5);
 
 /// The state that all slots of one federation share.
-pub(super) struct Shared {
+pub(super) struct RuntimeState {
     site: Site,
     section: Arc<Kubernetes>,
     member_objects: MemberObjects,
@@ -64,7 +64,7 @@ pub(super) struct Shared {
     applied: Mutex<BTreeSet<Slot>>,
     /// The slots whose Services were applied since the last renewal request.
     served: Mutex<BTreeSet<Slot>>,
-    lasting: Lasting,
+    validity: ValidityCache,
     /// Counts the requests to check all certificates and objects immediately.
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the Secrets, as last written.
@@ -75,14 +75,14 @@ pub(super) struct Shared {
     external: ExternalPeers,
     topology: watch::Sender<Topology>,
     /// The version that was checked last, and the result. The images only change with the agent's configuration.
-    checked: Mutex<Option<Box<(String, Found)>>>,
+    checked: Mutex<Option<Box<(String, CheckResult)>>>,
     /// The restore for a seed that has not got its grant yet.
     restoring: Mutex<Option<restore::Restoring>>,
 }
 
 /// See the module.
 pub(super) struct KubernetesRuntime {
-    shared: Arc<Shared>,
+    shared: Arc<RuntimeState>,
 }
 
 impl KubernetesRuntime {
@@ -96,7 +96,7 @@ impl KubernetesRuntime {
     ) -> Self {
         let folder = store::folder(&site.config.state_dir, federation);
         let external = external_peers(&site.pki, &folder);
-        let shared = Shared {
+        let shared = RuntimeState {
             site: site.clone(),
             section: Arc::clone(section),
             member_objects,
@@ -107,7 +107,7 @@ impl KubernetesRuntime {
             addresses: Mutex::default(),
             applied: Mutex::default(),
             served: Mutex::default(),
-            lasting: Lasting::new(),
+            validity: ValidityCache::new(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
             written: watch::Sender::default(),
@@ -233,7 +233,7 @@ impl KubernetesRuntime {
     }
 }
 
-impl Shared {
+impl RuntimeState {
     /// The local slots that have a Service.
     fn local_slots(&self) -> Vec<Slot> {
         self.addresses.lock().keys().cloned().collect()
@@ -526,7 +526,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn inspect(&self, version: &str) -> Result<Version, Reason> {
-        let Shared { member_objects, federation, site, section, checked, .. } = self.shared.as_ref();
+        let RuntimeState { member_objects, federation, site, section, checked, .. } = self.shared.as_ref();
         if let Some((_, found)) = checked.lock().as_deref().filter(|(known, _)| known == version) {
             return found.clone();
         }
@@ -551,7 +551,7 @@ impl Runtime for KubernetesRuntime {
 
     /// Older supervisors move their clients to other members only when their pod ends. A single member has no other one.
     async fn replace_supervisor(&self, slot: &Slot) -> Result<bool, Fault> {
-        let Shared { member_objects, federation, section, topology, .. } = self.shared.as_ref();
+        let RuntimeState { member_objects, federation, section, topology, .. } = self.shared.as_ref();
         if topology.borrow().all.as_ref().is_some_and(|slots| slots.len() == 1) {
             return Ok(false);
         }
@@ -629,7 +629,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn nodes(&self) -> Vec<Placed> {
-        let Shared { cache, federation, .. } = self.shared.as_ref();
+        let RuntimeState { cache, federation, .. } = self.shared.as_ref();
         let on = |slot: Slot| {
             let pod = names::pod(&slot.name(&federation.name));
             let pod = cache.pods.get(federation.namespace.as_str(), &pod)?;
@@ -638,7 +638,7 @@ impl Runtime for KubernetesRuntime {
         self.shared.local_slots().into_iter().filter_map(on).collect()
     }
 
-    fn reach(&self, others: Others) {
+    fn reach(&self, others: RemoteMembers) {
         if others.slots.as_ref().is_some_and(Vec::is_empty) {
             self.shared.delete_stray_services();
         }
@@ -669,7 +669,7 @@ impl Runtime for KubernetesRuntime {
 
     fn certificates_good(&self, slot: &Slot) -> bool {
         let shared = &self.shared;
-        shared.supervisors.has(slot) && shared.lasting.good(slot, &shared.volume(slot))
+        shared.supervisors.has(slot) && shared.validity.good(slot, &shared.volume(slot))
     }
 }
 

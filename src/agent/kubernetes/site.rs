@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{SiteSecret, folder, names};
 use crate::ports::Fault;
-use crate::store::{Fixed, StateFolder};
+use crate::store::{SiteIdentity, StateFolder};
 
 /// Interval of checks for roots of other sites.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ fn forget(state: &Path) -> Result<(), Fault> {
 }
 
 fn make(section: &Kubernetes, config: &SiteConfig) -> Result<Secret, Fault> {
-    let fixed = Fixed {
+    let fixed = SiteIdentity {
         site: config.site.clone(),
         mesh: config.mesh.clone(),
         trust_domain: config.trust_domain.clone(),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::controller::Others;
+use quorate_core::controller::RemoteMembers;
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::id::{SiteName, Slot};
 use quorate_link::pki::Scope;
@@ -37,7 +37,10 @@ pub(super) struct Topology {
 
 impl Topology {
     /// Takes over what the controller knows about the members of other sites.
-    pub(super) fn set_remote(&mut self, Others { endpoints, slots, fallbacks, leaves }: Others) {
+    pub(super) fn set_remote(
+        &mut self,
+        RemoteMembers { endpoints, slots, fallbacks, leaves }: RemoteMembers,
+    ) {
         (self.remote, self.leaves) = (endpoints, leaves);
         for (known, next) in [(&mut self.all, slots), (&mut self.fallbacks, fallbacks)] {
             // An unknown value keeps the last one, unless that was the empty list of a deleted federation.

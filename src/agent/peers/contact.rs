@@ -17,7 +17,7 @@ const CLOCKS: usize = 5;
 const INBOUND_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-struct Known {
+struct PeerState {
     version: Option<String>,
     /// The last differences of the wall clocks, ms.
     clocks: VecDeque<i64>,
@@ -31,11 +31,11 @@ struct Known {
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
-    peers: Mutex<BTreeMap<SiteName, Known>>,
+    peers: Mutex<BTreeMap<SiteName, PeerState>>,
 }
 
 impl Contacts {
-    fn with<T>(&self, peer: &SiteName, change: impl FnOnce(&mut Known) -> T) -> T {
+    fn with<T>(&self, peer: &SiteName, change: impl FnOnce(&mut PeerState) -> T) -> T {
         change(self.peers.lock().entry(peer.clone()).or_default())
     }
 

@@ -47,7 +47,7 @@ impl Mesh {
         let ask = async |(site, channel): (SiteName, Channel)| {
             let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.send_roots(channel, message)).await;
             let answer = answer.unwrap_or_else(|_| Err("its agent does not answer".to_owned()));
-            let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).place(why)]);
+            let waits = answer.unwrap_or_else(|why| vec![Reason::new(Code::RootsUnknown).detail(why)]);
             waits.into_iter().take(NAMED).map(|reason| reason.site(&site)).collect::<Vec<_>>()
         };
         futures::future::join_all(self.channels().into_iter().map(ask)).await.concat()

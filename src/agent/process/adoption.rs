@@ -31,7 +31,7 @@ pub struct Wanted {
 
 /// See the module; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ProcessAdoption {
+pub struct AdoptionFiles {
     peers: ExternalPeers,
     federation: FederationKey,
     members: PathBuf,
@@ -49,7 +49,7 @@ fn fault(error: &pki::Error) -> Fault {
     Fault::from_error(error)
 }
 
-impl ProcessAdoption {
+impl AdoptionFiles {
     /// `folder` is that of the federation, `certificates` that within a slot's, `credentials` the operator's.
     pub fn new(
         peers: ExternalPeers,
@@ -139,7 +139,7 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Fault::from_error(&error))?
 }
 
-impl ProcessAdoption {
+impl AdoptionFiles {
     /// Sets the roots (PEM) that are trusted for peers in addition, or none; returns whether that is a change.
     pub fn trust(&self, roots: Option<&str>) -> Result<bool, Fault> {
         self.peers.trust(roots).map_err(|error| fault(&error))
@@ -194,7 +194,7 @@ mod tests {
         let pki = SitePki::init(&at("west"), "west", "quorate.test").unwrap();
         let credentials = credentials(&at("west"), &key);
         let peers = ExternalPeers::new(pki, at("west/foreign"));
-        let adoption = ProcessAdoption::new(peers.clone(), key, &at("west/fed"), "pki", credentials.clone());
+        let adoption = AdoptionFiles::new(peers.clone(), key, &at("west/fed"), "pki", credentials.clone());
         assert!(adoption.trust(Some(&std::fs::read_to_string(&ca.cert).unwrap())).unwrap());
         let slot = Slot { site: west.clone(), ordinal: 0, zone: default_zone() };
         let slots = [(slot, PeerUrl("https://main-west-0.west.test:2380".into()))];

@@ -28,20 +28,20 @@ use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
 use crate::metrics::Metrics;
-use crate::ports::{Fault, Others, Runtime, Serving, Supervised, Variables};
+use crate::ports::{Fault, RemoteMembers, Runtime, Serving, Supervised, Variables};
 use crate::store;
 use crate::supervisors::Supervisors;
-use crate::supervisors::files::{self, Lasting};
+use crate::supervisors::files::{self, ValidityCache};
 pub use addresses::{Address, Addresses};
 pub(crate) use adoption::kinds_of;
-pub use adoption::{ProcessAdoption, Wanted, credentials};
+pub use adoption::{AdoptionFiles, Wanted, credentials};
 pub use host::ProcessHost;
 
 /// etcd gets ten seconds to hand leadership over, its supervisor a few more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state that all slots of one federation share.
-struct Shared {
+struct RuntimeState {
     site: Arc<SiteConfig>,
     addresses: Arc<Addresses>,
     federation: FederationKey,
@@ -52,7 +52,7 @@ struct Shared {
     supervisors: Supervisors,
     /// The supervisor processes of the slots, once they were started or adopted.
     processes: Mutex<BTreeMap<Slot, child::Identity>>,
-    lasting: Lasting,
+    validity: ValidityCache,
     /// Counts the requests to check all certificates immediately.
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the folders of the members, as last written.
@@ -65,7 +65,7 @@ struct Shared {
 
 /// See the module.
 pub struct ProcessRuntime {
-    shared: Arc<Shared>,
+    shared: Arc<RuntimeState>,
     shutdown: Shutdown,
 }
 
@@ -93,7 +93,7 @@ impl ProcessRuntime {
         let folder = store::folder(&site.state_dir, &federation);
         let external = external_peers(&pki, &folder);
         let supervisors = Supervisors::new(federation.clone(), tls);
-        let shared = Shared {
+        let shared = RuntimeState {
             site,
             addresses,
             federation,
@@ -103,7 +103,7 @@ impl ProcessRuntime {
             metrics,
             supervisors,
             processes: Mutex::default(),
-            lasting: Lasting::new(),
+            validity: ValidityCache::new(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
             external,
@@ -114,7 +114,7 @@ impl ProcessRuntime {
     }
 }
 
-impl Shared {
+impl RuntimeState {
     /// Takes note of the sites whose peer roots were written to the folder of a member.
     fn trusting(&self, sites: &[String]) {
         let sites = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
@@ -218,7 +218,7 @@ impl Runtime for ProcessRuntime {
 
     async fn credentials(&self, _: &str, name: Option<&str>) -> Result<Option<Variables>, Fault> {
         let Some(name) = name else { return Ok(None) };
-        let Shared { site, federation, .. } = self.shared.as_ref();
+        let RuntimeState { site, federation, .. } = self.shared.as_ref();
         let file = site.state_dir.join("credentials").join(format!("{}.{name}.env", federation.namespace));
         let unreadable = |why: String| Fault::new(format!("{} cannot be read: {why}", file.display()));
         let bytes = tokio::fs::read(&file).await.map_err(|error| unreadable(error.to_string()))?;
@@ -318,7 +318,7 @@ impl Runtime for ProcessRuntime {
         Vec::new()
     }
 
-    fn reach(&self, _: Others) {}
+    fn reach(&self, _: RemoteMembers) {}
 
     fn share(&self, _: Option<Uid>, sites: Vec<SiteName>) {
         let mut shares = self.shared.shares.lock();
@@ -336,7 +336,7 @@ impl Runtime for ProcessRuntime {
 
     fn certificates_good(&self, slot: &Slot) -> bool {
         let shared = &self.shared;
-        shared.supervisors.has(slot) && shared.lasting.good(slot, &shared.volume(slot).join("pki"))
+        shared.supervisors.has(slot) && shared.validity.good(slot, &shared.volume(slot).join("pki"))
     }
 }
 

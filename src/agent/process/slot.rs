@@ -11,7 +11,7 @@ use quorate_link::options::{self, Certificates, Options};
 use quorate_link::{durable, host};
 use tokio::sync::watch;
 
-use super::{Address, Shared, child};
+use super::{Address, RuntimeState, child};
 use crate::ports::{Fault, Supervised};
 use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::Subject;
@@ -31,7 +31,7 @@ const RESTART_MAX: Duration = Duration::from_secs(10);
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 
 /// Creates the certificates and `member.json`.
-pub(super) async fn prepared(shared: &Arc<Shared>, wanted: &Supervised) -> Result<(), Fault> {
+pub(super) async fn prepared(shared: &Arc<RuntimeState>, wanted: &Supervised) -> Result<(), Fault> {
     let (shared, wanted) = (Arc::clone(shared), wanted.clone());
     // Reads and writes files, so it runs on a blocking thread.
     let made = tokio::task::spawn_blocking(move || prepare(&shared, &wanted)).await;
@@ -43,7 +43,7 @@ pub(super) fn etcd_dir(site: &SiteConfig) -> PathBuf {
     site.etcd_dir.clone().unwrap_or_else(on_path)
 }
 
-fn prepare(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
+fn prepare(shared: &RuntimeState, wanted: &Supervised) -> Result<(), Fault> {
     let volume = shared.volume(&wanted.slot);
     durable::create_folder(&volume).map_err(|error| Fault::from_error(&error))?;
     let address = shared.address(&wanted.slot)?;
@@ -98,13 +98,13 @@ fn on_path() -> PathBuf {
 }
 
 /// The address of a slot's member API.
-pub(super) fn member_api(shared: &Shared, slot: &Slot) -> Result<String, Fault> {
+pub(super) fn member_api(shared: &RuntimeState, slot: &Slot) -> Result<String, Fault> {
     let Address { bind, ports, .. } = shared.address(slot)?;
     Ok(SocketAddr::new(bind, ports.member).to_string())
 }
 
 /// Checks that the ports for the supervisor of a slot are free.
-fn free(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
+fn free(shared: &RuntimeState, wanted: &Supervised) -> Result<(), Fault> {
     let Address { bind, ports, .. } = shared.address(&wanted.slot)?;
     for port in [ports.member, ports.http] {
         host::listens(SocketAddr::new(bind, port)).map_err(Fault::host)?;
@@ -114,7 +114,7 @@ fn free(shared: &Shared, wanted: &Supervised) -> Result<(), Fault> {
 
 /// Keeps the supervisor of a slot running and its reports coming, until dropped. `asked` has the requests for a
 /// renewal since before its files were written.
-pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised, mut asked: watch::Receiver<u64>) {
+pub(super) async fn keep(shared: Arc<RuntimeState>, wanted: Supervised, mut asked: watch::Receiver<u64>) {
     let volume = shared.volume(&wanted.slot);
     let mut failures = 0_usize;
     loop {
@@ -157,7 +157,7 @@ pub(super) async fn keep(shared: Arc<Shared>, wanted: Supervised, mut asked: wat
 }
 
 /// Follows the reports and renews certificates; never ends by itself.
-async fn follow(shared: &Arc<Shared>, wanted: &Supervised, asked: &mut watch::Receiver<u64>) {
+async fn follow(shared: &Arc<RuntimeState>, wanted: &Supervised, asked: &mut watch::Receiver<u64>) {
     let renewals = async {
         loop {
             // Never fails: `shared` holds the sender. Without a request the check runs after `RENEW_INTERVAL`.

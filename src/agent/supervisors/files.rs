@@ -98,12 +98,12 @@ fn lasts(path: &Path) -> bool {
 }
 
 /// Whether the certificates of each slot are valid for long enough, as of the last minute.
-pub(crate) struct Lasting {
+pub(crate) struct ValidityCache {
     clock: Clock,
     seen: Mutex<BTreeMap<Slot, (u64, bool)>>,
 }
 
-impl Lasting {
+impl ValidityCache {
     pub(crate) fn new() -> Self {
         Self { clock: Clock::start(), seen: Mutex::default() }
     }

@@ -37,7 +37,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::ports::{Fault, Interrupted, Parts, Supervised};
+use crate::ports::{ByteStream, Fault, Interrupted, Supervised};
 
 /// Delay before the next connection: a supervisor that was just started does not listen yet.
 const DIAL_RETRY: Duration = Duration::from_millis(50);
@@ -205,7 +205,7 @@ impl Supervisors {
     /// Stores the reason why a supervisor cannot be started.
     pub fn blocked(&self, slot: &Slot, fault: Fault) {
         let text = fault.to_string();
-        let reason = fault.problem.unwrap_or_else(|| Reason::new(Code::HostFault).place(text));
+        let reason = fault.problem.unwrap_or_else(|| Reason::new(Code::HostFault).detail(text));
         let reason = reason.site(&slot.site);
         self.report(
             slot,
@@ -339,7 +339,7 @@ impl Supervisors {
         epoch: Epoch,
         after: Option<Revision>,
         alone: bool,
-    ) -> Result<Parts, Interrupted> {
+    ) -> Result<ByteStream, Interrupted> {
         let interrupted = |status: &tonic::Status| match status.code() {
             tonic::Code::OutOfRange => Interrupted::Gone(status.message().to_owned()),
             _ => Interrupted::Fault(refused(status)),

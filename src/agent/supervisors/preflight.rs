@@ -19,7 +19,7 @@ impl Supervisors {
             old && target.minor == 6 && report.process == Process::Running
         };
         for report in self.reports().into_iter().filter(changes) {
-            let unchecked = |fault| Reason::new(Code::VersionUnchecked).place(format!("its data: {fault}"));
+            let unchecked = |fault| Reason::new(Code::VersionUnchecked).detail(format!("its data: {fault}"));
             self.fit(&report.slot).await.map_err(unchecked)??;
         }
         Ok(())

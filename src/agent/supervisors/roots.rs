@@ -8,7 +8,7 @@ use quorate_api::member::{Report, RootsRequest};
 use quorate_core::controller::Stale;
 use quorate_core::id::{SiteName, Slot};
 use quorate_core::reason::{Code, Reason};
-use quorate_core::rotation::{Demand, Held};
+use quorate_core::rotation::{Demand, MemberRoots};
 
 use super::{Supervisors, bundles, refused};
 use crate::ports::Fault;
@@ -26,7 +26,7 @@ impl Supervisors {
     /// The same for provided roots. Their restarts wait for no window: the clients may have new certificates already.
     pub(crate) async fn survey_provided(
         &self,
-        judge: impl Fn(&Slot, &Held) -> Result<(), Code>,
+        judge: impl Fn(&Slot, &MemberRoots) -> Result<(), Code>,
     ) -> Vec<Reason> {
         self.judged(None, true, judge).await
     }
@@ -35,7 +35,7 @@ impl Supervisors {
         &self,
         from: Option<&SiteName>,
         urgent: bool,
-        judge: impl Fn(&Slot, &Held) -> Result<(), Code>,
+        judge: impl Fn(&Slot, &MemberRoots) -> Result<(), Code>,
     ) -> Vec<Reason> {
         let mut waits = Vec::new();
         // The number of a start is read before the question: an answer is never taken for that of a later start.
@@ -46,12 +46,12 @@ impl Supervisors {
                 Ok(held) => judge(&slot, &held),
                 Err(fault) => {
                     waits.push(
-                        Reason::new(Code::RootsUnknown).site(&slot.site).place(format!("{name}: {fault}")),
+                        Reason::new(Code::RootsUnknown).site(&slot.site).detail(format!("{name}: {fault}")),
                     );
                     continue;
                 }
             };
-            waits.extend(verdict.err().map(|code| Reason::new(code).site(&slot.site).place(name)));
+            waits.extend(verdict.err().map(|code| Reason::new(code).site(&slot.site).detail(name)));
             let stale = Stale { slot: slot.clone(), starts: report.starts, urgent };
             self.mark(&slot, from, (verdict == Err(Code::RootsUnread)).then_some(&stale));
         }
@@ -59,17 +59,17 @@ impl Supervisors {
     }
 
     /// The CA roots of the member of a slot.
-    pub(crate) async fn held(&self, slot: &Slot) -> Result<Held, Fault> {
+    pub(crate) async fn held(&self, slot: &Slot) -> Result<MemberRoots, Fault> {
         Ok(self.resolved(slot, &self.digests(slot).await?))
     }
 
-    fn resolved(&self, slot: &Slot, digests: &Held) -> Held {
+    fn resolved(&self, slot: &Slot, digests: &MemberRoots) -> MemberRoots {
         let path = self.slots.lock().get(slot).map(|state| state.index.clone());
         path.as_deref().map(bundles::index).unwrap_or_default().resolve(digests)
     }
 
     /// The certificates in its bundles, as they are.
-    async fn digests(&self, slot: &Slot) -> Result<Held, Fault> {
+    async fn digests(&self, slot: &Slot) -> Result<MemberRoots, Fault> {
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client(slot)?.roots(RootsRequest {})).await;
         let answer = answer.map_err(|_| Fault::new("its supervisor does not answer"))?;
         let Report { format: kind, body, .. } = answer.map_err(|status| refused(&status))?.into_inner();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_api::manifest::parse_each;
 
-use self::file::Place;
+use self::file::ManifestFile;
 pub(super) use self::file::document;
 pub(super) use self::preview::{Preview, Restore};
 use super::Outcome;
@@ -140,7 +140,7 @@ pub(super) async fn put(
 pub(super) fn for_all(clients: &[Client], mut previews: Vec<Preview>) -> Vec<Preview> {
     let pods: Vec<_> = clients.iter().filter_map(Client::pod).cloned().collect();
     for preview in previews.iter_mut().filter(|_| !pods.is_empty()) {
-        preview.place = Place::Clusters(pods.clone());
+        preview.place = ManifestFile::Clusters(pods.clone());
         // The other clusters may hold something else.
         preview.unchanged &= pods.len() == 1;
     }
@@ -167,7 +167,7 @@ pub(super) async fn previews(client: &Client, file: &str, text: &str) -> Result<
     for manifest in documents.into_iter().flatten() {
         let key = manifest.key.clone();
         let report = client.view(key.namespace.as_str(), key.name.as_str()).await?;
-        let place = Place::find(&site, report.as_ref(), &key)?;
+        let place = ManifestFile::find(&site, report.as_ref(), &key)?;
         let text = document(text, &key).unwrap_or_else(|| text.to_owned());
         previews.push(Preview::new(&site, report.as_ref(), manifest, text, place));
     }
@@ -190,8 +190,10 @@ fn confirm(yes: bool, output: Plain) -> Result<(), Failure> {
 async fn write(preview: &Preview) -> Result<(), Failure> {
     let Preview { key, document, place, restore, .. } = preview;
     let pods = match place {
-        Place::New(path) | Place::Known(path) => return file::write(path, &place.content(key, document)?),
-        Place::Clusters(pods) => pods,
+        ManifestFile::New(path) | ManifestFile::Known(path) => {
+            return file::write(path, &place.content(key, document)?);
+        }
+        ManifestFile::Clusters(pods) => pods,
     };
     // No object changes unless all of them can.
     for dry_run in [true, false] {

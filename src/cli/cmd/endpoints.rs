@@ -47,7 +47,7 @@ pub(super) struct Args {
 
 /// The output.
 #[derive(Debug, PartialEq, Eq, serde::Serialize)]
-struct Known {
+struct Endpoints {
     /// `NAMESPACE/NAME`.
     federation: String,
     endpoints: Vec<String>,
@@ -60,7 +60,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let config = target.config()?;
     let state_dir = target.state_dir(config.as_ref());
     let known = match target::federation(&client, federation.as_deref()).await {
-        Ok(status) => Known { federation: full_name(&status), endpoints: status.endpoints },
+        Ok(status) => Endpoints { federation: full_name(&status), endpoints: status.endpoints },
         Err(failure) if here && matches!(failure.exit, Exit::Unreachable | Exit::Timeout) => {
             let Some(known) = listed(state_dir, federation.as_deref()).await else { return Err(failure) };
             eprintln!("note: the agent does not answer; these endpoints are from etcd's member list");
@@ -92,7 +92,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn render(known: &Known, output: Plain) -> Result<String, Failure> {
+fn render(known: &Endpoints, output: Plain) -> Result<String, Failure> {
     match output {
         Plain::Json => json::json(known),
         Plain::Yaml => json::yaml(known),
@@ -101,7 +101,7 @@ fn render(known: &Known, output: Plain) -> Result<String, Failure> {
 }
 
 /// Environment variables for `etcdctl`. A shell evaluates them, and the URLs come from other sites: they are quoted.
-fn variables(known: &Known, credentials: Option<&Credentials>) -> String {
+fn variables(known: &Endpoints, credentials: Option<&Credentials>) -> String {
     let mut all = vec![("ENDPOINTS", OsString::from(known.endpoints.join(",")))];
     if let Some(Credentials { root, pair }) = credentials {
         all.extend([("CACERT", root.into()), ("CERT", (&pair.cert).into()), ("KEY", (&pair.key).into())]);

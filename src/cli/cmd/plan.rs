@@ -164,7 +164,7 @@ pub(super) fn paste_for(reason: &Reason, members: &[MemberStatus], operation: Op
             Some(Paste { when, ..paste })
         }
         // These end by themselves or by their remedy; an override would only hide them.
-        Code::AlarmActive if reason.place.as_deref() == Some(AlarmKind::NoSpace.name()) => None,
+        Code::AlarmActive if reason.detail.as_deref() == Some(AlarmKind::NoSpace.name()) => None,
         Code::TooSoon | Code::SpecDrift | Code::NoBackup => None,
         _ => exception(operation?, reason.rule()?),
     }

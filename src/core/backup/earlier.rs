@@ -33,9 +33,9 @@ pub(crate) fn surveyed(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reaso
         let reason = match surveys(s).find(|(name, _)| *name == site).map(|(_, survey)| survey) {
             Some(Survey { complete: true, .. }) => continue,
             Some(Survey { unreadable: Some(why), .. }) => {
-                Reason::new(Code::StoreUnreadable).place(why.clone())
+                Reason::new(Code::StoreUnreadable).detail(why.clone())
             }
-            Some(_) | None => Reason::new(Code::BackupAuditing).place("it looks for backups of this name"),
+            Some(_) | None => Reason::new(Code::BackupAuditing).detail("it looks for backups of this name"),
         };
         return Err(reason.site(site));
     }
@@ -73,7 +73,7 @@ pub(crate) fn permits_empty(s: Situation<'_>, sites: &[SiteName]) -> Result<(), 
     let text = format!(
         "uid {uid}, up to revision {revision}, in {place}. {how}; to start empty, add {uid} to spec.bootstrap.abandon"
     );
-    Err(Reason::new(Code::BackupsExist).site(site).place(text))
+    Err(Reason::new(Code::BackupsExist).site(site).detail(text))
 }
 
 /// Whether the epoch of a restore is a new one. The lines of an earlier restore may still be in the file.
@@ -84,7 +84,7 @@ pub(crate) fn epoch_is_new(s: Situation<'_>, restore: &RestoreSpec) -> Result<()
         Err(Reason::new(Code::RestoreUsed)
             .site(site)
             .numbers(earlier.epoch.0, restore.confirm.epoch.0)
-            .place(earlier.place.clone()))
+            .detail(earlier.place.clone()))
     })
 }
 

@@ -53,5 +53,5 @@ pub fn judge(set: &Set, etcd: &Evidence) -> Verdict {
 /// The reason for backups up to a revision whose state etcd does not hold.
 pub fn diverged(site: &SiteName, place: &str, revision: Revision) -> Reason {
     let text = format!("{place} have a revision {revision} that etcd does not have");
-    Reason::new(Code::BackupDiverged).site(site).place(text)
+    Reason::new(Code::BackupDiverged).site(site).detail(text)
 }

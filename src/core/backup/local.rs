@@ -157,7 +157,7 @@ impl BackupState {
 
     /// The most serious problem.
     fn problem(&self, rejected: Option<&String>) -> Option<Reason> {
-        let about = |code, text: &String| Reason::new(code).site(&self.site).place(text);
+        let about = |code, text: &String| Reason::new(code).site(&self.site).detail(text);
         let forked = self.problems.values().find(|set_problem| set_problem.code == Code::BackupDiverged);
         let damage = || self.sets.as_ref()?.newest()?.damage();
         (self.divergence().map(|at| history::diverged(&self.site, "the backups", at)))

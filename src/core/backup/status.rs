@@ -176,7 +176,9 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
             }
             Some((_, age)) => format!("the site is unreachable, and its last report is {age} min old"),
         };
-        return Err(Reason::new(Code::BackupNotCopied).maybe_site(missing.map(|site| &site.name)).place(why));
+        return Err(Reason::new(Code::BackupNotCopied)
+            .maybe_site(missing.map(|site| &site.name))
+            .detail(why));
     }
     if let (Some(age), Some(every)) = (age_s(view), every_s)
         && age > 2 * every

@@ -320,7 +320,7 @@ fn a_request_is_fulfilled_by_sites_that_have_read_their_files_since() {
 
 #[test]
 fn a_new_reason_travels_under_a_code_that_older_agents_know() {
-    let reason = Reason::new(Code::BackupUnverified).place("no room");
+    let reason = Reason::new(Code::BackupUnverified).detail("no room");
     let mut view = holding("", [("a", 5, 9); 3]);
     *copies(&mut view, 1) = copies(&mut view, 1).clone().with_problem(Some(reason.clone()));
     assert_eq!(copies(&mut view, 1).problem.as_ref().map(|sent| sent.code), Some(Code::BackupFailed));

@@ -47,7 +47,7 @@ impl Controller {
         let Some(held) = self.held(&incarnation.slot) else {
             let name = incarnation.slot.name(&self.names.federation.name);
             return Some(
-                local(Code::IsolationUnknown).place(format!("member {name} has not reported its CA roots")),
+                local(Code::IsolationUnknown).detail(format!("member {name} has not reported its CA roots")),
             );
         };
         if held.bundles.constraints != Delivery::Read {

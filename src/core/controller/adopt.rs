@@ -1,7 +1,7 @@
 //! Adopts an external etcd (ADR 4): its CA, its members at the site that declares them, and the record once the etcd
 //! was seen as declared.
 
-use crate::adopt::{self, CertificateRequest, Foreign};
+use crate::adopt::{self, CertificateRequest, ExternalEtcd};
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{ListedMember, LocalMember, Status};
 use crate::federation::spec::AdoptSpec;
@@ -211,7 +211,7 @@ impl Controller {
     pub(super) fn finish_adoption(&mut self) {
         let Some(adopt) = self.declares() else { return };
         let statuses: Vec<Status> = self.observer.external().cloned().collect();
-        let seen = Foreign { statuses: &statuses, list: self.observer.external_list() };
+        let seen = ExternalEtcd { statuses: &statuses, list: self.observer.external_list() };
         match adopt::taken(adopt, self.record.epoch, &self.names.federation.name, seen) {
             Ok(seeded) => {
                 let (cluster, members) = (seeded.cluster, self.listed().count());

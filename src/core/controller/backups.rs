@@ -164,7 +164,7 @@ impl Controller {
         }
         self.commands.push(Command::AuditBackups);
         Decision::Wait(
-            Reason::new(Code::BackupAuditing).site(&self.names.site).place("a voter is about to be removed"),
+            Reason::new(Code::BackupAuditing).site(&self.names.site).detail("a voter is about to be removed"),
         )
     }
 

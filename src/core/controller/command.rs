@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use super::{Failure, Question, Reply, RequestId, RoundId, Sender};
 use crate::adopt::CertificateRequest;
 use crate::backup::{BackupJob, Wanted};
-use crate::comparison::Way;
+use crate::comparison::HashSource;
 use crate::executor::{Call, Effect};
 use crate::federation::member::{Grant, Mark, OutsideMark};
 use crate::federation::observed::{Alarm, SiteObservation};
@@ -214,7 +214,7 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Comparison {
     /// The method.
-    pub way: Way,
+    pub hash_source: HashSource,
     /// The leader.
     pub slot: Slot,
     /// A follower with equal data, which is asked in place of the leader.

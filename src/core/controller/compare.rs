@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::comparison::{self, Way};
+use crate::comparison::{self, HashSource};
 use crate::federation::observed::{AlarmKind, DataCheck, ListedMember, MemberList};
 use crate::id::{MemberId, Term};
 use crate::reason::Code;
@@ -36,7 +36,7 @@ pub(super) struct Comparisons {
     /// Whether etcd has found a difference: a CORRUPT alarm is active.
     alarmed: bool,
     /// The member, the method and the start of the comparison in progress.
-    underway: Option<(Compared, Way, u64)>,
+    underway: Option<(Compared, HashSource, u64)>,
     due: u64,
 }
 
@@ -115,17 +115,21 @@ impl Controller {
             alarmed || self.last.decision.reason().is_some_and(|reason| reason.code == Code::DataUnproven);
         // Rule I9: a new voter is compared once more, and removed immediately if its data differ.
         let promoted = all.at.contains_key(&(member.id, false)) && !all.at.contains_key(&(member.id, true));
-        let way = comparison::way(size, member.learner || promoted, waits);
+        let hash_source = comparison::hash_source(size, member.learner || promoted, waits);
         // The leader has the highest load: a follower whose data are known to be equal may replace it here.
         let stands_in =
             |m: &&ListedMember| m.id != *leader && m.id != member.id && alive(m.id) && all.equal(m.id);
-        let instead = list.iter().find(stands_in).filter(|_| way == Way::Large).and_then(|m| self.target(m));
+        let instead = list
+            .iter()
+            .find(stands_in)
+            .filter(|_| hash_source == HashSource::Large)
+            .and_then(|m| self.target(m));
         let (compared, slot, limit_ms) =
             ((member.id, !member.learner), slot.clone(), comparison::limit_ms(size));
-        self.observer.comparisons.underway = Some((compared, way, now));
+        self.observer.comparisons.underway = Some((compared, hash_source, now));
         self.observer.comparisons.due = now + PACE_MS;
         self.commands.push(Command::Compare(Box::new(Comparison {
-            way,
+            hash_source,
             slot,
             instead,
             target,
@@ -136,13 +140,13 @@ impl Controller {
 
     pub(super) fn compared(&mut self, hashes: Option<Hashes>) {
         let (now, all) = (self.now, &mut self.observer.comparisons);
-        let Some(((member, as_voter), way, begun)) = all.underway.take() else { return };
+        let Some(((member, as_voter), hash_source, begun)) = all.underway.take() else { return };
         // Hashes with different compacted revisions are not comparable: retried.
         let comparable = hashes.filter(|hashes| hashes.ours.compacted == hashes.theirs.compacted);
         let Some(Hashes { revision, ours, theirs }) = comparable else {
             let (misses, until) = all.misses.entry((member, as_voter)).or_default();
             *misses += 1;
-            let (rest, all_sites) = comparison::rest_ms(way, now.saturating_sub(begun), *misses);
+            let (rest, all_sites) = comparison::rest_ms(hash_source, now.saturating_sub(begun), *misses);
             *until = now + rest;
             if all_sites {
                 all.due = all.due.max(now + rest);

@@ -119,7 +119,7 @@ impl Controller {
     pub(super) fn crash_loop(&self, report: &MemberReport) -> Option<Reason> {
         let fatal =
             self.starts_of(&report.slot)?.fatal.clone().filter(|_| report.process != Process::Running)?;
-        let reason = Reason::new(Code::EtcdExits).site(&self.names.site).place(fatal);
+        let reason = Reason::new(Code::EtcdExits).site(&self.names.site).detail(fatal);
         let member = node::current(&self.record, &report.slot).and_then(|i| i.member);
         (report.process != Process::Stopped).then_some(Reason { member, ..reason })
     }

@@ -119,7 +119,7 @@ pub enum Input {
     /// Of `Certify`: how many necessary certificates are missing, and the last error.
     Certified(Result<(usize, Option<Failure>), Failure>),
     /// Of `ReadRoots`; none if the supervisor has not answered.
-    RootsRead(Slot, Option<crate::rotation::Held>),
+    RootsRead(Slot, Option<crate::rotation::MemberRoots>),
     /// Of `Sponsorship`.
     SponsorshipChanged(Result<(), Failure>),
     /// Of `Sign` and `Sponsor`.

@@ -64,7 +64,7 @@ pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
 pub use publish::Published;
 pub use question::{Question, Reply, RequestId, RoundId, Sender};
-pub use routes::Others;
+pub use routes::RemoteMembers;
 
 /// Between two reconciles while a change is desired or something is wrong.
 const ACTIVE_MS: u64 = 250;

@@ -58,10 +58,10 @@ impl Controller {
         // the local one: that is the record in question.
         let lost =
             |m: &ListedMember| self.local_spec.as_ref().is_some_and(|own| own.lost_members.contains(&m.id));
-        let came = self.voters(|m| {
+        let outcome = self.voters(|m| {
             (lost(m) && !self.hosts(&self.names.site, m)) || records.keys().any(|site| self.hosts(site, m))
         });
-        if came <= n - quorum(n).min(n) && n > 1 {
+        if outcome <= n - quorum(n).min(n) && n > 1 {
             self.recovery.enough_at = None;
             return;
         }

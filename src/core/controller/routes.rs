@@ -9,7 +9,7 @@ use crate::trust;
 
 /// The members of other sites. Unknown values leave the previous ones in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Others {
+pub struct RemoteMembers {
     /// The addresses that the sites publish for their own members.
     pub endpoints: Vec<MemberEndpoint>,
     /// All slots of the federation that have a member or should have one.
@@ -22,9 +22,9 @@ pub struct Others {
 
 impl Controller {
     /// The members of other sites.
-    pub fn other_members(&self) -> Others {
+    pub fn other_members(&self) -> RemoteMembers {
         if self.at_rest() {
-            return Others { slots: Some(Vec::new()), ..Others::default() };
+            return RemoteMembers { slots: Some(Vec::new()), ..RemoteMembers::default() };
         }
         let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
         let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
@@ -32,7 +32,7 @@ impl Controller {
             .zip(self.desired())
             .map(|(view, desired)| self.about_to_leave(view, &desired))
             .unwrap_or_default();
-        Others { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
+        RemoteMembers { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
     }
 
     /// The local slots whose members are to be removed, once another voter serves and stays.

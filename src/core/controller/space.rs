@@ -112,7 +112,7 @@ impl Controller {
             }
             blocked if self.now - since >= RECLAIM_TIMEOUT_MS => Err(blocked
                 .or_else(|| possible(view).err())
-                .unwrap_or_else(|| Reason::new(Code::HealthUnproven).site(&view.me).place("no progress"))),
+                .unwrap_or_else(|| Reason::new(Code::HealthUnproven).site(&view.me).detail("no progress"))),
             _ => self.advance_request(view, stage.clone(), since),
         };
         match next {

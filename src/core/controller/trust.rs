@@ -6,7 +6,7 @@ use super::{Command, Controller, Failure, Note, Sponsorship};
 use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState, MemberReport, Process};
 use crate::id::{Digest, PeerUrl, SiteName, Slot};
 use crate::isolation::Delivery;
-use crate::rotation::Held;
+use crate::rotation::MemberRoots;
 use crate::trust::{self, Roots};
 
 /// While files or certificates are on their way to a member.
@@ -47,7 +47,7 @@ struct Reading {
 enum Answer {
     Pending,
     Failed,
-    Held(Held),
+    Held(MemberRoots),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Controller {
     }
 
     /// The roots of the member of a slot, as its supervisor has reported them since the last start.
-    pub(super) fn held(&self, slot: &Slot) -> Option<&Held> {
+    pub(super) fn held(&self, slot: &Slot) -> Option<&MemberRoots> {
         match &self.reading(slot)?.answer {
             Answer::Held(held) => Some(held),
             Answer::Pending | Answer::Failed => None,
@@ -146,7 +146,7 @@ impl Controller {
         }
     }
 
-    pub(super) fn roots_read(&mut self, slot: &Slot, held: Option<Held>) {
+    pub(super) fn roots_read(&mut self, slot: &Slot, held: Option<MemberRoots>) {
         if let Some(reading) = self.trusting.readings.iter_mut().find(|reading| reading.slot == *slot) {
             reading.asking = false;
             match (held, &reading.answer) {
@@ -161,7 +161,7 @@ impl Controller {
     /// that does not answer.
     pub(super) fn with_loaded_roots(&self, slot: &Slot, options: &EtcdOptions) -> EtcdOptions {
         let trusts = match self.reading(slot).map(|reading| &reading.answer) {
-            Some(Answer::Held(Held { loaded: Some(loaded), .. })) => {
+            Some(Answer::Held(MemberRoots { loaded: Some(loaded), .. })) => {
                 self.facts.roots.sites(loaded).cloned().collect()
             }
             Some(Answer::Failed) => options.trusts.clone(),

@@ -152,7 +152,7 @@ impl Executor {
     }
 
     fn refused(&self, why: &str, member: Option<MemberId>) -> Reason {
-        Reason { member, ..Reason::new(Code::EtcdRefused).site(&self.id.me).place(why) }
+        Reason { member, ..Reason::new(Code::EtcdRefused).site(&self.id.me).detail(why) }
     }
 
     fn unknown(&self) -> Reason {

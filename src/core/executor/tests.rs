@@ -116,7 +116,7 @@ fn records(story: &Story, lines: &[Vec<&str>]) -> BTreeMap<SiteName, Record> {
 }
 
 /// The world around an executor.
-struct Stage<'a> {
+struct Fixture<'a> {
     story: &'a Story,
     view: View,
     lines: Vec<Vec<&'a str>>,
@@ -126,7 +126,7 @@ struct Stage<'a> {
     fresh: OpId,
 }
 
-impl Stage<'_> {
+impl Fixture<'_> {
     fn odd(&self, what: &str, how: &str) -> bool {
         self.lines.iter().any(|words| words[..2] == ["odd", what] && words[2..].contains(&how))
     }
@@ -260,7 +260,7 @@ pub(crate) fn run(story: &Story, facts: &[String], runs: u8) -> String {
     let (first, view, mut out) = (records(story, &lines), story.view(), String::new());
     let id = Identity { me: view.me.clone(), uid: Uid(7), epoch: Epoch(1), deadline_ms: 7_000 };
     let (records, list) = (first.clone(), view.list.clone().unwrap());
-    let mut stage = Stage { story, view, lines, records, list, roles: 0, fresh: OpId(0) };
+    let mut stage = Fixture { story, view, lines, records, list, roles: 0, fresh: OpId(0) };
     for number in 0..runs {
         for (site, record) in &first {
             if stage.odd(site.as_str(), "insists") {

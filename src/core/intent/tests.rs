@@ -59,7 +59,7 @@ fn each_kind_says_what_it_changes_and_of_whom() {
 #[test]
 fn a_member_comes_with_its_addition_and_its_promotion() {
     let peer_url = PeerUrl("https://west:2380".into());
-    let came = |kind, id, url: &str| {
+    let outcome = |kind, id, url: &str| {
         let operation = Operation { kind: OperationKind::ScaleUp, source: None, new: None };
         let listed =
             ListedMember { id: MemberId(id), name: "".into(), peer_url: PeerUrl(url.into()), learner: false };
@@ -72,9 +72,9 @@ fn a_member_comes_with_its_addition_and_its_promotion() {
             incarnation: IncarnationId(1),
         })
     };
-    assert!(came(add(), 3, &peer_url.0) && !came(add(), 3, "https://east:2380"));
-    assert!(came(PROMOTE, 3, &peer_url.0) && !came(PROMOTE, 2, &peer_url.0));
-    assert!(!came(REMOVE, 3, &peer_url.0));
+    assert!(outcome(add(), 3, &peer_url.0) && !outcome(add(), 3, "https://east:2380"));
+    assert!(outcome(PROMOTE, 3, &peer_url.0) && !outcome(PROMOTE, 2, &peer_url.0));
+    assert!(!outcome(REMOVE, 3, &peer_url.0));
 }
 
 #[test]

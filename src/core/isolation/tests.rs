@@ -16,10 +16,10 @@ fn a_restart_is_due_only_once_the_files_have_what_it_is_for() {
         users: roots("01").into_iter().zip([false, true]).collect(),
         ..BundleIndex::default()
     };
-    let held = |files, loaded: Option<&str>| Held {
+    let held = |files, loaded: Option<&str>| MemberRoots {
         files: roots(files),
         loaded: loaded.map(roots),
-        ..Held::default()
+        ..MemberRoots::default()
     };
     for (files, loaded, expected) in [
         ("ab", Some("ab"), (Undelivered, Undelivered)),
@@ -61,7 +61,7 @@ fn old_certificates_count_until_they_expire_or_their_root_is_dropped() {
 #[test]
 fn the_status_names_an_end_only_if_every_site_knows_one() {
     let until = |seconds: u64| {
-        Some(Reason::new(Code::UnscopedCertificates).numbers(seconds, 0).place(seconds.to_string()))
+        Some(Reason::new(Code::UnscopedCertificates).numbers(seconds, 0).detail(seconds.to_string()))
     };
     let found = |exposures: &[Option<Reason>]| {
         let mut view =

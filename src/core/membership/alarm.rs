@@ -28,7 +28,7 @@ pub fn reason(view: &View, alarm: Alarm) -> Reason {
     Reason::new(Code::AlarmActive)
         .member(alarm.member)
         .maybe_site(view.site_of(alarm.member))
-        .place(alarm.kind.name())
+        .detail(alarm.kind.name())
 }
 
 /// The one voter whose data differ from those of most others, according to etcd.

@@ -285,7 +285,9 @@ impl Tokens {
                     format!("voter {} at site {site} is missing", other.id)
                 },
             );
-            return Err(about(Code::NoSlack).numbers(now.alive as u64, now.quorum as u64 + 1).place(missing));
+            return Err(about(Code::NoSlack)
+                .numbers(now.alive as u64, now.quorum as u64 + 1)
+                .detail(missing));
         }
         // Each restart without a margin is followed by an election.
         if view.leader_changes >= 2 && margin > 0 {
@@ -311,7 +313,7 @@ pub fn sound(view: &View, m: &MemberView) -> Result<(), Reason> {
     } else {
         return Ok(());
     };
-    Err(Reason::new(Code::HealthUnproven).member(m.id).maybe_site(m.site()).place(lacks))
+    Err(Reason::new(Code::HealthUnproven).member(m.id).maybe_site(m.site()).detail(lacks))
 }
 
 /// Whether every voter is healthy, and has the data of the leader.

@@ -504,7 +504,7 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
         let reason = match next.filter(|next| n > 1 && !restart::has_margin(view, desired, next)) {
             Some(next) => {
                 let pause = Reason::new(Code::RestartPausesWrites).member(next.id).maybe_site(next.site());
-                pause.numbers(pause_s(desired), 0).place(slot.site.as_str())
+                pause.numbers(pause_s(desired), 0).detail(slot.site.as_str())
             }
             None => Reason::new(Code::PeerRootsUnread).member(m.id).maybe_site(m.site()),
         };

@@ -167,7 +167,7 @@ fn way(view: &View, desired: &Desired) -> Result<(), Reason> {
                 return Err(about(Code::UpgradeOfSingleVoter, m));
             }
             0 | 1 => {}
-            _ => return Err(about(Code::UpgradeSkipsMinor, m).place(format!("{own} to {version}"))),
+            _ => return Err(about(Code::UpgradeSkipsMinor, m).detail(format!("{own} to {version}"))),
         }
     }
     Ok(())
@@ -182,13 +182,13 @@ fn agreed(view: &View, desired: &Desired) -> Result<(), Reason> {
 fn installed(view: &View, desired: &Desired, m: &MemberView) -> Result<(), Reason> {
     let installed = m.site().and_then(|site| view.reachable(site)?.installed.as_ref());
     let Some(installed) = installed.filter(|installed| installed.version == desired.options.version) else {
-        return Err(about(Code::VersionUnchecked, m).place(desired.options.version.clone()));
+        return Err(about(Code::VersionUnchecked, m).detail(desired.options.version.clone()));
     };
     let found = installed.found.clone().map_err(|reason| reason.member(m.id).maybe_site(m.site()))?;
     let in_use = view.voters().any(|other| other.version == Some(found));
     if found.minor == FIRST_TARGET_3_7.minor && found < FIRST_TARGET_3_7 && !in_use {
         let why = format!("{found} does not start on data that 3.5 has written; {FIRST_TARGET_3_7} does");
-        return Err(about(Code::VersionUnsafe, m).place(why));
+        return Err(about(Code::VersionUnsafe, m).detail(why));
     }
     Ok(())
 }
@@ -211,12 +211,12 @@ fn direction(view: &View, desired: &Desired) -> Result<Option<Move>, Reason> {
         return raised.map_or(Ok(None), |m| Err(about(Code::StorageVersionPending, m)));
     }
     if !desired.update.allow_downgrade {
-        return Err(about(Code::DowngradeNotAllowed, newer).place(desired.options.version.clone()));
+        return Err(about(Code::DowngradeNotAllowed, newer).detail(desired.options.version.clone()));
     }
     let stuck = |v: &Version| v.minor == FIRST_SOURCE_3_7.minor && *v < FIRST_SOURCE_3_7;
     match view.voters().find_map(|m| Some((m, m.version.filter(stuck)?))) {
         Some((m, own)) => Err(about(Code::VersionUnsafe, m)
-            .place(format!("{own} cannot be downgraded; {FIRST_SOURCE_3_7} can"))),
+            .detail(format!("{own} cannot be downgraded; {FIRST_SOURCE_3_7} can"))),
         None => Ok(Some(Move::EnableDowngrade)),
     }
 }

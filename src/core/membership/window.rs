@@ -26,7 +26,7 @@ pub fn open(view: &View, desired: &Desired) -> Result<(), Reason> {
     }
     match &desired.maintenance.opening {
         Some(opening) if desired.maintenance.unix_s < opening.unix_s && !space::is_full(view) => {
-            Err(Reason::new(Code::OutsideWindow).site(&view.me).place(opening.text.clone()))
+            Err(Reason::new(Code::OutsideWindow).site(&view.me).detail(opening.text.clone()))
         }
         _ => Ok(()),
     }

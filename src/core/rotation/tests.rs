@@ -8,7 +8,7 @@ fn set(number: u64) -> Set {
 /// One site rotates. Its members and those of other sites get their files late, and restart at any time.
 struct Mesh {
     rotation: Rotation,
-    members: [Held; 5],
+    members: [MemberRoots; 5],
     restarts: usize,
     made: u64,
 }
@@ -16,11 +16,11 @@ struct Mesh {
 impl Mesh {
     fn new() -> Self {
         let first = set(0).to_vec();
-        let member = |own: bool| Held {
+        let member = |own: bool| MemberRoots {
             files: first.clone(),
             loaded: Some(first.clone()),
             issuers: if own { first.clone() } else { Vec::new() },
-            ..Held::default()
+            ..MemberRoots::default()
         };
         let members = [true, true, false, false, false].map(member);
         Self { rotation: Rotation::of(set(0)), members, restarts: 0, made: 0 }
@@ -46,7 +46,7 @@ impl Mesh {
             }
             let application = self.rotation.signing(true).unwrap();
             for root in self.members.iter().flat_map(|m| &m.issuers).chain(&application) {
-                let trusts = |m: &Held| m.loaded.as_ref().unwrap_or(&m.files).contains(root);
+                let trusts = |m: &MemberRoots| m.loaded.as_ref().unwrap_or(&m.files).contains(root);
                 assert!(self.members.iter().all(trusts), "{phase:?}: {:#?}", self.members);
             }
             if self.members.iter().all(|member| demand.judge(member).is_ok()) {
@@ -57,7 +57,7 @@ impl Mesh {
         panic!("it does not end: {:?}", self.rotation);
     }
 
-    fn knows(&self, number: u64, of: fn(&Held) -> &[Digest]) -> bool {
+    fn knows(&self, number: u64, of: fn(&MemberRoots) -> &[Digest]) -> bool {
         self.members.iter().any(|member| of(member).contains(&set(number)[1]))
     }
 }
@@ -113,5 +113,5 @@ fn a_member_that_does_not_trust_the_old_client_root_needs_no_new_one() {
     let mut rotation = Rotation::of(set(0));
     rotation.begin(false, [set(1), set(2)]);
     let files = [&set(0)[..2], &set(1)[..2]].concat();
-    assert_eq!(rotation.demand().judge(&Held { files, ..Held::default() }), Ok(()));
+    assert_eq!(rotation.demand().judge(&MemberRoots { files, ..MemberRoots::default() }), Ok(()));
 }

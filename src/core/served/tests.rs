@@ -104,7 +104,7 @@ fn a_site_rejects_options_only_for_its_own_member() {
     let mut c = case();
     assert_eq!(accepted(&c.view), Ok(()));
     c.reject();
-    assert_eq!(accepted(&c.view).unwrap_err().place.as_deref(), Some("bad flag"));
+    assert_eq!(accepted(&c.view).unwrap_err().detail.as_deref(), Some("bad flag"));
     Arc::make_mut(c.view.sites[0].observation.as_mut().unwrap()).rejected = Some(Box::new(exit(2)));
     assert_eq!(accepted(&c.view), Ok(()));
 }

@@ -9,7 +9,7 @@ use crate::controller::{Failure, Sponsorship, Stale};
 use crate::federation::member::Process;
 use crate::id::{Digest, Slot};
 use crate::reason::{Code, Reason};
-use crate::rotation::Held;
+use crate::rotation::MemberRoots;
 use crate::trust::{self, Roots};
 
 /// How long a member is away for a restart.
@@ -127,13 +127,13 @@ impl World {
     }
 
     /// The answer of a supervisor about its roots.
-    pub(super) fn held(&self, s: usize, slot: &Slot) -> Option<Held> {
+    pub(super) fn held(&self, s: usize, slot: &Slot) -> Option<MemberRoots> {
         let site = &self.sites[s];
         let v = site.volumes.iter().position(|volume| volume.slot == *slot && volume.supervised)?;
         let loaded = self.node(s, v).filter(|node| node.running).map(|node| digests(node.trusts));
         let files = site.trust.files(self.now);
         let issuers = digests(site.volumes[v].issuer.unwrap_or(site.trust.own) & files);
-        Some(Held { files: digests(files), loaded, issuers, ..Held::default() })
+        Some(MemberRoots { files: digests(files), loaded, issuers, ..MemberRoots::default() })
     }
 
     /// Changes the issuer of the peer certificates. A sponsor decides as its agent would, by its own view.

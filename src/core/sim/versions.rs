@@ -43,7 +43,7 @@ impl Cluster {
 
 impl World {
     pub(super) fn inspect(&self, s: usize, version: &str) -> Result<Version, Reason> {
-        let missing = Reason::new(Code::EtcdMissing).place(version);
+        let missing = Reason::new(Code::EtcdMissing).detail(version);
         if self.sites[s].setup.lacks_etcd { Err(missing) } else { Ok(program(version)) }
     }
 

@@ -111,7 +111,8 @@ fn an_etcd_trusts_a_replaced_site_until_it_has_read_the_new_root() {
     assert_eq!((roots.of(&site("north")), roots.of(&site("south"))), (Some(new), None));
     assert_eq!(roots.sites(&[own, old]).collect::<Vec<_>>(), [&site("east")]);
     let judged = |files: &[Digest], loaded: Option<&[Digest]>| {
-        let held = Held { files: files.into(), loaded: loaded.map(Into::into), ..Held::default() };
+        let held =
+            MemberRoots { files: files.into(), loaded: loaded.map(Into::into), ..MemberRoots::default() };
         (roots.delivered(&held), roots.unread(&held).count(), roots.trusts_replaced(&held))
     };
     assert_eq!(judged(&[own, old], Some(&[own, old])), (false, 0, false));

@@ -54,7 +54,7 @@ pub struct Follow<'a> {
 
 /// The result of [`Follow::write`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Came {
+pub enum WriteOutcome {
     /// An incremental backup; none if nothing changed.
     Written(Option<Box<Entry>>),
     /// The next changes are gone; a full snapshot has to follow.
@@ -105,7 +105,7 @@ impl<'a> Follow<'a> {
         changes: &mut Changes,
         pace: Pace,
         stop: impl Future<Output = ()>,
-    ) -> Result<Came, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let status = asked(self.client, self.client.status().await)?;
         // A restored etcd may use the same endpoint: its revisions are different ones.
         if status.header.cluster_id != self.cluster {
@@ -147,7 +147,7 @@ impl<'a> Follow<'a> {
         }
         let revision = rows.revision;
         if revision == self.last {
-            return Ok(Came::Written(None));
+            return Ok(WriteOutcome::Written(None));
         }
         let sidecar = self.leases.sidecar(self.client).await?;
         if sidecar.auth_revision != self.auth {
@@ -174,7 +174,7 @@ impl<'a> Follow<'a> {
         let entry = Entry { segment: Some(segment), ..self.identity.entry(Kind::Delta, Some(&status)) };
         let entry = self.journal.append(entry).await?;
         self.last = revision;
-        Ok(Came::Written(Some(Box::new(entry))))
+        Ok(WriteOutcome::Written(Some(Box::new(entry))))
     }
 
     /// The revisions that etcd had acknowledged when the backup was stopped, and that it did not get in time.
@@ -189,9 +189,9 @@ impl<'a> Follow<'a> {
         Some(Hash { rev, hash: hash.hash, compact_rev: hash.compact_revision })
     }
 
-    async fn broken(&mut self, reason: &str, why: &str, status: &Status) -> Result<Came, Error> {
+    async fn broken(&mut self, reason: &str, why: &str, status: &Status) -> Result<WriteOutcome, Error> {
         let gap = Some(Break { after_rev: self.last, reason: reason.into() });
         self.journal.append(Entry { gap, ..self.identity.entry(Kind::Break, Some(status)) }).await?;
-        Ok(Came::Broken(format!("after revision {}: {why}", self.last)))
+        Ok(WriteOutcome::Broken(format!("after revision {}: {why}", self.last)))
     }
 }

@@ -132,7 +132,7 @@ pub async fn willing(client: &EtcdClient) -> Result<(EtcdClient, Option<Alone>),
 }
 
 /// A database that is being received.
-struct Coming {
+struct Download {
     parts: mpsc::Receiver<Vec<u8>>,
     /// Whether the last bytes are its SHA-256.
     sealed: bool,
@@ -142,7 +142,7 @@ struct Coming {
 async fn receive<T: Send + 'static>(
     client: &EtcdClient,
     on_progress: &(dyn Fn(u64, u64) + Send + Sync),
-    write: impl FnOnce(Coming) -> Result<T, Error> + Send + 'static,
+    write: impl FnOnce(Download) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     // After the barrier the database contains every write that was acknowledged before.
     if !client.takes_it_as_it_is() {
@@ -163,7 +163,7 @@ async fn receive<T: Send + 'static>(
         drop(sender);
         Ok(())
     };
-    let (sent, written) = tokio::join!(sending, work(move || write(Coming { parts, sealed })));
+    let (sent, written) = tokio::join!(sending, work(move || write(Download { parts, sealed })));
     // A broken stream also lacks its SHA-256; the reason why it broke is more useful.
     sent.and(written)
 }
@@ -189,7 +189,7 @@ pub async fn to_file(
     part.push(".part");
     let (path, part) = (path.to_owned(), std::path::PathBuf::from(part));
     let half = part.clone();
-    let written = receive(client, on_progress, move |Coming { mut parts, sealed }| {
+    let written = receive(client, on_progress, move |Download { mut parts, sealed }| {
         let failed = |source| Error::Io { name: name.clone(), source };
         let options =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&part);
@@ -233,7 +233,7 @@ pub async fn segment<W: Write + Send + 'static>(
     let sidecar =
         if client.takes_it_as_it_is() { None } else { Some(Leases::default().sidecar(client).await?) };
     let (who, cluster_id) = (identity.clone(), status.header.cluster_id);
-    let written = receive(client, on_progress, move |Coming { mut parts, sealed }| {
+    let written = receive(client, on_progress, move |Download { mut parts, sealed }| {
         let failed = |source: quorate_snapshot::Error| Error::File { name: name.clone(), source };
         let first = parts.blocking_recv().unwrap_or_default();
         let header = who.header(Content::Full, cluster_id, Meta::page_size_of(&first));
@@ -270,7 +270,7 @@ pub async fn to_store(
 
 /// The metadata of a backup file in a store.
 #[derive(Debug, Clone, Copy)]
-pub struct Found {
+pub struct FileInfo {
     /// Its first bytes.
     pub header: Header,
     /// Its last bytes.
@@ -290,7 +290,7 @@ pub struct Found {
 }
 
 /// Reads the metadata of a backup file in a store; only a few parts of the file are read.
-pub async fn found(store: &Store, key: String, size: u64) -> Result<Found, Error> {
+pub async fn found(store: &Store, key: String, size: u64) -> Result<FileInfo, Error> {
     let bytes = remote::open(store, &key, size).await?;
     let found = work(move || {
         let segment = Segment::<Bytes>::open(bytes)?;
@@ -304,12 +304,21 @@ pub async fn found(store: &Store, key: String, size: u64) -> Result<Found, Error
         let asked = segment.sidecar()?.map(|sidecar| sidecar.auth_revision);
         let (auth_enabled, stored) = if header.kind == Content::Full { segment.auth()? } else { (false, 0) };
         let auth = if stored > 0 { stored } else { asked.unwrap_or(0) };
-        Ok(Found { header, footer, size, revision, compacted, auth, auth_enabled, sidecar: asked.is_some() })
+        Ok(FileInfo {
+            header,
+            footer,
+            size,
+            revision,
+            compacted,
+            auth,
+            auth_enabled,
+            sidecar: asked.is_some(),
+        })
     });
     found.await.map_err(|source| Error::File { name: key, source })
 }
 
-impl Found {
+impl FileInfo {
     /// The description for the manifest; `chain` is the id of the full snapshot that it follows.
     ///
     /// For the revision of its last compaction, etcd permanently returns the hash from before it. The hash is stored

@@ -12,19 +12,19 @@ use quorate_snapshot::segment::{DeltaWriter, FullWriter, Header, Kind as Content
 
 use super::full::{Identity, found};
 use super::journal::Journal;
-use super::place::Place;
+use super::place::Location;
 use super::remote::{Meter, Writer};
 use super::{Error, work};
 
 /// Adds every file of a backup to a store, in order. The store must not contain a backup of this identity yet.
 pub async fn import(
-    place: &Place,
+    location: &Location,
     name: Option<&str>,
     store: &Store,
     identity: &Identity,
     meter: &Arc<dyn Meter>,
 ) -> Result<Vec<Entry>, Error> {
-    let mut files = place.backup(name)?.1.to_vec();
+    let mut files = location.backup(name)?.1.to_vec();
     files.sort_by_key(|file| (file.last, file.created));
     let mut journal = Journal::read(store, &identity.federation.to_string()).await?;
     if let Some(entry) = journal.entries.first() {
@@ -34,7 +34,7 @@ pub async fn import(
     meter.total(files.iter().map(|file| file.size).sum());
     let (mut chain, mut entries) = (String::new(), Vec::new());
     for file in files {
-        let artefact = place.artefact(&file, meter).await?;
+        let artefact = location.artefact(&file, meter).await?;
         let (id, key, target) = identity.segment();
         let out = Writer::new(store.upload(&target).await?);
         let header = identity.header(if file.full { Content::Full } else { Content::Delta }, 0, 0);

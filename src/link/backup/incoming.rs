@@ -3,7 +3,7 @@
 use aws_lc_rs::digest::{Context, SHA256};
 
 use super::Error;
-use super::full::{Found, found};
+use super::full::{FileInfo, found};
 use super::journal::folder;
 use crate::store::{Store, Upload};
 
@@ -39,7 +39,7 @@ impl Incoming {
     }
 
     /// Finishes the file, and returns its metadata and its SHA-256. An invalid file is removed.
-    pub async fn finish(self) -> Result<(Found, [u8; 32]), Error> {
+    pub async fn finish(self) -> Result<(FileInfo, [u8; 32]), Error> {
         let sha256 = self.sha256();
         let Self { store, place, upload, size, .. } = self;
         upload.finish().await?;

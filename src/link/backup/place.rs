@@ -19,7 +19,7 @@ use super::remote::{Meter, Metered};
 use super::{Error, plain, remote, work};
 
 /// The backups at one location.
-pub struct Place {
+pub struct Location {
     store: Store,
     /// By the uid of a federation, or by the folder of another tool.
     pub backups: BTreeMap<String, Vec<Listed>>,
@@ -27,7 +27,7 @@ pub struct Place {
     pub others: Vec<Other>,
 }
 
-impl Place {
+impl Location {
     /// Lists the backups in a bucket or a folder.
     pub async fn open(url: &str) -> Result<Self, Error> {
         Self::of(Store::open(url)?).await

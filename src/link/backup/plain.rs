@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::civil::{Date, Time};
 use quorate_snapshot::artefact::{Artefact, Bytes, beside};
 use quorate_snapshot::catalogue::{Listed, by_etcd};
-use quorate_snapshot::inspect::{Glance, glance};
+use quorate_snapshot::inspect::{Summary, summary};
 
 use super::{remote, work};
 use crate::causes::chain;
@@ -29,7 +29,7 @@ pub struct Other {
 
 /// The files at a location without a backup in a known layout.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct PlainFiles {
     /// By folder; if a folder has snapshots of several etcd clusters, by the newest file of each.
     pub(super) backups: BTreeMap<String, Vec<Listed>>,
     /// All other files.
@@ -37,8 +37,8 @@ pub(super) struct Found {
 }
 
 /// Reads the metadata of each file.
-pub(super) async fn examine(store: &Store, objects: &[Object]) -> Found {
-    let mut found = Found::default();
+pub(super) async fn examine(store: &Store, objects: &[Object]) -> PlainFiles {
+    let mut found = PlainFiles::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for (object, created) in newest(objects) {
         let what = match remote::open(store, &object.key, object.size).await {
@@ -87,7 +87,7 @@ fn newest(objects: &[Object]) -> Vec<(&Object, i64)> {
     files
 }
 
-async fn seen(object: &Object, bytes: Bytes) -> Result<Glance, String> {
+async fn seen(object: &Object, bytes: Bytes) -> Result<Summary, String> {
     // Tools that copy or save a file give it its final name at the end.
     if [".part", ".tmp", ".partial"].iter().any(|end| object.key.ends_with(end)) {
         return Err("it is unfinished".to_owned());
@@ -96,11 +96,11 @@ async fn seen(object: &Object, bytes: Bytes) -> Result<Glance, String> {
     let glance = move || {
         let artefact = Artefact::open(name, Arc::clone(&bytes))?;
         if artefact.database().is_some() {
-            return glance(&*bytes);
+            return summary(&*bytes);
         }
         let file = tempfile::tempfile()?;
         artefact.copy(&file)?;
-        glance(&file)
+        summary(&file)
     };
     work(glance).await.map_err(|error| chain(&error))
 }

@@ -18,7 +18,7 @@ const TRIES: u32 = 3;
 
 /// An expired backup file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Old {
+pub struct Expired {
     /// Its key in the store.
     pub key: String,
     /// Its size in bytes.
@@ -40,7 +40,7 @@ pub struct Prune<'a> {
 impl Prune<'_> {
     /// The files that can be deleted after the newest snapshot, with the given key, is verified, and the manifest entry
     /// about that. `proven`: it has the hash of the live etcd. Changes nothing yet.
-    pub fn verified(&self, key: &str, proven: bool, keep: Keep) -> Option<(Entry, Vec<Old>)> {
+    pub fn verified(&self, key: &str, proven: bool, keep: Keep) -> Option<(Entry, Vec<Expired>)> {
         let folder = folder(&self.identity.federation.to_string());
         let place = |key: &str| format!("{folder}/{key}");
         let (_, full) =
@@ -52,12 +52,12 @@ impl Prune<'_> {
             Entry { verify: Some(verify), critical: false, ..self.identity.entry(Kind::Verify, None) };
         let entries = [self.journal.entries.as_slice(), std::slice::from_ref(&entry)].concat();
         let old = retire(&entries, keep, created);
-        let old = old.iter().map(|old| Old { key: place(&old.key), size: old.size, locked: None });
+        let old = old.iter().map(|old| Expired { key: place(&old.key), size: old.size, locked: None });
         Some((entry, old.collect::<BTreeSet<_>>().into_iter().collect()))
     }
 
     /// Records the verification, and deletes expired files, leftovers of earlier runs and old manifest entries.
-    pub async fn run(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Old>, Error> {
+    pub async fn run(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Expired>, Error> {
         let mut removed = self.remove(verified.clone(), keep).await;
         for _ in 1..TRIES {
             if !matches!(removed, Err(Error::Taken { .. })) {
@@ -71,7 +71,7 @@ impl Prune<'_> {
         Ok(old)
     }
 
-    async fn remove(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Old>, Error> {
+    async fn remove(&mut self, verified: Entry, keep: Keep) -> Result<Vec<Expired>, Error> {
         self.journal.append(verified).await?;
         let folder = folder(&self.identity.federation.to_string());
         let entries = &self.journal.entries;
@@ -82,7 +82,7 @@ impl Prune<'_> {
             let id = object.key.rsplit('/').next().unwrap_or_default().trim_end_matches(".qseg").to_owned();
             if ids.contains(&id) || before.contains(&id) {
                 ids.insert(id);
-                old.push(Old { key: object.key, size: object.size, locked: None });
+                old.push(Expired { key: object.key, size: object.size, locked: None });
             }
         }
         if ids.is_empty() {

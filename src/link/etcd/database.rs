@@ -35,11 +35,11 @@ pub struct Database {
     stream: SnapshotStreaming,
     /// The part that has arrived, and how many bytes follow it.
     first: Option<(Vec<u8>, u64)>,
-    file: Option<Own>,
+    file: Option<LocalFile>,
 }
 
 /// The database file of an etcd that keeps its transaction open.
-struct Own {
+struct LocalFile {
     file: Arc<File>,
     at: u64,
     end: u64,
@@ -56,7 +56,7 @@ impl Database {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
-        let Some(Own { file, at, end }) = &mut self.file else { return self.sent().await };
+        let Some(LocalFile { file, at, end }) = &mut self.file else { return self.sent().await };
         let (file, begin, length) = (Arc::clone(file), *at, PART.min(*end - *at));
         if length == 0 {
             self.waited().await?;
@@ -109,7 +109,7 @@ impl Database {
             if let Some(file) = own(folder, who, &head).map_err(refused)? {
                 head.truncate(usize::try_from(metas).unwrap_or_default());
                 left = end - metas;
-                self.file = Some(Own { file: Arc::new(file), at: metas, end });
+                self.file = Some(LocalFile { file: Arc::new(file), at: metas, end });
             }
         }
         self.first = Some((head, left));

@@ -71,14 +71,14 @@ impl Error {
     pub fn problem(&self) -> Reason {
         match self {
             Self::NoBinary { version, folder } => {
-                Reason::new(Code::EtcdMissing).place(format!("{version} in {}", folder.display()))
+                Reason::new(Code::EtcdMissing).detail(format!("{version} in {}", folder.display()))
             }
             Self::OtherVersion { path, found, wanted } => Reason::new(Code::EtcdOtherVersion)
-                .place(format!("{} is {found}, {wanted} is asked for", path.display())),
+                .detail(format!("{} is {found}, {wanted} is asked for", path.display())),
             Self::TooOld { path, found, oldest } => Reason::new(Code::EtcdTooOld)
-                .place(format!("{} is {found}, the oldest that will do is {oldest}", path.display())),
+                .detail(format!("{} is {found}, the oldest that will do is {oldest}", path.display())),
             Self::Version { .. } | Self::Minor(_) => {
-                let other = || Reason::new(Code::HostFault).place(self.to_string());
+                let other = || Reason::new(Code::HostFault).detail(self.to_string());
                 host::problem(self).unwrap_or_else(other)
             }
         }

@@ -21,7 +21,7 @@ pub const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A successful poll. While nothing is proposed, the list stays the same and is not requested again.
-struct Good {
+struct LastPoll {
     status: Status,
     clients: Vec<(MemberId, String)>,
     age: Clock,
@@ -31,7 +31,7 @@ struct Good {
 pub struct Sampler {
     client: EtcdClient,
     health: SocketAddr,
-    good: Mutex<Option<Arc<Good>>>,
+    good: Mutex<Option<Arc<LastPoll>>>,
 }
 
 impl Sampler {
@@ -62,13 +62,13 @@ impl Sampler {
         let status = seen(&status, list.as_ref(), matches!(ready, Ok(Ok(()))));
         let good = status.ready && status.list.is_some();
         let good =
-            good.then(|| Good { status: status.clone(), clients: clients.clone(), age: Clock::start() });
+            good.then(|| LastPoll { status: status.clone(), clients: clients.clone(), age: Clock::start() });
         *self.good.lock() = good.map(Arc::new);
         Some((status, clients))
     }
 
     /// The last successful poll, if it is recent and nothing but the size of the database has changed since.
-    fn unchanged(&self, status: &client::Status) -> Option<Arc<Good>> {
+    fn unchanged(&self, status: &client::Status) -> Option<Arc<LastPoll>> {
         let good = self.good.lock().clone()?;
         let now = seen(status, None, true);
         let Status { list, db_size, db_in_use, .. } = good.status;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use quorate_core::id::Digest;
-use quorate_core::rotation::{Held, Rotation, Set};
+use quorate_core::rotation::{MemberRoots, Rotation, Set};
 use serde::{Deserialize, Serialize};
 
 use super::authority::{self, Authority};
@@ -166,7 +166,7 @@ pub fn trusted(files: &Certificates) -> Vec<Digest> {
 }
 
 /// The roots in the files of a member, and those of them that have signed its certificates.
-pub fn held(files: &Certificates) -> Result<Held, Error> {
+pub fn held(files: &Certificates) -> Result<MemberRoots, Error> {
     let read = |paths: &[&PathBuf]| -> Result<Vec<_>, Error> {
         let all = paths.iter().map(|path| Ok(pem::certificates(path, &pem::read(path)?)?));
         Ok(all.collect::<Result<Vec<_>, Error>>()?.concat())
@@ -174,7 +174,7 @@ pub fn held(files: &Certificates) -> Result<Held, Error> {
     let roots = read(&[&files.agent_roots, &files.peer_roots, &files.client_roots])?;
     let leaves = read(&[&files.api_cert, &files.client_cert, &files.peer_cert, &files.peer_client_cert])?;
     let leaves = leaves.iter().map(|leaf| identity::parse(leaf)).collect::<Result<Vec<_>, _>>()?;
-    let mut held = Held::default();
+    let mut held = MemberRoots::default();
     for der in &roots {
         let root = identity::parse(der)?;
         let mut named = leaves.iter().filter(|leaf| leaf.issuer() == root.subject());

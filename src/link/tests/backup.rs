@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use quorate_link::backup::Error;
 use quorate_link::backup::changes::{Leases, since_of};
-use quorate_link::backup::follow::{Came, Follow, Pace};
+use quorate_link::backup::follow::{Follow, Pace, WriteOutcome};
 use quorate_link::backup::full::Identity;
-use quorate_link::backup::place::Place;
+use quorate_link::backup::place::Location;
 use quorate_link::backup::remote::Meter;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::remembered::Compactions;
@@ -96,7 +96,7 @@ async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
     over.store(true, Ordering::Relaxed);
     assert!(writing.join().unwrap() > 100);
 
-    let backup = Place::open(place.to_str().unwrap()).await.unwrap();
+    let backup = Location::open(place.to_str().unwrap()).await.unwrap();
     let quiet: Arc<dyn Meter> = Arc::new(Quiet);
     let mut proven = 0;
     for entry in entries {
@@ -139,8 +139,8 @@ async fn follow(etcd: &Etcd, place: &Path) -> Vec<Entry> {
         let mut changes = follow.changes().await.unwrap();
         while entries.len() < 20 {
             match follow.write(&mut changes, often, std::future::pending()).await.unwrap() {
-                Came::Written(entry) => entries.extend(entry.map(|entry| *entry)),
-                Came::Broken(_) => break,
+                WriteOutcome::Written(entry) => entries.extend(entry.map(|entry| *entry)),
+                WriteOutcome::Broken(_) => break,
             }
         }
     }
@@ -248,8 +248,8 @@ async fn etcd_with_users_is_followed_with_a_name_and_a_password() {
         let mut changes = follow.changes().await.unwrap();
         client.put("b", "b").await.unwrap();
         let rhythm = Pace { every: Duration::from_millis(200), size: 200_000, hash_each: 1 };
-        let came = follow.write(&mut changes, rhythm, std::future::pending()).await.unwrap();
-        assert!(matches!(came, Came::Written(Some(_))), "{minor}: {came:?}");
+        let outcome = follow.write(&mut changes, rhythm, std::future::pending()).await.unwrap();
+        assert!(matches!(outcome, WriteOutcome::Written(Some(_))), "{minor}: {outcome:?}");
     }
 }
 
@@ -267,8 +267,8 @@ async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
         last = client.put("a", "a").await.unwrap();
     }
     let pace = Pace { every: Duration::from_mins(1), size: 200_000, hash_each: 1 };
-    let came = follow.write(&mut changes, pace, std::future::ready(())).await.unwrap();
-    let Came::Written(Some(entry)) = came else { panic!("{came:?}") };
+    let outcome = follow.write(&mut changes, pace, std::future::ready(())).await.unwrap();
+    let WriteOutcome::Written(Some(entry)) = outcome else { panic!("{outcome:?}") };
     assert_eq!(entry.segment.unwrap().last_rev, last.cast_unsigned());
     assert!(follow.missed().is_empty());
 
@@ -277,8 +277,8 @@ async fn a_backup_that_is_stopped_has_the_writes_that_it_had_not_read_yet() {
     let idle_client = EtcdClient::external(&idle.endpoint(), None, None).await.unwrap();
     let mut silent = idle_client.changes(last + 1).await.unwrap();
     let unread = client.put("a", "b").await.unwrap().cast_unsigned();
-    let came = follow.write(&mut silent, pace, std::future::ready(())).await.unwrap();
-    assert_eq!((came, follow.missed()), (Came::Written(None), unread..=unread));
+    let outcome = follow.write(&mut silent, pace, std::future::ready(())).await.unwrap();
+    assert_eq!((outcome, follow.missed()), (WriteOutcome::Written(None), unread..=unread));
 }
 
 /// For the revision of its last compaction, etcd returns a hash of rows that it no longer has.
@@ -308,12 +308,12 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
         let mut changes = follow.changes().await.unwrap();
         put();
         let rhythm = Pace { every: Duration::from_millis(200), size: 200_000, hash_each: 1 };
-        let Came::Written(Some(_)) =
+        let WriteOutcome::Written(Some(_)) =
             follow.write(&mut changes, rhythm, std::future::pending()).await.unwrap()
         else {
             panic!("{minor}: nothing came")
         };
-        let backup = Place::open(place.to_str().unwrap()).await.unwrap();
+        let backup = Location::open(place.to_str().unwrap()).await.unwrap();
         let quiet: Arc<dyn Meter> = Arc::new(Quiet);
         let built = backup.with(None, RestorePoint::Latest, &quiet, |chain| {
             let file = tempfile::tempfile().unwrap();
@@ -330,10 +330,10 @@ async fn a_snapshot_right_after_a_compaction_names_no_hash_that_it_cannot_have()
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_format_is_still_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-1");
-    let place = Place::open(folder.to_str().unwrap()).await.unwrap();
+    let location = Location::open(folder.to_str().unwrap()).await.unwrap();
     let quiet: Arc<dyn Meter> = Arc::new(Quiet);
     let hash =
-        place.with(Some("6f0c8d1e-0000-4000-8000-000000000001"), RestorePoint::Latest, &quiet, |chain| {
+        location.with(Some("6f0c8d1e-0000-4000-8000-000000000001"), RestorePoint::Latest, &quiet, |chain| {
             let file = tempfile::tempfile().unwrap();
             chain.build(&file, None)?;
             Ok(inspect(&file)?.hash)

@@ -11,30 +11,30 @@ use rustls::{ClientConfig, ServerConfig};
 
 use super::parsed::{Digest, Parsed, hash};
 use super::store::Error;
-use super::{Foreign, crypto, pem};
+use super::{ExternalTls, crypto, pem};
 use crate::pki::Pair;
 
 /// Roots and a client leaf that are read again for each new connection, as etcd itself does; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EtcdTls {
-    shared: Arc<Shared>,
+    shared: Arc<Inner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct Inner {
     files: Files,
-    last: Mutex<Last>,
+    last: Mutex<Loaded>,
 }
 
 #[derive(Debug)]
 enum Files {
     /// For an etcd that quorate runs: roots, and the client leaf.
     Own(PathBuf, Pair),
-    External(Foreign),
+    External(ExternalTls),
 }
 
 #[derive(Debug)]
-struct Last {
+struct Loaded {
     /// The hashes of the files: an agent has thousands of these values, many of them for the same files.
     read: Vec<Digest>,
     configs: Configs,
@@ -54,26 +54,26 @@ impl EtcdTls {
     }
 
     /// The same for an external etcd.
-    pub fn external(files: Foreign) -> Result<Self, Error> {
+    pub fn external(files: ExternalTls) -> Result<Self, Error> {
         Self::of(Files::External(files))
     }
 
     fn of(files: Files) -> Result<Self, Error> {
         let texts = files.read()?;
-        let last = Last { read: hashes(&texts), configs: files.build(&texts)? };
-        Ok(Self { shared: Arc::new(Shared { files, last: Mutex::new(last) }) })
+        let last = Loaded { read: hashes(&texts), configs: files.build(&texts)? };
+        Ok(Self { shared: Arc::new(Inner { files, last: Mutex::new(last) }) })
     }
 
     /// The configurations for a new connection. If files cannot be used, the previous ones stay in use.
     pub(crate) fn configs(&self) -> Configs {
-        let Shared { files, last } = &*self.shared;
+        let Inner { files, last } = &*self.shared;
         let mut last = last.lock();
         let fresh = files.read().and_then(|texts| {
             let read = hashes(&texts);
             if read == last.read {
                 return Ok(None);
             }
-            Ok(Some(Last { read, configs: files.build(&texts)? }))
+            Ok(Some(Loaded { read, configs: files.build(&texts)? }))
         });
         match fresh {
             Ok(None) => {}

@@ -17,7 +17,7 @@ use crate::pki::Pair;
 
 /// The TLS options for an external etcd.
 #[derive(Debug, Clone, Default)]
-pub struct Foreign {
+pub struct ExternalTls {
     /// Roots, the certificate of the server itself, or both. Without a file the roots of this host are used.
     pub roots: Option<PathBuf>,
     /// The client certificate, if the server requires one.
@@ -26,7 +26,7 @@ pub struct Foreign {
     pub unverified: bool,
 }
 
-impl Foreign {
+impl ExternalTls {
     /// The files to read, in the order in which [`Self::config`] wants them.
     pub(super) fn files(&self) -> Vec<&PathBuf> {
         let leaf = self.leaf.iter().flat_map(|leaf| [&leaf.cert, &leaf.key]);
@@ -40,7 +40,7 @@ impl Foreign {
             None => (host_roots(), Vec::new()),
         };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto::provider());
-        let verifier = Judge { named, below: verifier.build().ok(), unverified: self.unverified };
+        let verifier = ServerVerifier { named, below: verifier.build().ok(), unverified: self.unverified };
         let config = crypto::external_client(Arc::new(verifier))?;
         let Some(leaf) = &self.leaf else { return Ok(config.with_no_client_auth()) };
         let (cert, key) = (texts.next().unwrap_or_default(), texts.next().unwrap_or_default());
@@ -58,7 +58,7 @@ fn host_roots() -> RootCertStore {
 
 /// Verifies the server as etcd's tools do.
 #[derive(Debug)]
-struct Judge {
+struct ServerVerifier {
     /// Certificates that are trusted directly: often one self-signed certificate serves as root, server and client.
     named: Vec<CertificateDer<'static>>,
     /// None if there is no root.
@@ -66,7 +66,7 @@ struct Judge {
     unverified: bool,
 }
 
-impl ServerCertVerifier for Judge {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

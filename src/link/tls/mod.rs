@@ -14,7 +14,7 @@ pub mod store;
 pub mod verify;
 
 pub use etcd::EtcdTls;
-pub use foreign::Foreign;
+pub use foreign::ExternalTls;
 pub use store::{Source, TlsStore, Trust};
 pub use verify::Admit;
 

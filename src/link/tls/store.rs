@@ -83,11 +83,11 @@ pub struct Source {
 /// Certificates and roots that are reloaded when their files change; cheap to clone.
 #[derive(Clone)]
 pub struct TlsStore {
-    shared: Arc<Shared>,
+    shared: Arc<Inner>,
     pub(super) scope: Option<Scope>,
 }
 
-struct Shared {
+struct Inner {
     source: Source,
     loaded: ArcSwap<Loaded>,
 }
@@ -130,7 +130,7 @@ impl TlsStore {
         let leaf = Arc::new(load_leaf(&source)?);
         let (sites, problems) = load_sites(&source.trust, &BTreeMap::new())?;
         let loaded = Loaded { leaf, sites, problems, generation: 1 };
-        Ok(Self { shared: Arc::new(Shared { source, loaded: ArcSwap::from_pointee(loaded) }), scope: None })
+        Ok(Self { shared: Arc::new(Inner { source, loaded: ArcSwap::from_pointee(loaded) }), scope: None })
     }
 
     /// The same store, whose clients refuse a server with the scope of another federation.

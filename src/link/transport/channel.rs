@@ -49,7 +49,7 @@ pub(super) type Dial = Box<dyn Fn() -> BoxFuture<'static, Result<Stream, DialErr
 /// See the module; cheap to clone. The connection ends with the last clone.
 #[derive(Clone)]
 pub struct Channel {
-    shared: Arc<Shared>,
+    shared: Arc<Inner>,
 }
 
 /// Whether there are calls on a connection, or were since the last check.
@@ -80,7 +80,7 @@ impl Drop for Call {
     }
 }
 
-struct Shared {
+struct Inner {
     calls: Arc<Calls>,
     authority: Authority,
     dial: Dial,
@@ -90,11 +90,11 @@ struct Shared {
 impl Channel {
     /// Does not connect yet.
     pub(super) fn new(authority: Authority, dial: Dial) -> Self {
-        Self { shared: Arc::new(Shared { calls: Arc::default(), authority, dial, open: Mutex::new(None) }) }
+        Self { shared: Arc::new(Inner { calls: Arc::default(), authority, dial, open: Mutex::new(None) }) }
     }
 }
 
-impl Shared {
+impl Inner {
     /// The open connection, or a new one. Concurrent callers wait for the same one.
     async fn connection(&self) -> Result<SendRequest<Bytes>, BoxError> {
         let mut open = self.open.lock().await;

@@ -104,7 +104,7 @@ pub async fn serve(
         };
         match accepted {
             Ok((stream, source)) => {
-                let Some(place) = Place::take(&server.sources, source.ip(), &limits) else {
+                let Some(location) = ConnectionPermit::take(&server.sources, source.ip(), &limits) else {
                     server.counters.limited.fetch_add(1, Ordering::Relaxed);
                     if server.logged.is_new(format!("{} has too many", source.ip())) {
                         let (of_one, in_all) = (limits.per_source, limits.total);
@@ -115,7 +115,7 @@ pub async fn serve(
                 let server = server.clone();
                 shutdown.spawn(async move {
                     server.connection(stream, source).await;
-                    drop(place);
+                    drop(location);
                 });
             }
             Err(error) => {
@@ -241,12 +241,12 @@ fn peer(stream: &TlsStream<TcpStream>, trust_domain: &str) -> Result<(Identity, 
 }
 
 /// A slot for one connection of a listener; released when dropped.
-struct Place {
+struct ConnectionPermit {
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
     source: IpAddr,
 }
 
-impl Place {
+impl ConnectionPermit {
     fn take(sources: &Arc<Mutex<HashMap<IpAddr, usize>>>, source: IpAddr, limits: &Limits) -> Option<Self> {
         let mut taken = sources.lock();
         let mine = taken.get(&source).copied().unwrap_or(0);
@@ -258,7 +258,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut taken = self.sources.lock();
         if let Some(count) = taken.get_mut(&self.source) {

@@ -147,7 +147,7 @@ pub fn examine(volume: &Volume) -> Result<DirFacts, Error> {
 
 /// How etcd may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum How {
+pub enum StartMode {
     /// With `--initial-cluster-state new`; only for a seed that is not recorded yet.
     New,
     /// With `existing` on an empty directory.
@@ -160,7 +160,7 @@ pub enum How {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
     /// What is permitted.
-    pub how: How,
+    pub how: StartMode,
     /// The record.
     pub incarnation: Incarnation,
     /// The grant.
@@ -220,21 +220,21 @@ fn judge(volume: &Volume, mut findings: Findings) -> Result<(Findings, Verdict),
             lost(volume, &mut findings)?;
             return Ok((findings, Verdict::Refuse(reason)));
         }
-        Start::New => How::New,
-        Start::Join => How::Join,
-        Start::Resume => How::Resume,
+        Start::New => StartMode::New,
+        Start::Join => StartMode::Join,
+        Start::Resume => StartMode::Resume,
         Start::ClearAndStart => {
             if let Some(incarnation) = &findings.incarnation {
                 archive::archive(volume, "unseeded", incarnation.member, incarnation.id)?;
                 findings.dir = DirFacts::Empty;
             }
-            How::New
+            StartMode::New
         }
     };
     let Some(grant) = findings.grant.clone() else {
         return Ok((findings, Verdict::Await(quorate_core::reason::Code::AwaitingGrant.into())));
     };
-    if how == How::New && grant.kind != GrantKind::Seed {
+    if how == StartMode::New && grant.kind != GrantKind::Seed {
         // After an interrupted seed core returns `New` again, which is valid only with the seed's own grant.
         return Ok((findings, Verdict::Await(quorate_core::reason::Code::AwaitingGrant.into())));
     }

@@ -149,21 +149,21 @@ fn an_empty_volume_waits_for_a_grant() {
 fn a_seed_is_new_once_and_started_is_durable_first() {
     let site = Site::granted(GrantKind::Seed);
     assert_eq!(site.state(), IncarnationState::Planned);
-    assert_eq!(site.start().how, How::New);
+    assert_eq!(site.start().how, StartMode::New);
     assert_eq!(site.state(), IncarnationState::Started);
     // Interrupted before the first write: nothing was served, so it may start with `new` again.
-    assert_eq!(site.start().how, How::New);
+    assert_eq!(site.start().how, StartMode::New);
     // Interrupted after the first write: etcd continues with its log.
     site.log(CLUSTER, MEMBER, 2, 4);
     assert!(awaits(&site.check(), Code::HighWaterMissing));
     site.outside(IncarnationState::Started, 0, 0);
-    assert_eq!(site.start().how, How::Resume);
+    assert_eq!(site.start().how, StartMode::Resume);
     // Recorded as seeded: it never starts with `new` again.
     site.record(|record| {
         record.cluster = Some(CLUSTER);
         record.member = Some(MEMBER);
     });
-    assert_eq!(site.start().how, How::Resume);
+    assert_eq!(site.start().how, StartMode::Resume);
     fs::remove_dir_all(site.volume.data()).unwrap();
     site.assert_lost();
 }
@@ -179,10 +179,10 @@ fn a_seed_that_the_outside_knows_as_a_voter_is_not_new_again() {
 #[test]
 fn the_rest_of_an_interrupted_seed_is_archived_and_not_deleted() {
     let site = Site::granted(GrantKind::Seed);
-    assert_eq!(site.start().how, How::New);
+    assert_eq!(site.start().how, StartMode::New);
     fs::create_dir_all(site.volume.wal()).unwrap();
     fs::write(site.volume.wal().join("0000000000000000-0000000000000000.wal"), [0; 4096]).unwrap();
-    assert_eq!(site.start().how, How::New);
+    assert_eq!(site.start().how, StartMode::New);
     assert!(!site.volume.data().exists());
     assert_eq!(site.volume.archived().unwrap(), [format!("unseeded-unknown-{ID}")]);
 }
@@ -192,7 +192,7 @@ fn a_joiner_starts_once_on_an_empty_directory() {
     let site = Site::granted(GrantKind::Join);
     assert_eq!(site.state(), IncarnationState::Added);
     let permit = site.start();
-    assert_eq!((permit.how, permit.incarnation.member), (How::Join, Some(MEMBER)));
+    assert_eq!((permit.how, permit.incarnation.member), (StartMode::Join, Some(MEMBER)));
     // Its id may have voted: from now on an empty directory means data loss.
     site.assert_lost();
 }
@@ -203,7 +203,7 @@ fn a_directory_that_matches_resumes_without_anybody() {
     site.outside(IncarnationState::Started, 3, 100);
     site.record(|record| record.mark = mark(2, 120));
     site.log(CLUSTER, MEMBER, 3, 120);
-    assert_eq!(site.start().how, How::Resume);
+    assert_eq!(site.start().how, StartMode::Resume);
 }
 
 #[test]
@@ -315,5 +315,5 @@ fn a_removed_incarnation_leaves_a_free_slot() {
     let next = Grant { incarnation: IncarnationId(2), ..grant(GrantKind::Join) };
     site.volume.write_grant(&next).unwrap();
     let permit = site.start();
-    assert_eq!((permit.how, permit.incarnation.id), (How::Join, IncarnationId(2)));
+    assert_eq!((permit.how, permit.incarnation.id), (StartMode::Join, IncarnationId(2)));
 }

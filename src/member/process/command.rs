@@ -10,7 +10,7 @@ use quorate_link::host;
 use quorate_link::options::Options;
 use quorate_link::pki::peer_common_name;
 
-use crate::guard::{How, Permit};
+use crate::guard::{Permit, StartMode};
 use crate::root;
 use crate::volume::Volume;
 
@@ -28,7 +28,7 @@ pub enum Error {
 impl Error {
     /// The reason that the status shows for the host of this site.
     pub fn problem(&self) -> Reason {
-        host::problem(self).unwrap_or_else(|| Reason::new(Code::HostFault).place(self.to_string()))
+        host::problem(self).unwrap_or_else(|| Reason::new(Code::HostFault).detail(self.to_string()))
     }
 }
 
@@ -55,7 +55,7 @@ pub async fn names_known(permit: &Permit) -> Result<(), Reason> {
     for url in others {
         let Some((_, address)) = url.0.split_once("://") else { continue };
         if let Err(error) = tokio::net::lookup_host(address).await {
-            return Err(Reason::new(Code::PeerDNSUnresolved).place(format!("{address}: {error}")));
+            return Err(Reason::new(Code::PeerDNSUnresolved).detail(format!("{address}: {error}")));
         }
     }
     Ok(())
@@ -77,14 +77,14 @@ pub fn arguments(
     let url = |port| format!("https://{}", options.address(port));
     let client = if permit.private() { private_client_url()? } else { url(ports.client) };
     let start = match how {
-        How::New => Start::Seed,
-        How::Join => {
+        StartMode::New => Start::Seed,
+        StartMode::Join => {
             let members = grant.initial_cluster.iter().map(|(name, url)| (name.to_string(), url.to_string()));
             Start::Join { members: members.collect() }
         }
         // Without the member list: if the directory disappeared after the guard had checked it, etcd exits instead of
         // starting with empty data under an id that may have voted.
-        How::Resume => Start::Resume,
+        StartMode::Resume => Start::Resume,
     };
     let flags = Flags {
         minor,

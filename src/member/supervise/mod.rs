@@ -40,7 +40,7 @@ use tokio::sync::{mpsc, watch as channel};
 use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::guard::{self, How, Verdict};
+use crate::guard::{self, StartMode, Verdict};
 use crate::process::child::Child;
 use crate::process::logs::Logs;
 use crate::process::{command, fatal};
@@ -50,7 +50,7 @@ use crate::{api, http, remote, restore};
 use hand_over::Clients;
 pub use hand_over::HandOver;
 pub(crate) use requests::{Answer, Refusal, Request};
-use watch::Seen;
+use watch::Observation;
 
 /// How often the data directory is checked: without it etcd keeps running for a while and acknowledges writes that are
 /// on no disk.
@@ -209,7 +209,7 @@ enum Event {
     Exit(io::Result<std::process::ExitStatus>),
     Start,
     Tick,
-    Seen(u64, Seen),
+    Seen(u64, Observation),
 }
 
 struct Supervisor {
@@ -236,7 +236,7 @@ struct Supervisor {
     exits: u32,
     /// The version of the last start, or of the last attempt.
     granted: Option<SmolStr>,
-    room: room::Room,
+    room: room::VolumeMeter,
     last_words: Option<String>,
     /// The fault of this host that prevents etcd from running.
     blocked: Option<Reason>,
@@ -279,7 +279,7 @@ impl Supervisor {
             starts: 0,
             exits: 0,
             granted: None,
-            room: room::Room::default(),
+            room: room::VolumeMeter::default(),
             last_words: None,
             blocked: None,
             nameless_since_ms: None,
@@ -399,7 +399,7 @@ impl Supervisor {
                 return;
             }
         };
-        if permit.how == How::New && permit.grant.restore.is_some() {
+        if permit.how == StartMode::New && permit.grant.restore.is_some() {
             // With restored data etcd never starts on an empty directory (docs/design/agreement.md). The start is
             // recorded first: without that record the guard would refuse the restored directory.
             if let Err(error) = permit.begin(&self.volume) {
@@ -408,7 +408,7 @@ impl Supervisor {
             if let Err(problem) = self.restore(&permit).await {
                 return self.retry(problem);
             }
-            permit.how = How::Resume;
+            permit.how = StartMode::Resume;
         }
         match self.spawn(&permit, looked_at).await {
             Ok(()) => {
@@ -458,7 +458,7 @@ impl Supervisor {
             .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
         let now_ms = self.clock.now_ms();
         self.starts += 1;
-        let joiner = (permit.how == How::Join).then(Joiner::default);
+        let joiner = (permit.how == StartMode::Join).then(Joiner::default);
         let mut watchers = vec![self.watch(watch::follow(
             command::metrics(&self.options),
             self.starts,
@@ -471,7 +471,7 @@ impl Supervisor {
         self.phase = Phase::Running(Box::new(Running {
             child,
             since_ms: now_ms,
-            log: looked_at.filter(|_| permit.how == How::Resume),
+            log: looked_at.filter(|_| permit.how == StartMode::Resume),
             answers: false,
             options: permit.grant.settings.clone(),
             roots,
@@ -487,7 +487,7 @@ impl Supervisor {
     /// the name of a permanently lost member may be gone too, and must not block its replacement.
     async fn names_known(&mut self, permit: &guard::Permit) -> Result<(), Reason> {
         let now_ms = self.clock.now_ms();
-        let known = if permit.how == How::Join { command::names_known(permit).await } else { Ok(()) };
+        let known = if permit.how == StartMode::Join { command::names_known(permit).await } else { Ok(()) };
         let Err(problem) = known else {
             self.nameless_since_ms = None;
             return Ok(());
@@ -620,12 +620,12 @@ impl Supervisor {
         self.start().await;
     }
 
-    async fn see(&mut self, seen: Seen) {
+    async fn see(&mut self, seen: Observation) {
         let Phase::Running(running) = &mut self.phase else {
             return;
         };
         match seen {
-            Seen::Answers(answers) => {
+            Observation::Answers(answers) => {
                 running.answers = answers;
                 if answers {
                     running.log = running.log.or_else(|| log_folder(&self.volume));
@@ -636,7 +636,7 @@ impl Supervisor {
                     }
                 }
             }
-            Seen::Joining(observed) => {
+            Observation::Joining(observed) => {
                 let now_ms = self.clock.now_ms();
                 match running.joiner.as_mut().map(|joiner| joiner.evaluate(observed, now_ms)) {
                     None | Some(joiner::Verdict::Wait) => {}
@@ -645,10 +645,10 @@ impl Supervisor {
                 }
             }
             // This reads the whole log, so it is done only if it could lead to a write.
-            Seen::Moved if running.watermark.due(self.clock.now_ms()) => self.read_log(),
-            Seen::Moved => {}
-            Seen::Elected => self.read_log(),
-            Seen::Log(facts) => self.record(&facts),
+            Observation::Moved if running.watermark.due(self.clock.now_ms()) => self.read_log(),
+            Observation::Moved => {}
+            Observation::Elected => self.read_log(),
+            Observation::Log(facts) => self.record(&facts),
         }
     }
 
@@ -755,7 +755,7 @@ fn log_folder(volume: &Volume) -> Option<(u64, u64)> {
 
 /// The reason that the status shows for an error on this host.
 fn problem(error: &(dyn std::error::Error + 'static)) -> Reason {
-    host::problem(error).unwrap_or_else(|| Reason::new(Code::HostFault).place(chain(error)))
+    host::problem(error).unwrap_or_else(|| Reason::new(Code::HostFault).detail(chain(error)))
 }
 
 /// The pause before the next start, after a process that ran for so long.

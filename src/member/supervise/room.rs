@@ -9,13 +9,13 @@ use quorate_link::clock::Clock;
 pub(super) const DEFRAGMENT: &str = "bootstrap-defrag-threshold-megabytes=1";
 
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(super) struct VolumeMeter {
     pub(super) reported: Option<VolumeUse>,
     /// The start that is under way defragments.
     pub(super) defragments: bool,
 }
 
-impl Room {
+impl VolumeMeter {
     /// Measures again. Small changes are not reported: each report makes the agents of all sites reconcile.
     pub(super) fn measure(&mut self, folder: &Path) {
         let Ok(disk) = rustix::fs::statvfs(folder) else { return };

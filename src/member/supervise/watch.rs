@@ -24,7 +24,7 @@ const PROGRESS: u32 = 5;
 
 /// An observation.
 #[derive(Debug)]
-pub(super) enum Seen {
+pub(super) enum Observation {
     /// etcd answers, or does not.
     Answers(bool),
     /// The progress of a joiner whose client port was not open before.
@@ -38,7 +38,7 @@ pub(super) enum Seen {
 }
 
 /// An observation, with the number of the start that it belongs to.
-pub(super) type Numbered = (u64, Seen);
+pub(super) type Numbered = (u64, Observation);
 
 /// Probes one process until the task is aborted.
 pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Numbered>) {
@@ -50,7 +50,7 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
         if answers != answered {
             answered = answers;
             round = 0;
-            if to.send((start, Seen::Answers(answers))).await.is_err() {
+            if to.send((start, Observation::Answers(answers))).await.is_err() {
                 return;
             }
         }
@@ -61,7 +61,11 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
             if progress.is_some() && progress != before {
                 let [then, now] = [before, progress].map(|read| read.map(|read| read.leader_changes));
                 before = progress;
-                if to.send((start, if then == now { Seen::Moved } else { Seen::Elected })).await.is_err() {
+                if to
+                    .send((start, if then == now { Observation::Moved } else { Observation::Elected }))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
@@ -86,7 +90,7 @@ pub(super) async fn follow_joiner(
             probe::get(metrics, "/metrics").await.ok().and_then(|text| probe::joining(&text))
         };
         if let Some(observed) = observed
-            && (to.send((start, Seen::Joining(observed))).await.is_err() || open)
+            && (to.send((start, Observation::Joining(observed))).await.is_err() || open)
         {
             return;
         }
@@ -100,7 +104,7 @@ pub(super) async fn read_log(volume: Volume, start: u64, to: mpsc::Sender<Number
     match read {
         Ok(Ok(Some(facts))) => {
             // The channel is closed only when the supervisor stops.
-            let _ = to.send((start, Seen::Log(facts))).await;
+            let _ = to.send((start, Observation::Log(facts))).await;
         }
         Ok(Ok(None)) => {}
         // For example a WAL segment that etcd deleted during the read. The next attempt follows soon.

@@ -9,7 +9,7 @@ use std::io::{self, BufWriter, Sink, Write};
 use std::os::unix::fs::FileExt as _;
 
 use super::leaves::Leaves;
-use super::node::{Behind, Pages, Tree};
+use super::node::{OffsetWriter, Pages, Tree};
 use super::{Db, Error, Meta};
 
 /// Number of meta pages at the beginning.
@@ -34,10 +34,10 @@ pub struct Tail {
     sequence: [u8; 8],
 }
 
-impl<'a> Edit<BufWriter<Behind<'a>>> {
+impl<'a> Edit<BufWriter<OffsetWriter<'a>>> {
     /// Creates an empty database in an empty file.
     pub fn create(file: &'a File, page_size: u32) -> Self {
-        Self::stream(Behind::new(file, METAS * u64::from(page_size)), page_size)
+        Self::stream(OffsetWriter::new(file, METAS * u64::from(page_size)), page_size)
     }
 
     /// Opens an existing database.
@@ -45,7 +45,7 @@ impl<'a> Edit<BufWriter<Behind<'a>>> {
         let db = Db::open(file, file.metadata()?.len())?;
         let meta = *db.meta();
         let buckets = db.buckets()?.into_iter().map(|bucket| (bucket.name, bucket.value)).collect();
-        let end = Behind::new(file, meta.high_water * u64::from(meta.page_size));
+        let end = OffsetWriter::new(file, meta.high_water * u64::from(meta.page_size));
         Ok(Self { meta, pages: Pages::new(end, meta.page_size as usize, meta.high_water), buckets })
     }
 

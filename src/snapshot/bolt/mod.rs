@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub use edit::{Edit, Rows, Tail};
 pub use leaves::Leaves;
 pub use meta::Meta;
-pub use node::Behind;
+pub use node::OffsetWriter;
 pub use tree::{Bucket, Db};
 
 /// Why a file cannot be used.

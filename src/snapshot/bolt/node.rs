@@ -30,18 +30,18 @@ pub(super) struct Pages<W> {
 
 /// Writes to a file from an offset on.
 #[derive(Debug)]
-pub struct Behind<'a> {
+pub struct OffsetWriter<'a> {
     pub(super) file: &'a File,
     offset: u64,
 }
 
-impl<'a> Behind<'a> {
+impl<'a> OffsetWriter<'a> {
     pub(super) fn new(file: &'a File, offset: u64) -> BufWriter<Self> {
         BufWriter::with_capacity(CHUNK, Self { file, offset })
     }
 }
 
-impl Write for Behind<'_> {
+impl Write for OffsetWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write_at(bytes, self.offset)?;
         self.offset += written as u64;

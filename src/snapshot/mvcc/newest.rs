@@ -15,9 +15,9 @@ const ROOM: usize = (1 << 21) / 8 * 7;
 
 /// Two hashes of a key.
 #[derive(Debug, PartialEq, Eq)]
-struct Place([u64; 2]);
+struct KeyHash([u64; 2]);
 
-impl Hash for Place {
+impl Hash for KeyHash {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.0[0]);
     }
@@ -25,9 +25,9 @@ impl Hash for Place {
 
 /// A hasher for values that are hashes already.
 #[derive(Debug, Default)]
-struct Same(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Same {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -76,7 +76,7 @@ impl Superseded {
         // Each part: the remainder of the second hash, and the number of parts.
         let mut parts = vec![(0, 1)];
         while let Some((part, mut of)) = parts.pop() {
-            let mut seen = HashSet::<Place, BuildHasherDefault<Same>>::default();
+            let mut seen = HashSet::<KeyHash, BuildHasherDefault<IdentityHasher>>::default();
             let mut number = 0;
             db.rows_back(keys, |key, value| {
                 let row = Row::parse(key, value).map_err(|what| damaged(db, what))?;
@@ -85,7 +85,7 @@ impl Superseded {
                     let place = hashers.each_ref().map(|hasher| hasher.hash_one(name));
                     // The first hash finds the place in the table.
                     if place[1] % of == part {
-                        if !seen.insert(Place(place)) {
+                        if !seen.insert(KeyHash(place)) {
                             found.set(number);
                         } else if !row.tombstone {
                             found.live = true;

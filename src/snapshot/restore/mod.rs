@@ -23,7 +23,7 @@ use crate::chain::{Built, Chain, Whole};
 use crate::compact::Compacted;
 use crate::inspect;
 use crate::mvcc::{self, Compaction, Revision, name};
-use place::Place;
+use place::NewDataDir;
 
 /// How far a restore raises revisions. A watching client must never see a revision twice with different data: this is
 /// more than was ever written after a backup.
@@ -34,13 +34,13 @@ const SPARE: u64 = 16 << 20;
 
 /// What to restore, and for which cluster.
 #[derive(Clone, Copy)]
-pub struct Order<'a> {
+pub struct RestoreRequest<'a> {
     /// etcd's data directory, which must not contain a member yet.
     pub folder: &'a Path,
     /// The directory of etcd's log (`--wal-dir`), if it is not in the data directory.
     pub wal: Option<&'a Path>,
     /// Returns the members of the new cluster, given those in the backup.
-    pub whom: &'a (dyn Fn(&[inspect::Member]) -> Whom + Sync),
+    pub new_cluster: &'a (dyn Fn(&[inspect::Member]) -> NewCluster + Sync),
     /// The last revision to restore; `None` restores all.
     pub until: Option<u64>,
     /// How far to raise revisions. Earlier ones then count as compacted, so clients list again. 0 keeps them.
@@ -49,7 +49,7 @@ pub struct Order<'a> {
 
 /// The new cluster that starts with restored data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Whom {
+pub struct NewCluster {
     /// All members of the new cluster with their peer URLs.
     pub members: Vec<(String, Vec<String>)>,
     /// The name of the local member.
@@ -115,8 +115,8 @@ impl Refused {
 }
 
 /// Restores a backup.
-pub fn restore(chain: &Chain, order: &Order<'_>) -> Result<Restored, Refused> {
-    let place = Place::begin(order.folder, order.wal)?;
+pub fn restore(chain: &Chain, order: &RestoreRequest<'_>) -> Result<Restored, Refused> {
+    let place = NewDataDir::begin(order.folder, order.wal)?;
     let done = fill(chain, order, &place);
     if done.is_err() {
         place.undo();
@@ -124,7 +124,7 @@ pub fn restore(chain: &Chain, order: &Order<'_>) -> Result<Restored, Refused> {
     done
 }
 
-fn fill(chain: &Chain, order: &Order<'_>, place: &Place) -> Result<Restored, Refused> {
+fn fill(chain: &Chain, order: &RestoreRequest<'_>, place: &NewDataDir) -> Result<Restored, Refused> {
     let snap = place.part().join("snap");
     let path = snap.join("db");
     let mut db = place::create(&path)?;
@@ -136,7 +136,7 @@ fn fill(chain: &Chain, order: &Order<'_>, place: &Place) -> Result<Restored, Ref
         db = slimmed(&db, built.revision, order.bump > 0, &slim)?;
         fs::rename(&slim, &path).map_err(Refused::folder(&path))?;
     }
-    let Whom { members, name, token } = (order.whom)(&known);
+    let NewCluster { members, name, token } = (order.new_cluster)(&known);
     let token = format!("{token}.{}.{:08x}", built.revision.saturating_add(order.bump), contents.checksum);
     let cluster = Cluster::new(members, &token);
     let member =

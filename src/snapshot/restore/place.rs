@@ -12,7 +12,7 @@ const ROOT: u32 = 0;
 
 /// A data directory that is being created.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct NewDataDir {
     folder: PathBuf,
     /// The directory of etcd's log, if it is not in the data directory.
     wal: Option<PathBuf>,
@@ -22,7 +22,7 @@ pub(super) struct Place {
     owner: (u32, u32),
 }
 
-impl Place {
+impl NewDataDir {
     /// Rejects directories that contain data, and creates those that are missing.
     pub(super) fn begin(folder: &Path, wal: Option<&Path>) -> Result<Self, Refused> {
         let whole = |path: &Path| std::path::absolute(path).map_err(Refused::folder(path));

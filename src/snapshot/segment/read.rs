@@ -137,8 +137,8 @@ impl<S: Source> Segment<S> {
         Ok((mvcc::revision(&db, &buckets, compaction)?, compaction))
     }
 
-    fn database(&self) -> Result<Db<Inside<'_, S>>, Error> {
-        let inside = Inside { segment: self, last: Mutex::default() };
+    fn database(&self) -> Result<Db<DatabaseReader<'_, S>>, Error> {
+        let inside = DatabaseReader { segment: self, last: Mutex::default() };
         Ok(Db::open(inside, self.footer.length.saturating_sub(SEAL))?)
     }
 
@@ -207,12 +207,12 @@ fn skipped(source: &impl Source, magic: u32, offset: u64, length: usize, crc: u3
 }
 
 /// Random access to the database in a full snapshot. Caches the last frame, because most reads are close together.
-struct Inside<'a, S> {
+struct DatabaseReader<'a, S> {
     segment: &'a Segment<S>,
     last: Mutex<(usize, Vec<u8>)>,
 }
 
-impl<S: Source> Source for Inside<'_, S> {
+impl<S: Source> Source for DatabaseReader<'_, S> {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let (mut buffer, mut offset) = (buffer, offset);
         let index = &self.segment.index;

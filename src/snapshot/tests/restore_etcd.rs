@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_snapshot::artefact::Artefact;
 use quorate_snapshot::chain::Chain;
 use quorate_snapshot::inspect::{Member, inspect};
-use quorate_snapshot::restore::{BUMP, Order, Refused, Whom, restore};
+use quorate_snapshot::restore::{BUMP, NewCluster, Refused, RestoreRequest, restore};
 use quorate_snapshot::wal;
 
 use quorate_plain_etcd::{Etcd, Who, peer_url, programs, soon};
@@ -21,8 +21,8 @@ fn chain(file: &Path) -> Chain {
 }
 
 /// A cluster with a single member.
-fn alone(peer: &str) -> Whom {
-    Whom {
+fn alone(peer: &str) -> NewCluster {
+    NewCluster {
         members: vec![("one".to_owned(), vec![peer.to_owned()])],
         name: "one".to_owned(),
         token: "test".to_owned(),
@@ -49,8 +49,9 @@ fn restored_etcds_have_the_same_data(minor: &str) {
     source.kill();
 
     let peer = peer_url();
-    let whom = |_: &[Member]| alone(&peer);
-    let order = |folder, bump| Order { folder, wal: None, whom: &whom, until: None, bump };
+    let new_cluster = |_: &[Member]| alone(&peer);
+    let order =
+        |folder, bump| RestoreRequest { folder, wal: None, new_cluster: &new_cluster, until: None, bump };
     let chain = chain(&file);
     let data = path("restored");
     fs::create_dir(&data).unwrap();
@@ -113,8 +114,8 @@ fn without_the_raft_snapshot_a_learner_stays_empty() {
     source.ctl(&["snapshot", "save", file.to_str().unwrap()]);
     source.kill();
     let peer = peer_url();
-    let (data, whom) = (path("restored"), |_: &[Member]| alone(&peer));
-    let order = Order { folder: &data, wal: None, whom: &whom, until: None, bump: 0 };
+    let (data, new_cluster) = (path("restored"), |_: &[Member]| alone(&peer));
+    let order = RestoreRequest { folder: &data, wal: None, new_cluster: &new_cluster, until: None, bump: 0 };
     restore(&chain(&file), &order).unwrap();
     fs::remove_file(data.join("member/snap/0000000000000001-0000000000000001.snap")).unwrap();
     let one = Etcd::member("3.6", &data, &Who { name: "one", peer: &peer, cluster: "" });

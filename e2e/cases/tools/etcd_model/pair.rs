@@ -14,7 +14,7 @@ use quorate_link::clock::Clock;
 use serde_json::json;
 
 use super::real::Etcd;
-use super::sequence::{Op, Situation, Whom};
+use super::sequence::{Op, Selector, Situation};
 use super::{DEADLINE, Reply};
 
 /// Comfortably more than etcd's `HealthInterval`.
@@ -121,25 +121,25 @@ impl Pair {
     }
 
     /// Selects a member. The order by URL selects the same one on both sides.
-    fn whom(&self, whom: Whom) -> Option<At> {
+    fn selector(&self, selector: Selector) -> Option<At> {
         let leader = self.model.true_leader();
         let mut members = self.conf_members();
         members.sort_by_key(|(at, _)| self.model.nodes[*at].url.clone());
         let fits = |(at, learner): &&(At, bool)| {
             let node = &self.model.nodes[*at];
-            match whom {
-                Whom::Unknown => false,
-                Whom::Leader => Some(*at) == leader,
-                Whom::Follower => Some(*at) != leader && !learner && node.running,
-                Whom::Learner => *learner,
-                Whom::Down => node.started && !node.running,
+            match selector {
+                Selector::Unknown => false,
+                Selector::Leader => Some(*at) == leader,
+                Selector::Follower => Some(*at) != leader && !learner && node.running,
+                Selector::Learner => *learner,
+                Selector::Down => node.started && !node.running,
             }
         };
         members.iter().find(fits).map(|(at, _)| *at)
     }
 
     fn asked(&self) -> At {
-        self.model.true_leader().or_else(|| self.whom(Whom::Follower)).unwrap_or(0)
+        self.model.true_leader().or_else(|| self.selector(Selector::Follower)).unwrap_or(0)
     }
 
     async fn real_ids(&self) -> BTreeMap<String, (u64, bool)> {
@@ -204,12 +204,12 @@ impl Pair {
 
     async fn member_call(
         &mut self,
-        whom: Whom,
+        selector: Selector,
         path: &str,
         request: impl Fn(MemberId) -> Request,
     ) -> Result<bool> {
-        let target = self.whom(whom);
-        if target.is_none() && whom != Whom::Unknown {
+        let target = self.selector(selector);
+        if target.is_none() && selector != Selector::Unknown {
             return Ok(false);
         }
         let id = target.map_or(NO_MEMBER, |at| self.model.nodes[at].id);
@@ -328,43 +328,44 @@ impl Pair {
                 self.start_new().await?;
                 self.stable = false;
             }
-            Op::Promote(whom) => {
-                self.member_call(whom, "/v3/cluster/member/promote", Request::Promote).await?;
+            Op::Promote(selector) => {
+                self.member_call(selector, "/v3/cluster/member/promote", Request::Promote).await?;
             }
-            Op::Remove(whom) => {
-                self.member_call(whom, "/v3/cluster/member/remove", Request::Remove).await?;
+            Op::Remove(selector) => {
+                self.member_call(selector, "/v3/cluster/member/remove", Request::Remove).await?;
                 self.pass(ELECTION_MS).await;
                 self.bury_removed().await?;
             }
-            Op::MoveLeader(whom) => {
-                self.member_call(whom, "/v3/maintenance/transfer-leadership", Request::MoveLeader).await?;
+            Op::MoveLeader(selector) => {
+                self.member_call(selector, "/v3/maintenance/transfer-leadership", Request::MoveLeader)
+                    .await?;
             }
             Op::MoveByFollower => {
-                if let Some(at) = self.whom(Whom::Follower) {
+                if let Some(at) = self.selector(Selector::Follower) {
                     let body = json!({"targetID": NO_MEMBER.0.to_string()});
                     let request = Request::MoveLeader(NO_MEMBER);
                     self.both(at, request, "/v3/maintenance/transfer-leadership", body).await?;
                 }
             }
-            Op::UpdateOwn(whom) => {
-                let url = self.whom(whom).map_or_else(
+            Op::UpdateOwn(selector) => {
+                let url = self.selector(selector).map_or_else(
                     || PeerUrl("http://127.0.0.1:9".into()),
                     |at| self.model.nodes[at].url.clone(),
                 );
-                self.member_call(whom, "/v3/cluster/member/update", move |id| {
+                self.member_call(selector, "/v3/cluster/member/update", move |id| {
                     Request::Update(id, url.clone())
                 })
                 .await?;
             }
-            Op::UpdateDuplicate(whom) => {
+            Op::UpdateDuplicate(selector) => {
                 let url = self.model.nodes[self.asked()].url.clone();
-                self.member_call(whom, "/v3/cluster/member/update", move |id| {
+                self.member_call(selector, "/v3/cluster/member/update", move |id| {
                     Request::Update(id, url.clone())
                 })
                 .await?;
             }
-            Op::Kill(whom) => {
-                if let Some(at) = self.whom(whom).filter(|at| self.model.nodes[*at].running) {
+            Op::Kill(selector) => {
+                if let Some(at) = self.selector(selector).filter(|at| self.model.nodes[*at].running) {
                     self.real.kill(self.real_of(at).unwrap()).await?;
                     self.model.crash(at);
                     self.pass(ELECTION_MS).await;
@@ -372,7 +373,7 @@ impl Pair {
                 }
             }
             Op::Restart => {
-                if let Some(at) = self.whom(Whom::Down) {
+                if let Some(at) = self.selector(Selector::Down) {
                     let listed: Vec<usize> =
                         self.conf_members().iter().filter_map(|(at, _)| self.real_of(*at)).collect();
                     self.real.start(self.real_of(at).unwrap(), "existing", &listed)?;

@@ -6,7 +6,7 @@ use quorate_core::sim::rng::Rng;
 
 /// The target of an operation. It is selected when the operation is carried out, in the same way on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum Selector {
     Unknown,
     Leader,
     Follower,
@@ -23,16 +23,16 @@ pub(crate) enum Op {
     AddVoter,
     /// Starts the member that was added and never ran.
     StartNew,
-    Promote(Whom),
-    Remove(Whom),
-    MoveLeader(Whom),
+    Promote(Selector),
+    Remove(Selector),
+    MoveLeader(Selector),
     /// Asks a follower to move the leadership.
     MoveByFollower,
     /// Sets a URL that no other member has.
-    UpdateOwn(Whom),
+    UpdateOwn(Selector),
     /// Sets the URL of another member.
-    UpdateDuplicate(Whom),
-    Kill(Whom),
+    UpdateDuplicate(Selector),
+    Kill(Selector),
     Restart,
     /// Waits longer than etcd's `HealthInterval`.
     Stable,
@@ -58,7 +58,7 @@ pub(crate) struct Situation {
 }
 
 pub(crate) fn next(rng: &mut Rng, s: Situation) -> Op {
-    use Whom::{Down, Follower, Leader, Learner, Unknown};
+    use Selector::{Down, Follower, Leader, Learner, Unknown};
     if !s.quorum {
         let choices = [Op::Restart, Op::Restart, Op::Restart, Op::Write, Op::AddLearner, Op::Remove(Down)];
         return *rng.pick(&choices).unwrap_or(&Op::Restart);

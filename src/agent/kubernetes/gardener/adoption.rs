@@ -20,7 +20,7 @@ pub(super) const REPLICAS: i32 = 3;
 
 /// The StatefulSet of etcd-druid.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Old {
+pub(super) struct DruidStatefulSet {
     pub(super) replicas: i32,
     pub(super) ready: i32,
     /// The point of no return has passed.
@@ -51,7 +51,7 @@ pub(super) struct Next {
 }
 
 /// Why an adoption cannot begin.
-pub(super) fn obstacle(etcd: &DynamicObject, old: &Old) -> Option<&'static str> {
+pub(super) fn obstacle(etcd: &DynamicObject, old: &DruidStatefulSet) -> Option<&'static str> {
     let (spec, status) = (&etcd.data["spec"], &etcd.data["status"]);
     if spec["replicas"] != REPLICAS || spec["etcd"]["peerUrlTls"].is_null() {
         return Some("only an etcd with three replicas and TLS between them can be adopted");
@@ -78,7 +78,7 @@ fn holds(status: &Status, kind: ConditionType) -> bool {
     status.conditions.iter().any(|found| found.kind == kind && found.status == ConditionStatus::True)
 }
 
-pub(super) const fn mode(phase: Phase, old: &Old) -> AdoptMode {
+pub(super) const fn mode(phase: Phase, old: &DruidStatefulSet) -> AdoptMode {
     match phase {
         _ if old.replaced => AdoptMode::ReplaceStopped,
         Phase::Join => AdoptMode::Extend,
@@ -88,7 +88,7 @@ pub(super) const fn mode(phase: Phase, old: &Old) -> AdoptMode {
 }
 
 /// The next step for a federation that has `spec.adopt`.
-pub(super) fn next(phase: Phase, old: &Old, federation: &FederatedEtcd) -> Next {
+pub(super) fn next(phase: Phase, old: &DruidStatefulSet, federation: &FederatedEtcd) -> Next {
     let mode = mode(phase, old);
     let (name, status) = (federation.name_any(), federation.status.clone().unwrap_or_default().federation);
     let external: Vec<_> = status.members.iter().filter_map(|m| Some((m, pod(&name, m)?))).collect();
@@ -121,7 +121,7 @@ pub(super) fn next(phase: Phase, old: &Old, federation: &FederatedEtcd) -> Next 
 
 impl Next {
     /// What gardenlet waits for meanwhile.
-    pub(super) fn waits(&self, old: &Old) -> String {
+    pub(super) fn waits(&self, old: &DruidStatefulSet) -> String {
         match self.mode {
             AdoptMode::Extend => format!("the members of etcd-druid stay until {ADOPT} is Complete or Abort"),
             AdoptMode::Return => "the etcd is given back to etcd-druid".to_owned(),

@@ -12,10 +12,10 @@ use quorate_api::crd::{self, FederatedEtcd};
 use quorate_core::id::ClusterId;
 use quorate_link::etcd::{EtcdClient, words};
 use quorate_link::pki::Pair;
-use quorate_link::tls::{EtcdTls, Foreign};
+use quorate_link::tls::{EtcdTls, ExternalTls};
 use serde_json::{Value, json};
 
-use super::adoption::{self, ADOPT, Act, Old, REPLICAS};
+use super::adoption::{self, ADOPT, Act, DruidStatefulSet, REPLICAS};
 use super::etcd::Pass;
 use super::{OPERATION, Phase, Refusal, Stop, fence, report};
 use crate::kubernetes::cluster::MemberObjects;
@@ -54,7 +54,7 @@ fn refuse(text: impl Into<String>) -> Stop {
 }
 
 impl Pass<'_> {
-    async fn old(&self) -> Result<Old, Stop> {
+    async fn old(&self) -> Result<DruidStatefulSet, Stop> {
         let name = self.etcd.name_any();
         let set = self.api::<StatefulSet>().get_opt(&name).await?;
         let set = set.ok_or_else(|| refuse(format!("etcd-druid has no StatefulSet {name}")))?;
@@ -66,7 +66,7 @@ impl Pass<'_> {
         if status.observed_generation != set.metadata.generation {
             pods.extend((0..REPLICAS).map(|ordinal| format!("{name}-{ordinal}")));
         }
-        Ok(Old {
+        Ok(DruidStatefulSet {
             replicas: set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1),
             ready: status.ready_replicas.unwrap_or_default(),
             replaced: set.annotations().contains_key(REPLACED),
@@ -113,7 +113,7 @@ impl Pass<'_> {
         let asked = async {
             folder::write(&place, &client_files)?;
             let (roots, leaf) = (Some(place.join("ca.crt")), Some(Pair::at(&place, "client")));
-            let tls = EtcdTls::external(Foreign { roots, leaf, unverified: false });
+            let tls = EtcdTls::external(ExternalTls { roots, leaf, unverified: false });
             let tls = tls.map_err(|error| Fault::from_error(&error))?;
             let read = async {
                 let client = EtcdClient::connect(&endpoints[0], &tls).await?.with_deadline(REQUEST_TIMEOUT);

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_link::backup::place::Place;
+use quorate_link::backup::place::Location;
 use quorate_link::store::{Object, Store};
 
 use super::bucket::Bucket;
-use super::origin::{Found, named_final};
+use super::origin::{NewestBackup, named_final};
 use crate::backup::pack::Initial;
 use crate::ports::{Fault, Variables};
 
@@ -35,7 +35,7 @@ impl Entry {
     }
 
     /// The newest backup. Files in which none is found are an error, never an empty bucket.
-    pub(super) async fn newest(&self) -> Result<Option<Found>, Fault> {
+    pub(super) async fn newest(&self) -> Result<Option<NewestBackup>, Fault> {
         let mut all = Vec::new();
         for store in [&self.of_druid, &self.own] {
             let keys: Vec<String> =
@@ -44,15 +44,18 @@ impl Entry {
                 return Err(Fault::new(format!("{} has a folder for each site, as in {key}", store.url())));
             }
             let Some(first) = keys.iter().find(|key| !key.starts_with(RESTORED)) else { continue };
-            let (place, before) = (Place::of(store.clone()).await.map_err(failed)?, all.len());
+            let (location, before) = (Location::of(store.clone()).await.map_err(failed)?, all.len());
             all.extend(
-                place.backups.iter().filter_map(|(of, files)| Found::of(store.url(), of, files, &keys)),
+                location
+                    .backups
+                    .iter()
+                    .filter_map(|(of, files)| NewestBackup::of(store.url(), of, files, &keys)),
             );
             if all.len() == before {
                 return Err(Fault::new(format!("{} has {first}, but no backup to restore", store.url())));
             }
         }
-        Ok(Found::newest(&all))
+        Ok(NewestBackup::newest(&all))
     }
 
     /// Notes that an `Etcd` starts from a backup. Returns whether another one has done so before.

@@ -18,7 +18,7 @@ pub(super) fn named_final(key: &str) -> bool {
 
 /// The newest state in the backups of one etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct NewestBackup {
     pub(super) backup: Initial,
     /// Seconds since 1970.
     created: i64,
@@ -26,7 +26,7 @@ pub(super) struct Found {
     pub(super) is_final: bool,
 }
 
-impl Found {
+impl NewestBackup {
     /// `keys` are all objects of the store.
     pub(super) fn of(store: &str, of: &str, files: &[Listed], keys: &[String]) -> Option<Self> {
         let last = files.iter().max_by_key(|file| (file.epoch, file.last, file.created))?;

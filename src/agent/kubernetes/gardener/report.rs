@@ -8,7 +8,7 @@ use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use serde_json::{Value, json};
 
-use super::origin::Found;
+use super::origin::NewestBackup;
 use super::{MANAGER, Refusal, seeds};
 use crate::kubernetes::names;
 
@@ -178,7 +178,7 @@ pub(super) fn of_etcd(
 
 /// The result of a pass over an `EtcdCopyBackupsTask`.
 pub(super) enum Copied {
-    Done(Found),
+    Done(NewestBackup),
     Refused(Refusal),
     /// A store has failed, and the copy is tried again.
     Again(String),
@@ -188,7 +188,7 @@ pub(super) enum Copied {
 pub(super) fn of_copy(task: &DynamicObject, copied: &Copied, site: &SiteName, now: &str) -> Value {
     let generation = task.metadata.generation;
     let verdict = match copied {
-        Copied::Done(Found { backup, is_final, .. }) => {
+        Copied::Done(NewestBackup { backup, is_final, .. }) => {
             let reason = if *is_final { "Copied" } else { "CopiedWithoutFinalSnapshot" };
             verdict("Succeeded", true, reason, format!("{} up to revision {}", backup.store, backup.revision))
         }

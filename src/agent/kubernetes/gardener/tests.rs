@@ -5,8 +5,8 @@ use quorate_core::id::MemberId;
 use quorate_core::reason::{Code, Reason};
 use quorate_snapshot::catalogue::Listed;
 
-use super::adoption::{Act, Next, Old};
-use super::origin::Found;
+use super::adoption::{Act, DruidStatefulSet, Next};
+use super::origin::NewestBackup;
 use super::translate::translate;
 use super::*;
 
@@ -171,7 +171,7 @@ fn a_pass_without_news_changes_nothing_and_another_writer_is_named() {
 }
 
 /// Backups whose files are a key, a last revision and a time, beside a mark for revision 9.
-fn found(files: &[(&str, u64, i64)]) -> Found {
+fn found(files: &[(&str, u64, i64)]) -> NewestBackup {
     let file = |&(key, last, created): &(&str, u64, i64)| Listed {
         key: key.to_owned(),
         full: key.starts_with("Full"),
@@ -183,7 +183,7 @@ fn found(files: &[(&str, u64, i64)]) -> Found {
         hash: None,
     };
     let files: Vec<_> = files.iter().map(file).collect();
-    Found::of("s3://seed", "uid", &files, &["q1/uid/final/9".to_owned()]).unwrap()
+    NewestBackup::of("s3://seed", "uid", &files, &["q1/uid/final/9".to_owned()]).unwrap()
 }
 
 #[test]
@@ -204,7 +204,8 @@ fn only_an_unused_final_snapshot_is_restored_without_a_confirmation() {
 
 #[test]
 fn a_final_snapshot_of_an_earlier_etcd_or_of_another_history_is_not_the_end() {
-    let newest = |all: &[Found]| Found::newest(all).map(|found| (found.backup.revision, found.is_final));
+    let newest =
+        |all: &[NewestBackup]| NewestBackup::newest(all).map(|found| (found.backup.revision, found.is_final));
     let marked = found(&[("Full", 9, 5)]);
     assert_eq!(newest(&[marked.clone(), found(&[("Full", 4, 1)])]), Some((9, true)));
     assert_eq!(newest(&[marked.clone(), found(&[("Full", 12, 6)])]), Some((12, false)));
@@ -251,7 +252,7 @@ fn adopting(mode: &str, members: &[&str], named: u64) -> DynamicObject {
 
 fn step(phase: Phase, (replicas, pods): (i32, i32), federation: &DynamicObject) -> Next {
     let pods = (0..pods).map(|ordinal| format!("etcd-main-{ordinal}")).collect();
-    let old = Old { replicas, ready: replicas, replaced: replicas < 3, pods };
+    let old = DruidStatefulSet { replicas, ready: replicas, replaced: replicas < 3, pods };
     adoption::next(phase, &old, &federation.clone().try_parse().unwrap())
 }
 
@@ -388,7 +389,7 @@ fn an_operation_that_etcd_druid_has_given_up_is_no_obstacle_to_an_adoption() {
         etcd.data["status"] =
             json!({"observedGeneration": etcd.metadata.generation, "lastOperation": {"state": state}});
         etcd.metadata.annotations = asked.then(|| [(OPERATION.to_owned(), "reconcile".to_owned())].into());
-        adoption::obstacle(&etcd, &Old { replicas: 3, ready: 3, ..Old::default() })
+        adoption::obstacle(&etcd, &DruidStatefulSet { replicas: 3, ready: 3, ..DruidStatefulSet::default() })
     };
     assert_eq!([obstacle("Succeeded", false), obstacle("Requeue", false)], [None, None]);
     assert!(obstacle("Requeue", true).is_some() && obstacle("Processing", false).is_some());

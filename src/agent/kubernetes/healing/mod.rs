@@ -26,7 +26,7 @@ use quorate_core::id::{FederationKey, ObjectName};
 use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 
-use self::objects::{Objects, Place, Strayed};
+use self::objects::{ObjectKey, Objects, Strayed};
 use self::schedule::{Object, Schedule};
 use super::index::PAGE;
 use super::names;
@@ -74,7 +74,7 @@ impl Healing {
     }
 
     /// Processes the deletion of a record, which the ledger's watch has seen.
-    pub(super) fn record_deleted(&self, record: Place, federation: &str) {
+    pub(super) fn record_deleted(&self, record: ObjectKey, federation: &str) {
         self.strayed(Secret::KIND, Strayed { place: record, federation: federation.into(), deleted: true });
     }
 

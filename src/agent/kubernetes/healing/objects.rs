@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectM
 use crate::kubernetes::names;
 
 /// Namespace and name.
-pub(super) type Place = (Box<str>, Box<str>);
+pub(super) type ObjectKey = (Box<str>, Box<str>);
 
 /// The fields of an object that the agent owns, from its entry in `managedFields`.
 ///
@@ -53,7 +53,7 @@ impl Owned {
 
 /// An object that the agent has created.
 #[derive(Debug)]
-struct Known {
+struct Tracked {
     /// The name of its federation.
     federation: Box<str>,
     owned: Owned,
@@ -64,7 +64,7 @@ struct Known {
 /// An object that has to be applied again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Strayed {
-    pub(super) place: Place,
+    pub(super) place: ObjectKey,
     /// The name of its federation.
     pub(super) federation: Box<str>,
     pub(super) deleted: bool,
@@ -73,9 +73,9 @@ pub(super) struct Strayed {
 /// The objects of one watch. Only those that the agent has created are tracked: controllers copy the labels of a
 /// Service to the `EndpointSlice`s that they create for it.
 #[derive(Debug, Default)]
-pub(super) struct Objects(BTreeMap<Place, Known>);
+pub(super) struct Objects(BTreeMap<ObjectKey, Tracked>);
 
-fn place(metadata: &ObjectMeta) -> Place {
+fn object_key(metadata: &ObjectMeta) -> ObjectKey {
     let word = |word: &Option<String>| word.as_deref().unwrap_or_default().into();
     (word(&metadata.namespace), word(&metadata.name))
 }
@@ -96,10 +96,10 @@ impl Objects {
     pub(super) fn applied(&mut self, metadata: &ObjectMeta) -> Option<Strayed> {
         let federation = metadata.labels.as_ref()?.get(names::FEDERATION)?;
         let (now, leaves) = (Owned::of(metadata), metadata.deletion_timestamp.is_some());
-        match self.0.entry(place(metadata)) {
+        match self.0.entry(object_key(metadata)) {
             Entry::Vacant(entry) => {
                 let owned = now.filter(|_| !leaves)?;
-                entry.insert(Known { federation: federation.as_str().into(), owned, listed: true });
+                entry.insert(Tracked { federation: federation.as_str().into(), owned, listed: true });
                 None
             }
             Entry::Occupied(mut entry) => {
@@ -116,7 +116,7 @@ impl Objects {
 
     /// Processes the end of an object: it was deleted, or has lost the labels of the watch.
     pub(super) fn deleted(&mut self, metadata: &ObjectMeta) -> Option<Strayed> {
-        let (place, known) = self.0.remove_entry(&place(metadata))?;
+        let (place, known) = self.0.remove_entry(&object_key(metadata))?;
         Some(Strayed { place, federation: known.federation, deleted: true })
     }
 }

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Secret;
 use quorate_core::id::Digest;
 use quorate_core::intent::record::Record;
 
-use super::{At, RECORD_KEY, SecretRecords, Sent, State, WRITE_TIMEOUT, data, parameters};
+use super::{RECORD_KEY, SecretRecords, SecretVersion, State, WRITE_TIMEOUT, WriteOutcome, data, parameters};
 use crate::kubernetes::cluster::refusal;
 use crate::kubernetes::names;
 use crate::ports::{Fault, Loaded};
@@ -42,7 +42,7 @@ impl SecretRecords {
         state.unsure.insert(sent);
         let ours = |text: Digest| state.is_ours(text);
         let secret = self.place_held().await?;
-        let at = At::of(&secret).ok_or_else(|| Fault::new("a Secret without uid and version"))?;
+        let at = SecretVersion::of(&secret).ok_or_else(|| Fault::new("a Secret without uid and version"))?;
         let (namespace, name) = (self.federation.namespace.as_str(), names::record(&self.federation.name));
         let newest = match data(secret.data, RECORD_KEY) {
             // An operator with a copy, or another agent, has written a record first.
@@ -55,14 +55,14 @@ impl SecretRecords {
             return Ok(Loaded::Missing);
         }
         match self.send(&text, Some(&at)).await? {
-            Sent::Written(at) => {
+            WriteOutcome::Written(at) => {
                 let count = state.count;
                 *state = State { count, at, text: Some(sent), ..State::default() };
                 Ok(Loaded::Found(Box::new(record.clone()), count))
             }
             // The next attempt reads what the other client has written.
-            Sent::Conflict => Err(Fault::new("the record is changed while it is restored")),
-            Sent::Gone => Err(Fault::new(super::DELETED)),
+            WriteOutcome::Conflict => Err(Fault::new("the record is changed while it is restored")),
+            WriteOutcome::Gone => Err(Fault::new(super::DELETED)),
         }
     }
 

@@ -238,7 +238,7 @@ async fn a_namespace_that_ends_is_a_reason() {
     server.delete();
     let problem = records.restore(&record(1), false).await.unwrap_err().problem.unwrap();
     assert_eq!(problem.code, quorate_core::reason::Code::NamespaceTerminating);
-    assert_eq!(problem.place.as_deref(), Some("namespace etcd is being terminated"));
+    assert_eq!(problem.detail.as_deref(), Some("namespace etcd is being terminated"));
     server.lock().ends = false;
     assert_eq!(records.restore(&record(1), false).await, Ok(found(&record(1), 1)));
 }

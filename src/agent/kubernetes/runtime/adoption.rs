@@ -2,13 +2,13 @@
 
 use quorate_link::options::{self, Options};
 
-use super::Shared;
+use super::RuntimeState;
 use crate::kubernetes::cluster::Described;
 use crate::kubernetes::{folder, names};
 use crate::ports::Fault;
 use crate::process::credentials;
 
-impl Shared {
+impl RuntimeState {
     /// Copies the operator's Secret to the folder with the credentials, or removes that after the adoption.
     pub(super) async fn follow_credentials(&self, described: &Described) -> Result<(), Fault> {
         let place = credentials(&self.site.config.state_dir, &self.federation);

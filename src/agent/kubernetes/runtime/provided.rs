@@ -7,13 +7,13 @@ use quorate_api::crd::ClientTlsStatus;
 use quorate_api::workload::{ClientService, ProvidedTls, SecretKey};
 use quorate_core::id::{Digest, Slot};
 use quorate_core::reason::Code;
-use quorate_core::rotation::Held;
+use quorate_core::rotation::MemberRoots;
 use quorate_link::options::Certificates;
 use quorate_link::pki;
 use quorate_link::tls::provided::{Provided, former_roots};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{RECONCILE_RETRY, Shared};
+use super::{RECONCILE_RETRY, RuntimeState};
 use crate::kubernetes::cluster::Described;
 use crate::kubernetes::topology::{Certificate, update};
 use crate::kubernetes::{folder, names};
@@ -26,7 +26,7 @@ const ROOTS: &str = "ca.crt";
 
 /// Whether a member admits the clients that it should: those of the `given` roots, and none of those that are `gone`.
 /// Other roots cause no restart here: quorate's own rotation waits for windows.
-fn judge(given: &[Digest], gone: &[Digest], held: &Held) -> Result<(), Code> {
+fn judge(given: &[Digest], gone: &[Digest], held: &MemberRoots) -> Result<(), Code> {
     let right = |roots: &[Digest]| {
         given.iter().all(|root| roots.contains(root)) && !gone.iter().any(|root| roots.contains(root))
     };
@@ -37,7 +37,7 @@ fn judge(given: &[Digest], gone: &[Digest], held: &Held) -> Result<(), Code> {
     }
 }
 
-impl Shared {
+impl RuntimeState {
     /// Reads the Secrets; the inner error is one of their content.
     async fn read_provided(&self, tls: &ProvidedTls) -> Result<Result<Provided, String>, Fault> {
         let own = SecretKey { secret_name: tls.secret_name.clone(), key: None };
@@ -174,7 +174,7 @@ impl Shared {
         let certificate = self.topology.borrow().certificate.clone();
         let clients = certificate.provided().map(|provided| provided.client_roots.as_str());
         let given = pki::digests(clients.unwrap_or_default());
-        let verdict = |slot: &Slot, held: &Held| {
+        let verdict = |slot: &Slot, held: &MemberRoots| {
             let folder = self.volume(slot);
             let written = Provided::among(|name| std::fs::read_to_string(folder.join(name)).ok());
             if written.as_ref().map(|written| written.client_roots.as_str()) != clients {
@@ -207,7 +207,8 @@ mod tests {
             ("", "B", "q", Some("qB"), Err(Code::RootsUnread)),
             ("A", "", "rA", Some("qA"), Ok(())),
         ] {
-            let held = Held { files: roots(files), loaded: loaded.map(roots), ..Held::default() };
+            let held =
+                MemberRoots { files: roots(files), loaded: loaded.map(roots), ..MemberRoots::default() };
             assert_eq!(judge(&roots(given), &roots(gone), &held), verdict, "{given} {files} {loaded:?}");
         }
     }

@@ -17,7 +17,7 @@ use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::Clock;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Shared;
+use super::RuntimeState;
 use crate::backup::pack::{Initial, fetched, packed};
 use crate::backup::vault::LocalBackups;
 use crate::kubernetes::cluster::refusal;
@@ -38,7 +38,7 @@ type Restored = Arc<(Grant, Option<String>)>;
 /// A restore with the grant that asked for it. Dropping it ends the work of the agent; a Job runs on, and does no harm.
 pub(super) struct Restoring(Box<Grant>, future::Shared<BoxFuture<'static, Result<Restored, Fault>>>);
 
-impl Shared {
+impl RuntimeState {
     /// The backup with which a seed starts that would start empty otherwise.
     pub(super) async fn initial(&self, grant: &Grant) -> Result<Option<Initial>, Fault> {
         if grant.kind != GrantKind::Seed || grant.restore.is_some() {
@@ -79,7 +79,7 @@ impl Shared {
         let FederationKey { namespace, name } = &self.federation;
         let place = format!("the data are being restored; see the Job {name}-restore-… in {namespace}");
         let running =
-            |_| Err(Fault::host(Reason::new(Code::RestoreRunning).site(&grant.slot.site).place(place)));
+            |_| Err(Fault::host(Reason::new(Code::RestoreRunning).site(&grant.slot.site).detail(place)));
         let restored = tokio::time::timeout(CALL_TIMEOUT, result).await.unwrap_or_else(running)?;
         let (grant, uid) = restored.as_ref();
         let pod = self.member_objects.pod(&self.federation, &self.slot_name(&grant.slot)).await?;

@@ -6,12 +6,12 @@ use std::os::unix::ffi::OsStringExt as _;
 use quorate_link::clock::Clock;
 use quorate_link::pki::digests;
 
-use super::Shared;
+use super::RuntimeState;
 use crate::backup::access::{self, Policy};
-use crate::http::snapshots::Place;
+use crate::http::snapshots::StoreAccess;
 use crate::ports::{Fault, Variables};
 
-impl Shared {
+impl RuntimeState {
     /// Whether certificates that older agents of this site have issued still open every etcd. Federations claim their
     /// backups during that time: the upgrade activates another replica, whose volume may have none of them as proof.
     pub(super) fn awaits_isolation(&self) -> bool {
@@ -48,7 +48,7 @@ impl Shared {
     }
 
     /// The store of the federation, if it has one.
-    pub(super) async fn store(&self) -> Result<Option<Place>, Fault> {
+    pub(super) async fn store(&self) -> Result<Option<StoreAccess>, Fault> {
         let backup = self.member_objects.described(&self.federation).await?.backup.unwrap_or_default();
         let Some(url) = backup.store else { return Ok(None) };
         let credentials = self.credentials(&url, backup.credentials.as_deref()).await?;

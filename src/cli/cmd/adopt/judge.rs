@@ -2,7 +2,7 @@
 
 use quorate_api::config::SiteConfig;
 use quorate_api::manifest::Manifest;
-use quorate_core::adopt::{self, Foreign};
+use quorate_core::adopt::{self, ExternalEtcd};
 use quorate_core::federation::flags;
 use quorate_core::federation::observed::{MemberList, Status};
 use quorate_core::federation::spec::AdoptSpec;
@@ -13,7 +13,7 @@ use quorate_link::etcd::client;
 use quorate_link::etcd::words::{self, version};
 use serde::Serialize;
 
-use super::look::{self, Facts, Found, PeerAnswer, Seen};
+use super::look::{self, ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
 use super::settings;
 
 /// The oldest patch of each minor whose membership changes are known to be sound (docs/design/etcd.md).
@@ -109,7 +109,7 @@ pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key
 }
 
 /// The same checks that the agent makes before the adoption.
-fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
+fn cluster(seen: &ExaminedEtcd, key: &FederationKey, site: &SiteName) -> Vec<Check> {
     let statuses = seen.members.iter().filter_map(|m| m.status.as_ref());
     let statuses: Vec<Status> = statuses.map(|s| words::status(s, None, true)).collect();
     let list = list(seen);
@@ -120,7 +120,7 @@ fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
         peer_ca: String::new(),
         mode: None,
     };
-    let external = Foreign { statuses: &statuses, list: seen.stale.is_none().then_some(&list) };
+    let external = ExternalEtcd { statuses: &statuses, list: seen.stale.is_none().then_some(&list) };
     let found = adopt::obstacles(&adopt, &key.name, external);
     if found.is_empty() {
         // Each of the list has answered.
@@ -136,7 +136,7 @@ fn cluster(seen: &Seen, key: &FederationKey, site: &SiteName) -> Vec<Check> {
 }
 
 /// A listed member that did not respond. It still counts for the quorum of the etcd.
-fn silent(member: &Found) -> Check {
+fn silent(member: &ExaminedMember) -> Check {
     let client::Member { id, name, peer_urls, client_urls, .. } = &member.listed;
     // A member publishes its name at its first start.
     if name.is_empty() {
@@ -148,7 +148,7 @@ fn silent(member: &Found) -> Check {
     missing("members", found, format!("{remedy} {id:x}"))
 }
 
-fn health(seen: &Seen) -> Vec<Check> {
+fn health(seen: &ExaminedEtcd) -> Vec<Check> {
     let mut found = Vec::new();
     let statuses = || seen.members.iter().filter_map(|m| Some((m.listed.id, m.status.as_ref()?)));
     let leader = statuses().map(|(_, s)| (s.leader, s.header.raft_term)).max_by_key(|(_, term)| *term);
@@ -180,7 +180,7 @@ fn health(seen: &Seen) -> Vec<Check> {
     all
 }
 
-fn versions(seen: &Seen) -> Vec<Check> {
+fn versions(seen: &ExaminedEtcd) -> Vec<Check> {
     let all =
         || seen.members.iter().filter_map(|m| Some((m.listed.id, version(&m.status.as_ref()?.version))));
     let mut found = Vec::new();
@@ -202,8 +202,8 @@ fn versions(seen: &Seen) -> Vec<Check> {
     all_of("versions", good, found, "upgrade the etcd first, all members to one version")
 }
 
-fn data(seen: &Seen) -> Vec<Check> {
-    let voters: Vec<&Found> = seen.members.iter().filter(|m| !m.listed.is_learner).collect();
+fn data(seen: &ExaminedEtcd) -> Vec<Check> {
+    let voters: Vec<&ExaminedMember> = seen.members.iter().filter(|m| !m.listed.is_learner).collect();
     if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !look::is_small(status)) {
         return vec![ok(
             "data",
@@ -233,7 +233,7 @@ fn data(seen: &Seen) -> Vec<Check> {
     all
 }
 
-fn authentication(seen: &Seen) -> Vec<Check> {
+fn authentication(seen: &ExaminedEtcd) -> Vec<Check> {
     vec![match seen.auth {
         Some((false, _)) => ok("authentication", "off"),
         Some((true, true)) => ok("authentication", "on, and the user of --cert has the role root"),
@@ -251,7 +251,7 @@ fn authentication(seen: &Seen) -> Vec<Check> {
 }
 
 /// Members of one etcd should have the same settings; the new ones get them from the spec.
-fn kept(seen: &Seen) -> Vec<Check> {
+fn kept(seen: &ExaminedEtcd) -> Vec<Check> {
     const WHAT: &str = "settings";
     let lines = seen.members.iter().filter_map(|m| Some((m.listed.id, m.command_line.as_ref()?)));
     let read: Vec<_> = lines.map(|(id, line)| (id, settings::of(line))).collect();
@@ -326,15 +326,15 @@ pub(super) fn names(wanted: &Manifest, site: &SiteConfig) -> Vec<Check> {
 }
 
 /// The minor that they run.
-pub(super) fn minor(seen: &Seen) -> Option<String> {
+pub(super) fn minor(seen: &ExaminedEtcd) -> Option<String> {
     let status = seen.members.iter().find_map(|m| m.status.as_ref())?;
     let version = version(&status.version);
     Some(format!("{}.{}", version.major, version.minor))
 }
 
 /// The members, for the report.
-pub(super) fn members(seen: &Seen) -> Vec<Member> {
-    let member = |m: &Found| Member {
+pub(super) fn members(seen: &ExaminedEtcd) -> Vec<Member> {
+    let member = |m: &ExaminedMember| Member {
         id: format!("{:x}", m.listed.id),
         name: m.listed.name.clone(),
         peer_url: m.listed.peer_urls.join(","),
@@ -347,6 +347,6 @@ pub(super) fn members(seen: &Seen) -> Vec<Member> {
 }
 
 /// The list as the agents will read it.
-pub(super) fn list(seen: &Seen) -> MemberList {
+pub(super) fn list(seen: &ExaminedEtcd) -> MemberList {
     words::members(seen.members.iter().map(|m| &m.listed))
 }

@@ -11,7 +11,7 @@ use quorate_link::causes::chain;
 use quorate_link::etcd::client::{self, EtcdClient};
 use quorate_link::etcd::peer_port::{self, PeerPort};
 use quorate_link::pki::{ETCD_ROOT, ExternalPeers, Leaf, Pair, SitePki};
-use quorate_link::tls::{EtcdTls, Foreign};
+use quorate_link::tls::{EtcdTls, ExternalTls};
 use quorate_link::transport::DialError;
 
 use super::Args;
@@ -34,7 +34,7 @@ pub(super) struct Facts {
     /// Client URLs that did not respond, and why.
     pub(super) silent: Vec<(String, String)>,
     /// The etcd according to the other URLs; none if no URL responded.
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<ExaminedEtcd>,
     /// Result of the probe of each peer port, by peer URL.
     pub(super) peer_ports: BTreeMap<String, PeerAnswer>,
     /// Why a site cannot reach a peer port, by peer URL and site; none = it can.
@@ -47,11 +47,11 @@ pub(super) struct Facts {
 
 /// An external etcd.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ExaminedEtcd {
     /// The cluster id.
     pub(super) cluster: u64,
     /// The members by id; the list is linearizable.
-    pub(super) members: Vec<Found>,
+    pub(super) members: Vec<ExaminedMember>,
     /// Why there is no linearizable list; `members` is then the local list of one member.
     pub(super) stale: Option<String>,
     /// Alarms that are raised.
@@ -62,7 +62,7 @@ pub(super) struct Seen {
 
 /// One member.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct ExaminedMember {
     pub(super) listed: client::Member,
     /// The client URL at which it responds.
     pub(super) endpoint: Option<String>,
@@ -146,7 +146,7 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
 }
 
 fn external(roots: &Path, leaf: Pair) -> Result<EtcdTls, Failure> {
-    let files = Foreign { roots: Some(roots.to_owned()), leaf: Some(leaf), unverified: false };
+    let files = ExternalTls { roots: Some(roots.to_owned()), leaf: Some(leaf), unverified: false };
     EtcdTls::external(files).map_err(|error| Failure::new(Exit::Usage, error))
 }
 
@@ -157,8 +157,8 @@ async fn status_of(endpoint: &str, tls: &EtcdTls) -> Result<(EtcdClient, client:
     Ok((client, status))
 }
 
-async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) -> Seen {
-    let mut seen = Seen::default();
+async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) -> ExaminedEtcd {
+    let mut seen = ExaminedEtcd::default();
     let leads =
         |(_, _, status): &&(String, EtcdClient, client::Status)| status.leader == status.header.member_id;
     let Some((_, client, status)) = clients.values().find(leads).or_else(|| clients.values().next()) else {
@@ -189,7 +189,7 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
             }
             _ => None,
         };
-        seen.members.push(Found {
+        seen.members.push(ExaminedMember {
             endpoint: known.map(|(endpoint, ..)| endpoint.clone()),
             command_line: None,
             status: known.map(|(_, _, status)| status.clone()),
@@ -206,7 +206,12 @@ pub(super) fn is_small(status: &client::Status) -> bool {
 }
 
 /// Probes the peer ports, with a certificate of their CA if --peer-ca-key is given.
-async fn probe_peers(args: &Args, site: &SiteConfig, seen: &Seen, facts: &mut Facts) -> Result<(), Failure> {
+async fn probe_peers(
+    args: &Args,
+    site: &SiteConfig,
+    seen: &ExaminedEtcd,
+    facts: &mut Facts,
+) -> Result<(), Failure> {
     let usage = |error: quorate_link::pki::Error| Failure::new(Exit::Usage, error);
     let pki = SitePki::open(&site.state_dir, site.site.as_str(), &site.trust_domain).map_err(usage)?;
     let folder = tempfile::tempdir()?;

@@ -15,12 +15,12 @@ use quorate_core::membership::safety;
 use quorate_core::node;
 
 use super::judge;
-use super::look::Seen;
+use super::look::ExaminedEtcd;
 
 /// Longer than any time that a rule requires.
 const LONG_MS: u64 = 60_000;
 
-pub(super) fn plan(seen: &Seen, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
+pub(super) fn plan(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
     let view = view(seen, wanted, site);
     let (steps, _) = plan::plan(&view, &desired(wanted));
     let mut lines = plan_lines(&steps);
@@ -57,7 +57,7 @@ fn desired(wanted: &Manifest) -> Desired {
     }
 }
 
-fn view(seen: &Seen, wanted: &Manifest, site: &SiteName) -> View {
+fn view(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> View {
     let list = judge::list(seen);
     let leader = seen.members.iter().filter_map(|m| m.status.as_ref()).map(|s| MemberId(s.leader)).next();
     let members: Vec<MemberView> = list

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use quorate_link::etcd::client::{Header, Member, Status};
 
 use super::judge::{self, Verdict};
-use super::look::{Facts, Found, PeerAnswer, Seen};
+use super::look::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
 use super::{Args, model, read, text};
 
 fn status(id: u64, version: &str) -> Status {
@@ -23,7 +23,7 @@ fn status(id: u64, version: &str) -> Status {
     }
 }
 
-fn found(id: u64, version: &str) -> Found {
+fn found(id: u64, version: &str) -> ExaminedMember {
     let url = |port| format!("https://10.0.0.{id}:{port}");
     let listed = Member {
         id,
@@ -32,7 +32,7 @@ fn found(id: u64, version: &str) -> Found {
         client_urls: vec![url(2379)],
         is_learner: false,
     };
-    Found {
+    ExaminedMember {
         listed,
         endpoint: Some(url(2379)),
         command_line: Some(["etcd", "--max-txn-ops=512", "--unsafe-no-fsync"].map(str::to_owned).to_vec()),
@@ -41,14 +41,19 @@ fn found(id: u64, version: &str) -> Found {
     }
 }
 
-fn facts(members: Vec<Found>) -> Facts {
+fn facts(members: Vec<ExaminedMember>) -> Facts {
     let urls: Vec<String> = members.iter().map(|m| m.listed.peer_urls[0].clone()).collect();
     let reached = BTreeMap::from([("east".to_owned(), None), ("west".to_owned(), None)]);
     Facts {
         peer_ca: "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n".to_owned(),
         peer_ports: urls.iter().map(|url| (url.clone(), PeerAnswer::Open)).collect(),
         reach: urls.iter().map(|url| (url.clone(), reached.clone())).collect(),
-        seen: Some(Seen { cluster: 0xcdf8, members, auth: Some((false, false)), ..Seen::default() }),
+        seen: Some(ExaminedEtcd {
+            cluster: 0xcdf8,
+            members,
+            auth: Some((false, false)),
+            ..ExaminedEtcd::default()
+        }),
         ..Facts::default()
     }
 }

@@ -6,7 +6,7 @@ use quorate_core::federation::spec::EtcdSettings;
 use quorate_core::id::{FederationKey, SiteName};
 
 use super::judge::{self, Verdict};
-use super::look::{Facts, Seen};
+use super::look::{ExaminedEtcd, Facts};
 use super::{Args, Report, settings};
 use crate::output::table::{table, wrap};
 
@@ -16,7 +16,7 @@ pub(super) fn manifest(
     key: &FederationKey,
     site: &SiteName,
     clusters: &[SiteName],
-    seen: &Seen,
+    seen: &ExaminedEtcd,
     facts: &Facts,
 ) -> String {
     let names: Vec<String> = clusters.iter().map(|name| format!("{{name: {name}}}")).collect();
@@ -51,7 +51,7 @@ pub(super) fn manifest(
 }
 
 /// The settings of the old members: members of one etcd must have the same.
-fn settings(args: &Args, seen: &Seen) -> String {
+fn settings(args: &Args, seen: &ExaminedEtcd) -> String {
     let asked =
         seen.members.iter().filter_map(|m| m.status.as_ref()).map(|s| s.db_quota).find(|quota| *quota > 0);
     let line = seen.members.iter().find_map(|m| m.command_line.as_ref());

@@ -15,7 +15,7 @@ use crate::text;
 
 /// The file that holds, or will hold, a federation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ManifestFile {
     /// A file of its own that is not there yet.
     New(PathBuf),
     /// A file that describes it already.
@@ -24,7 +24,7 @@ pub(super) enum Place {
     Clusters(Vec<Pod>),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ManifestFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::New(path) | Self::Known(path) => write!(f, "{}", path.display()),
@@ -36,7 +36,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl Place {
+impl ManifestFile {
     /// The file that describes the federation at this site, else a new one in the manifest folder.
     pub(super) fn find(
         site: &SiteReport,
@@ -145,9 +145,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let site = SiteReport { manifests: folder.path().to_owned(), ..SiteReport::default() };
         let path = folder.path().join("etcd.main.yaml");
-        assert_eq!(Place::find(&site, None, &key("main")).unwrap(), Place::New(path.clone()));
+        assert_eq!(ManifestFile::find(&site, None, &key("main")).unwrap(), ManifestFile::New(path.clone()));
         std::fs::write(&path, "kind: [").unwrap();
-        let refused = Place::find(&site, None, &key("main")).unwrap_err();
+        let refused = ManifestFile::find(&site, None, &key("main")).unwrap_err();
         assert!(refused.to_string().contains("does not describe etcd/main"), "{refused}");
     }
 }

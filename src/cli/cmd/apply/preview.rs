@@ -16,7 +16,7 @@ use quorate_core::report::{FederationReport, SiteReport};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
-use super::file::Place;
+use super::file::ManifestFile;
 use crate::cmd::plan::{Paste, paste_for, remedy, steps};
 use crate::output::table::{count, wrap};
 
@@ -36,7 +36,7 @@ pub(in crate::cmd) struct Preview {
     pub(in crate::cmd) key: FederationKey,
     pub(in crate::cmd) digest: Digest,
     pub(super) document: String,
-    pub(super) place: Place,
+    pub(super) place: ManifestFile,
     pub(in crate::cmd) restore: Restore,
     /// The agent has this very spec already, and it is effective.
     pub(super) unchanged: bool,
@@ -70,7 +70,7 @@ impl Preview {
         report: Option<&FederationReport>,
         manifest: Manifest,
         document: String,
-        place: Place,
+        place: ManifestFile,
     ) -> Self {
         let Manifest { key, spec, digest, layout, paused: _, workloads: _ } = manifest;
         let draft = Draft { spec: &spec, digest, layout: &layout };
@@ -230,8 +230,9 @@ impl Preview {
                 "  it is needed at:      {}   ({})",
                 list(&needed),
                 match &self.place {
-                    Place::Clusters(_) => "name the contexts of all of them",
-                    Place::New(_) | Place::Known(_) => "`quorate apply -f FILE` there, the same bytes",
+                    ManifestFile::Clusters(_) => "name the contexts of all of them",
+                    ManifestFile::New(_) | ManifestFile::Known(_) =>
+                        "`quorate apply -f FILE` there, the same bytes",
                 }
             );
         }

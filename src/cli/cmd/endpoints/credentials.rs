@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_agent::store::Fixed;
+use quorate_agent::store::SiteIdentity;
 use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::pki::{self, Leaf, Pair, SitePki};
@@ -56,7 +56,7 @@ impl Credentials {
             Failure::new(Exit::Usage, error)
                 .hint("run this as the user of the agent on the machine of a site, or use an existing certificate with --certs")
         };
-        let Fixed { site, trust_domain, .. } = Fixed::read(state_dir)
+        let SiteIdentity { site, trust_domain, .. } = SiteIdentity::read(state_dir)
             .map_err(|error| unmade(error.into()))?
             .ok_or_else(|| unmade(anyhow::anyhow!("{} belongs to no site", state_dir.display())))?;
         let pki =

@@ -8,7 +8,7 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::options::{self, Options};
 use quorate_link::tls::EtcdTls;
 
-use super::Known;
+use super::Endpoints;
 use super::credentials::Credentials;
 use crate::cmd::doctor::host::find;
 
@@ -16,7 +16,7 @@ use crate::cmd::doctor::host::find;
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// The endpoints according to a member on this machine; none if no member answers, or if the federation is ambiguous.
-pub(super) async fn listed(state_dir: &Path, wanted: Option<&str>) -> Option<Known> {
+pub(super) async fn listed(state_dir: &Path, wanted: Option<&str>) -> Option<Endpoints> {
     let files = find(&state_dir.join("federations"), &|path| path.ends_with(options::FILE));
     let mut members: BTreeMap<String, Vec<Options>> = BTreeMap::new();
     for member in files.iter().filter_map(|file| Options::load(file).ok()) {
@@ -34,7 +34,7 @@ pub(super) async fn listed(state_dir: &Path, wanted: Option<&str>) -> Option<Kno
         let voters = list.members.into_iter().filter(|member| !member.is_learner);
         let mut endpoints: Vec<String> = voters.flat_map(|member| member.client_urls).collect();
         endpoints.sort();
-        return Some(Known { federation, endpoints });
+        return Some(Endpoints { federation, endpoints });
     }
     None
 }

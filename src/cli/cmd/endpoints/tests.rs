@@ -1,18 +1,18 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_agent::store::{Fixed, StateFolder};
+use quorate_agent::store::{SiteIdentity, StateFolder};
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Leaf, SitePki};
 
 use super::credentials::Credentials;
-use super::{Known, render, variables};
+use super::{Endpoints, render, variables};
 use crate::failure::Exit;
 use crate::output::Plain;
 
-fn known(endpoints: &[&str]) -> Known {
+fn known(endpoints: &[&str]) -> Endpoints {
     let endpoints = endpoints.iter().map(|url| (*url).to_owned()).collect();
-    Known { federation: "etcd/main".to_owned(), endpoints }
+    Endpoints { federation: "etcd/main".to_owned(), endpoints }
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_shell_takes_them_as_they_are() {
 fn state(folder: &Path, name: &str) -> Credentials {
     let state = folder.join(name);
     let (site, trust_domain) = ("east".parse().unwrap(), "quorate.test".to_owned());
-    StateFolder::open(&state, &Fixed { site, mesh: String::new(), trust_domain }).unwrap();
+    StateFolder::open(&state, &SiteIdentity { site, mesh: String::new(), trust_domain }).unwrap();
     SitePki::init(&state, "east", "quorate.test").unwrap();
     Credentials::of_root(&state).unwrap().0
 }

@@ -98,7 +98,7 @@ pub(super) fn is_wanted(config: &ConfigMap, release: &str, site: &str) -> bool {
 /// The endpoint of a site in the configuration of a cluster's agents; none if it is no peer.
 pub(super) fn endpoint(config: &ConfigMap, site: &str) -> Option<String> {
     #[derive(Deserialize)]
-    struct Known {
+    struct PeerConfig {
         #[serde(default)]
         peers: Vec<Peer>,
     }
@@ -108,7 +108,7 @@ pub(super) fn endpoint(config: &ConfigMap, site: &str) -> Option<String> {
         endpoint: String,
     }
     let text = config.data.iter().flatten().find(|(file, _)| *file == "quorate.yaml").map(|(_, text)| text);
-    let known = text.and_then(|text| serde_saphyr::from_str::<Known>(text).ok());
+    let known = text.and_then(|text| serde_saphyr::from_str::<PeerConfig>(text).ok());
     known?.peers.into_iter().find(|peer| peer.site == site).map(|peer| peer.endpoint)
 }
 

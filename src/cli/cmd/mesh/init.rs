@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use quorate_agent::store::{Fixed, StateFolder};
+use quorate_agent::store::{SiteIdentity, StateFolder};
 use quorate_api::config;
 use quorate_core::id::SiteName;
 use quorate_link::durable::{PUBLIC, write_file};
@@ -74,7 +74,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     // Validates the configuration before anything is created.
     config::parse(&text).map_err(|error| Failure::new(Exit::Usage, error))?;
 
-    let fixed = Fixed { site: site.clone(), mesh: mesh.clone(), trust_domain: trust_domain.clone() };
+    let fixed = SiteIdentity { site: site.clone(), mesh: mesh.clone(), trust_domain: trust_domain.clone() };
     let folder = StateFolder::open(state_dir, &fixed).map_err(|error| Failure::new(Exit::Unsafe, error))?;
     SitePki::init(state_dir, site.as_str(), trust_domain)
         .map_err(|error| Failure::new(Exit::Usage, error))?;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use quorate_member::drill::Drill;
 use quorate_snapshot::inspect::inspect;
-use quorate_snapshot::restore::{Order, Refused, Whom, restore};
+use quorate_snapshot::restore::{NewCluster, Refused, RestoreRequest, restore};
 use serde_json::json;
 
 use super::source::Source;
@@ -46,8 +46,14 @@ pub(super) async fn run(args: Args) -> Outcome {
     let built = args.source.with(Bar::start("restoring"), move |chain| {
         // No other client uses this etcd, so the revisions need no bump, and the hash stays the same.
         let members = vec![("default".to_owned(), vec![NOWHERE.to_owned()])];
-        let whom = Whom { members, name: "default".to_owned(), token: "drill".to_owned() };
-        let order = Order { folder: &folder, wal: None, whom: &|_| whom.clone(), until, bump: 0 };
+        let new_cluster = NewCluster { members, name: "default".to_owned(), token: "drill".to_owned() };
+        let order = RestoreRequest {
+            folder: &folder,
+            wal: None,
+            new_cluster: &|_| new_cluster.clone(),
+            until,
+            bump: 0,
+        };
         let built = restore(chain, &order)?.built;
         let database = folder.join("member/snap/db");
         let facts = File::open(&database).map_err(Refused::folder(&database))?;

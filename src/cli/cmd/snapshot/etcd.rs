@@ -9,7 +9,7 @@ use quorate_link::etcd::client::Status;
 use quorate_link::etcd::{self, EtcdClient};
 use quorate_link::pki::Pair;
 use quorate_link::store;
-use quorate_link::tls::{EtcdTls, Foreign};
+use quorate_link::tls::{EtcdTls, ExternalTls};
 
 use super::source::room;
 use crate::cmd::foreign::endpoints;
@@ -75,7 +75,7 @@ impl Member {
         let tls = if named.iter().any(|endpoint| endpoint.starts_with("https:")) {
             let leaf = self.cert.clone().zip(self.key.clone()).map(|(cert, key)| Pair { cert, key });
             let files =
-                Foreign { roots: self.cacert.clone(), leaf, unverified: self.insecure_skip_tls_verify };
+                ExternalTls { roots: self.cacert.clone(), leaf, unverified: self.insecure_skip_tls_verify };
             Some(EtcdTls::external(files).map_err(|error| refused(error.into()))?)
         } else {
             None

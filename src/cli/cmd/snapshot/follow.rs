@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::{FutureExt as _, future};
-use quorate_link::backup::follow::{Came, Follow, Pace};
+use quorate_link::backup::follow::{Follow, Pace, WriteOutcome};
 use quorate_snapshot::manifest::Entry;
 
 use super::etcd::{Member, failed};
@@ -67,13 +67,13 @@ pub(super) async fn run(args: Args) -> Outcome {
                 ended.as_mut().await;
                 over = true;
             };
-            let came = follow.write(&mut changes, pace, stop).await;
-            match came {
-                Ok(Came::Written(entry)) => entry.iter().for_each(|entry| print_line(entry)),
-                Ok(Came::Broken(why)) if over => {
+            let outcome = follow.write(&mut changes, pace, stop).await;
+            match outcome {
+                Ok(WriteOutcome::Written(entry)) => entry.iter().for_each(|entry| print_line(entry)),
+                Ok(WriteOutcome::Broken(why)) if over => {
                     eprintln!("{why}; the next run starts with a full snapshot");
                 }
-                Ok(Came::Broken(why)) => {
+                Ok(WriteOutcome::Broken(why)) => {
                     eprintln!("{why}; starting over with a full snapshot");
                     break;
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::import::import;
-use quorate_link::backup::place::Place;
+use quorate_link::backup::place::Location;
 use quorate_link::backup::remote::Meter;
 use quorate_link::durable::sha256_hex;
 use uuid::Uuid;
@@ -39,7 +39,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     let meter: Arc<dyn Meter> = Arc::new(Bar::start("importing"));
-    let from = Place::open(&args.source).await.map_err(failed)?;
+    let from = Location::open(&args.source).await.map_err(failed)?;
     let name = format!("{} {}", args.source, args.of.as_deref().unwrap_or_default());
     let made = u128::from_str_radix(sha256_hex(name.as_bytes()).get(..32).unwrap_or_default(), 16);
     let uid = args.uid.unwrap_or_else(|| Uuid::from_u128(made.unwrap_or_default()));

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use k8s_openapi::jiff::Timestamp;
-use quorate_link::backup::place::{Other, Place};
+use quorate_link::backup::place::{Location, Other};
 use serde_json::json;
 
 use super::etcd::failed;
@@ -27,13 +27,14 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let place = Place::open(&args.place).await.map_err(failed)?;
+    let location = Location::open(&args.place).await.map_err(failed)?;
     // Returns an error with the reason if there is none.
-    if place.backups.is_empty() {
-        place.backup(None).map_err(failed)?;
+    if location.backups.is_empty() {
+        location.backup(None).map_err(failed)?;
     }
     let time = |seconds| Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default();
-    let files = || place.backups.iter().flat_map(|(name, files)| files.iter().map(move |file| (name, file)));
+    let files =
+        || location.backups.iter().flat_map(|(name, files)| files.iter().map(move |file| (name, file)));
     let value: Vec<_> = files()
         .map(|(name, file)| {
             json!({
@@ -43,7 +44,7 @@ pub(super) async fn run(args: Args) -> Outcome {
             })
         })
         .collect();
-    for Other { key, what, created } in &place.others {
+    for Other { key, what, created } in &location.others {
         eprintln!("{key} {}: {what}", if created.is_some() { "is no snapshot" } else { "cannot be read" });
     }
     print(&match args.output {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::jiff::Timestamp;
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::journal::Journal;
-use quorate_link::backup::place::Place;
-use quorate_link::backup::prune::{Old, Prune};
+use quorate_link::backup::place::Location;
+use quorate_link::backup::prune::{Expired, Prune};
 use quorate_link::backup::remote::Meter;
 use quorate_link::store::Store;
 use quorate_snapshot::catalogue::{RestorePoint, plans};
@@ -54,8 +54,8 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { place: url, of, keep, max_size, dry_run, output } = args;
-    let place = Place::open(&url).await.map_err(failed)?;
-    let (name, files) = place.backup(of.as_deref()).map_err(failed)?;
+    let location = Location::open(&url).await.map_err(failed)?;
+    let (name, files) = location.backup(of.as_deref()).map_err(failed)?;
     let Ok(federation) = name.parse() else {
         let text = format!("{url}: {name:?} is a backup of etcd-backup-restore, which quorate never changes");
         return Err(Failure::message(Exit::Usage, text));
@@ -66,7 +66,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let scratch = Arc::new(Scratch::new(Bar::strict("verifying")));
     let meter: Arc<dyn Meter> = scratch.clone();
     let verified =
-        place.with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
+        location.with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
     let damaged = |refused| Failure::new(Exit::Usage, anyhow::Error::new(refused).context(url.clone()));
     let built = verified.await.map_err(failed)?.map_err(damaged)?;
     drop(meter);
@@ -93,10 +93,11 @@ pub(super) async fn run(args: Args) -> Outcome {
         }
     };
 
-    let size = |old: &[&Old]| old.iter().map(|old| old.size).sum::<u64>();
+    let size = |old: &[&Expired]| old.iter().map(|old| old.size).sum::<u64>();
     let (locked, gone): (Vec<_>, Vec<_>) = old.iter().partition(|old| old.locked.is_some());
-    let list =
-        |old: &[&Old]| old.iter().map(|old| json!({ "file": old.key, "size": old.size })).collect::<Vec<_>>();
+    let list = |old: &[&Expired]| {
+        old.iter().map(|old| json!({ "file": old.key, "size": old.size })).collect::<Vec<_>>()
+    };
     let value = json!({
         "dryRun": dry_run, "verifiedRevision": built.revision, "removed": list(&gone), "removedSize": size(&gone),
         "locked": locked.iter().map(|old| json!({ "file": old.key, "why": old.locked })).collect::<Vec<_>>(),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use quorate_snapshot::inspect;
-use quorate_snapshot::restore::{BUMP, Order, Restored, Whom, restore};
+use quorate_snapshot::restore::{BUMP, NewCluster, RestoreRequest, Restored, restore};
 use serde_json::json;
 
 use super::source::Source;
@@ -71,14 +71,17 @@ pub(super) async fn run(args: Args) -> Outcome {
     let (until, bump, token) =
         (args.source.restore_point().until(), args.bump_revision, args.initial_cluster_token.clone());
     let done = args.source.with(Bar::start("restoring"), move |chain| {
-        let whom = |known: &[inspect::Member]| {
+        let new_cluster = |known: &[inspect::Member]| {
             let (members, name) = match (&members, &name) {
                 (Some(members), Some(name)) => (members.clone(), name.clone()),
                 _ => alone(known, name.as_deref()),
             };
-            Whom { members, name, token: token.clone() }
+            NewCluster { members, name, token: token.clone() }
         };
-        restore(chain, &Order { folder: &folder, wal: wal.as_deref(), whom: &whom, until, bump })
+        restore(
+            chain,
+            &RestoreRequest { folder: &folder, wal: wal.as_deref(), new_cluster: &new_cluster, until, bump },
+        )
     });
     let done = done.await?;
     let Restored { built, cluster, member, .. } = &done;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::jiff::Timestamp;
-use quorate_link::backup::place::{self, Other, Place};
+use quorate_link::backup::place::{self, Location, Other};
 use quorate_link::backup::remote::Meter;
 use quorate_link::backup::work;
 use quorate_snapshot::catalogue::RestorePoint;
@@ -76,17 +76,17 @@ impl Source {
             let chain = place::file(path, &meter).map_err(failed)?;
             work(move || on(&chain)).await
         } else {
-            let place = Place::open(&self.place).await.map_err(failed)?;
-            self.warn(&place)?;
-            place.with(self.of.as_deref(), self.restore_point(), &meter, on).await.map_err(failed)?
+            let location = Location::open(&self.place).await.map_err(failed)?;
+            self.warn(&location)?;
+            location.with(self.of.as_deref(), self.restore_point(), &meter, on).await.map_err(failed)?
         };
         done.map_err(|refused| self.refused(refused, size.load(Ordering::Relaxed)))
     }
 
     /// Names files that are passed over: an older state must not be taken for the latest.
-    fn warn(&self, place: &Place) -> Result<(), Failure> {
-        let (_, files) = place.backup(self.of.as_deref()).map_err(failed)?;
-        let mut others = place.passed_over(files);
+    fn warn(&self, location: &Location) -> Result<(), Failure> {
+        let (_, files) = location.backup(self.of.as_deref()).map_err(failed)?;
+        let mut others = location.passed_over(files);
         for Other { key, what, .. } in others.by_ref().take(WARNINGS) {
             eprintln!("warning: {key} may be newer, and is not used: {what}");
         }

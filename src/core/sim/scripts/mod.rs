@@ -128,8 +128,8 @@ impl Play {
     }
 
     /// The agents of some sites trust the roots of these, and of no others.
-    fn introduce(&mut self, at: &[&str], whom: &[&str]) {
-        let roots = whom.iter().fold(0, |all, name| all | self.at(name).trust.own);
+    fn introduce(&mut self, at: &[&str], targets: &[&str]) {
+        let roots = targets.iter().fold(0, |all, name| all | self.at(name).trust.own);
         for name in at {
             self.0.set_trusted(self.number(name), roots);
         }

@@ -156,7 +156,7 @@ fn what_is_cleared_up_after_the_end_comes_back_only_with_its_federation() {
 #[test]
 fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
     let mut play = Play::three(&THREE);
-    let problem = Reason::new(Code::NamespaceTerminating).place("namespace etcd is being terminated");
+    let problem = Reason::new(Code::NamespaceTerminating).detail("namespace etcd is being terminated");
     delete_record(&mut play, "west", Err(Failure { text: problem.to_string(), problem: Some(problem) }));
     play.delete(&["west"]);
     let named = |p: &Play| {
