@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_starts_a_program_hears_how_it_ends() {
+    fn the_parent_of_a_program_learns_how_it_ends() {
         let folder = tempfile::tempdir().unwrap();
         let run = Run::begin(folder.path(), true).unwrap();
         let mut child = run.command(Path::new("sleep"), "east").arg("600").spawn().unwrap();

@@ -462,7 +462,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_own_voter_knows_better_where_clients_go_and_others_are_heard_without_one() {
+    async fn an_own_voter_knows_better_where_clients_go_and_others_count_without_one() {
         let list = |url: &str| vec![(MemberId(1), url.to_owned())];
         let mut urls = ClientUrls::default();
         urls.learn(&list("https://10.0.1.1:2379"), false);

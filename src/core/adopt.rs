@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_etcd_is_taken_only_as_declared() {
+    fn an_external_etcd_is_taken_only_as_declared() {
         let good = list(&[(1, "https://10.0.0.1:2380", false)]);
         assert_eq!(codes(&[], None), [Code::AdoptUnreachable]);
         assert_eq!(codes(&[status(0xd, 1, 1)], Some(&good)), [Code::AdoptOtherCluster]);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_looked_for_a_moment_only_compacts_nothing() {
+    fn an_agent_that_has_observed_for_a_moment_only_compacts_nothing() {
         let mut history = History::default();
         history.note(0, Revision(1_000));
         assert_eq!(history.due(SHORT_MS - 1, 9, 9), None);

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_did_not_answer_is_not_asked_again_before_it_could() {
+    fn a_site_that_did_not_answer_is_not_asked_again_before_it_could() {
         assert!(limit_ms(8 * GB) > 160_000);
         for misses in 1..40 {
             let (rest, all) = rest_ms(HashSource::Large, limit_ms(8 * GB), misses);

@@ -639,7 +639,7 @@ mod tests {
     }
 
     #[test]
-    fn one_broken_link_is_told_apart_from_a_silent_site_and_a_dead_member() {
+    fn one_broken_link_is_distinguished_from_a_silent_site_and_a_dead_member() {
         assert_eq!(reported(&view(&[])).0, "AllHeard");
         // East does not reach west, and north reaches both.
         let (reason, message) = reported(&view(&[("east", 2, 3)]));

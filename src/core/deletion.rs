@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn every_site_must_say_so() {
+    fn every_site_must_report_the_deletion() {
         let all = [("north", "deleted"), ("west", "deleted")];
         assert_eq!(judged(true, &all), Deletion::Everywhere);
         assert_eq!(judged(false, &all), Deletion::No);

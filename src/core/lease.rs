@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_taken_only_when_free_or_not_renewed_for_its_life() {
+    fn a_claim_is_taken_only_when_free_or_not_renewed_for_its_duration() {
         let mut watcher = Watcher::default();
         assert_eq!(watcher.judge(None, "a", 0), Move::Take, "nobody made it");
         let mut judge = |holder, version, now| judge(&mut watcher, holder, version, now);

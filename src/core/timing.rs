@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_person_wrote_wins() {
+    fn what_an_operator_wrote_wins() {
         let far = Some(timing(250));
         assert_eq!(timers(&spec("{}"), far), (300, 5_000));
         assert_eq!(timers(&spec("{}"), None), (100, 1_000));

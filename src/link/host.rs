@@ -77,7 +77,7 @@ mod tests {
     use crate::durable;
 
     #[test]
-    fn a_full_or_read_only_disk_is_told_with_its_place() {
+    fn a_full_or_read_only_disk_is_reported_with_its_path() {
         let refused = |kind: io::ErrorKind| {
             let path = std::path::PathBuf::from("/state/record.json");
             problem(&durable::Error::Io { action: "write", path, source: kind.into() })
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_told_with_its_address() {
+    fn a_port_in_use_is_reported_with_its_address() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = holder.local_addr().unwrap();
         let reason = listens(address).unwrap_err();

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn says_what_it_waits_for() {
+    async fn reports_what_it_waits_for() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (readiness, shutdown) = (Readiness::new(), Shutdown::new());

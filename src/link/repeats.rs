@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_same_is_said_once_in_a_while_and_a_flood_is_cut_off() {
+    async fn the_same_is_logged_once_in_a_while_and_a_flood_is_cut_off() {
         let repeats = Repeats::default();
         assert!(repeats.is_new("a".to_owned()));
         assert!(!repeats.is_new("a".to_owned()));

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_is_let_in_before_etcd_serves() {
+    async fn no_client_is_admitted_before_etcd_serves() {
         let fixture = fixture(Process::Starting).await;
         let mut text = [0; 1];
         let mut early = TcpStream::connect(fixture.address).await.unwrap();

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn older_ones_are_thinned_out() {
+    fn older_ones_are_pruned() {
         let now = 1_000 * WEEK + 20 * HOUR;
         let ages = [5 * WEEK, 2 * WEEK, 50 * HOUR, 49 * HOUR, 4 * HOUR, 2 * HOUR + 60, 2 * HOUR + 30, 0];
         let mut entries = Vec::new();

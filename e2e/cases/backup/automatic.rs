@@ -31,7 +31,7 @@ pub(super) const CASES: Cases = Cases::of(
         )
         .on(&[Minor::V3_6])
         .gate(&[Minor::V3_6]),
-        Case::new("a_store_gets_everything_whoever_saves", a_store_gets_everything_whoever_saves)
+        Case::new("a_store_gets_everything_from_any_leader", a_store_gets_everything_from_any_leader)
             .on(&[Minor::V3_6])
             .gate(&[Minor::V3_6]),
         Case::new(
@@ -41,8 +41,8 @@ pub(super) const CASES: Cases = Cases::of(
         .on(&[Minor::V3_6])
         .gate(&[Minor::V3_6]),
         Case::new(
-            "a_member_that_is_left_brings_back_what_no_backup_has",
-            a_member_that_is_left_brings_back_what_no_backup_has,
+            "a_member_that_is_left_restores_what_no_backup_has",
+            a_member_that_is_left_restores_what_no_backup_has,
         )
         .on(&[Minor::V3_6])
         .gate(&[Minor::V3_6]),
@@ -143,7 +143,7 @@ async fn stored(folder: &Path, after: u64) -> Result<u64> {
     }
 }
 
-fn a_store_gets_everything_whoever_saves(minor: Minor) -> Result<Outcome> {
+fn a_store_gets_everything_from_any_leader(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let bucket = tempfile::tempdir()?;
         let store = format!("backup: {{store: \"file://{}\"}}", bucket.path().display());
@@ -207,7 +207,7 @@ fn two_of_three_disks_are_lost_and_the_third_site_brings_it_all_back(minor: Mino
     })
 }
 
-fn a_member_that_is_left_brings_back_what_no_backup_has(minor: Minor) -> Result<Outcome> {
+fn a_member_that_is_left_restores_what_no_backup_has(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         let federation = TestFederation::three(sites).await?;
         federation.until("backups in all sites", |now| saved(now, &THREE, 100)).await?;

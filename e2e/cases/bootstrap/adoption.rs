@@ -29,7 +29,7 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("three_external_members", three),
         Case::new("extended_and_returned", given_back),
         Case::new("agents_die_meanwhile", agents_die),
-        Case::new("signed_by_hand_as_the_page_says", as_the_page_says),
+        Case::new("signed_by_hand_as_the_page_says", as_documented),
     ],
 );
 
@@ -151,7 +151,7 @@ async fn dry_run(federation: &TestFederation, external: &ExternalEtcd) -> Result
 }
 
 /// Runs the commands of docs/how-to/adopt.md: the check, and an adoption in which no agent has the key of the CA.
-fn as_the_page_says(minor: Minor) -> Result<Outcome> {
+fn as_documented(minor: Minor) -> Result<Outcome> {
     beside(minor, 1, |federation, external| async move {
         let lines = page::commands("adopt.md", Runner::Adoption)?;
         let [check, prepare, sign] = lines.as_slice() else { bail!("not three commands: {lines:?}") };

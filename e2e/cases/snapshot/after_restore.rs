@@ -11,7 +11,7 @@ pub(super) const CASES: Cases = Cases::of(
     &[
         case!(others_join_what_was_restored).gate(&[Minor::V3_6]),
         case!(one_of_three_is_restored_alone),
-        case!(peer_urls_as_people_write_them).gate(&[Minor::V3_6]),
+        case!(peer_urls_in_their_usual_forms).gate(&[Minor::V3_6]),
         case!(a_database_that_is_mostly_free_room),
         case!(a_database_with_its_history),
         case!(many_leases),
@@ -58,7 +58,7 @@ fn one_of_three_is_restored_alone(lab: &Lab) -> Result<usize> {
     joins(lab, host, "k", 20).map(|()| 0)
 }
 
-fn peer_urls_as_people_write_them(lab: &Lab) -> Result<usize> {
+fn peer_urls_in_their_usual_forms(lab: &Lab) -> Result<usize> {
     let host = lab.one("a")?;
     lab.fill(&host, "k", 20)?;
     let file = lab.saved(&host, "s.db")?;

@@ -19,7 +19,7 @@ pub(super) const CASES: Cases = Cases::of(
         case!(an_expired_certificate),
         case!(a_password_that_is_wrong),
         case!(a_password_without_authentication),
-        case!(endpoints_as_people_write_them).gate(&[Minor::V3_6]),
+        case!(endpoints_in_their_usual_forms).gate(&[Minor::V3_6]),
         case!(a_host_that_has_only_ipv6),
     ],
 );
@@ -219,7 +219,7 @@ fn a_password_without_authentication(lab: &Lab) -> Result<usize> {
     saves(lab, &[("ETCDCTL_USER", "root:old")], &["--endpoint", &host.client()], 20)
 }
 
-fn endpoints_as_people_write_them(lab: &Lab) -> Result<usize> {
+fn endpoints_in_their_usual_forms(lab: &Lab) -> Result<usize> {
     let (host, gone) = (lab.one("one")?, Host::new("gone"));
     lab.fill(&host, "k", 20)?;
     let (url, other) = (host.client(), gone.client());

@@ -10,7 +10,7 @@ use crate::support::lab::{Host, Lab, case};
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
     &[Suite::Reports],
-    &[case!(back_up_and_restore_as_the_page_says).gate(&[Minor::V3_6])],
+    &[case!(back_up_and_restore_as_documented).gate(&[Minor::V3_6])],
 );
 
 /// Appended to `follow`: stops it once it has reported a stored file.
@@ -18,7 +18,7 @@ const UNTIL_STORED: &str = " > stored &
     for _ in $(seq 400); do [ ! -s stored ] || break; sleep 0.1; done
     kill $!; wait $! || true; test -s stored";
 
-fn back_up_and_restore_as_the_page_says(lab: &Lab) -> Result<usize> {
+fn back_up_and_restore_as_documented(lab: &Lab) -> Result<usize> {
     pki(lab)?;
     lab.shell("mkdir bin backup; cp root.crt me.crt; cp root.key me.key")?;
     std::os::unix::fs::symlink(lab.program().canonicalize()?, lab.path("bin/quorate"))?;

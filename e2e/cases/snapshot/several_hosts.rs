@@ -19,7 +19,7 @@ pub(super) const CASES: Cases = Cases::of(
         case!(hosts_restore_copies_packed_in_other_ways),
         case!(hosts_restore_a_backup_and_what_it_was_exported_to),
         case!(a_host_restores_with_etcdutl),
-        case!(three_hosts_as_the_page_says),
+        case!(three_hosts_as_documented),
     ],
 );
 
@@ -260,7 +260,7 @@ fn a_host_restores_with_etcdutl(lab: &Lab) -> Result<usize> {
 }
 
 /// Runs the commands of docs/how-to/back-up.md. Only addresses and folders are replaced.
-fn three_hosts_as_the_page_says(lab: &Lab) -> Result<usize> {
+fn three_hosts_as_documented(lab: &Lab) -> Result<usize> {
     let lines = page::commands("back-up.md", Runner::ThreeHosts)?;
     let commands: Vec<String> = lines.into_iter().map(|line| line.command).collect();
     let source = lab.one("source")?;

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_keeps_what_the_active_agent_of_its_site_brings_and_hears_nobody_else() {
+    async fn a_standby_keeps_what_the_active_agent_of_its_site_sends_and_accepts_no_other() {
         let state = tempfile::tempdir().unwrap();
         let [east, west] = ["east", "west"].map(|site| {
             let folder = state.path().join(site);

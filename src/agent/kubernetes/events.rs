@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_told_once_and_only_troubles_warn() {
+    fn each_change_is_reported_once_and_only_problems_warn() {
         let old =
             |kind, reason| Condition::new(kind, ConditionStatus::True, reason, "said otherwise".to_owned());
         let before = [

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_address_goes_before_what_the_cluster_says() {
+    fn a_configured_address_goes_before_what_the_cluster_reports() {
         let own = |mode, address: &str| Exposure { address: Some(address.to_owned()), ..exposure(mode) };
         let external = own(ExposureMode::External, "198.51.100.1");
         let seen = AddressSources {

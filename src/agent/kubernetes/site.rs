@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_of_somebody_else_are_taken() {
+    fn roots_of_another_issuer_are_taken() {
         let (theirs, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let given = SitePki::init(theirs.path(), "east", "t.test").unwrap();
         // The format of cert-manager: the issuer follows its certificate.

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubernetes_says_is_passed_on() {
+    fn what_kubernetes_reports_is_passed_on() {
         let homeless = json!({"conditions": [{
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable",
             "message": "0/1 nodes are available: 1 Insufficient cpu.",

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_hears_is_kept_within_bounds() {
+    fn what_a_peer_reports_is_kept_within_bounds() {
         let contacts = Contacts::default();
         let west = SiteName::new("west").unwrap();
         let contact = |site: String| Contact { site, age_ms: Some(3), rtt_us: None };
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_ends_with_a_connection() {
+    fn problem_ends_with_a_connection() {
         let contacts = Contacts::default();
         let west = SiteName::new("west").unwrap();
         contacts.lost(&west, "connection refused");

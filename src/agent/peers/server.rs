@@ -402,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_speaks_for_its_own_site_only() {
+    fn an_agent_reports_for_its_own_site_only() {
         let (east, west) = (SiteName::new("east").unwrap(), SiteName::new("west").unwrap());
         let mut observation = SiteObservation::empty(east.clone());
         own_only(&east, &observation).unwrap();

@@ -130,7 +130,7 @@ impl Agent {
 }
 
 #[tokio::test]
-async fn envelopes_must_say_what_the_certificate_says() {
+async fn envelopes_must_match_the_certificate() {
     let Pair { east, west, _state } = pair().await;
     east.hello(&west, Some(east.envelope())).await.unwrap();
     let cases: [(&str, Option<Envelope>); 5] = [
@@ -153,7 +153,7 @@ async fn envelopes_must_say_what_the_certificate_says() {
 }
 
 #[tokio::test]
-async fn a_federation_that_is_not_known_is_told_nothing() {
+async fn a_federation_that_is_not_known_receives_nothing() {
     let Pair { east, west, _state } = pair().await;
     let envelope = Some(east.mesh.envelope(Some(&key()), Sender::default()));
     let body = document::encode(&()).unwrap();

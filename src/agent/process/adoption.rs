@@ -184,7 +184,7 @@ mod tests {
 
     /// Without the CA's key the operator signs: the agent writes the request, and reads the signed certificate.
     #[tokio::test]
-    async fn requests_wait_for_a_person_where_the_key_of_the_ca_is_not() {
+    async fn requests_wait_for_an_operator_where_the_key_of_the_ca_is_not() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let old = SitePki::init(&at("old"), "old", "old.test").unwrap();

@@ -28,7 +28,7 @@ fn good_files_give_their_slots() {
 }
 
 #[test]
-fn bad_files_give_every_mistake_with_its_place() {
+fn bad_files_give_every_mistake_with_its_path() {
     let mut text = String::new();
     for (name, content) in corpus("bad") {
         writeln!(text, "{name}").unwrap();

@@ -173,7 +173,7 @@ mod tests {
 
     /// The commands that are named can be typed.
     #[test]
-    fn the_commands_to_look_further_exist() {
+    fn the_diagnostic_commands_exist() {
         use clap::CommandFactory as _;
         for (command, _) in Code::ALL.iter().flat_map(|code| code.diagnostic_commands()) {
             let typed = command.replace("NAME", "west");

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_read_as_people_write_them() {
+    fn endpoints_are_read_in_their_usual_forms() {
         let read = |text, tls| endpoints(text, tls).unwrap().join(" ");
         for (text, expected) in [
             ("127.0.0.1:2379", "http://127.0.0.1:2379"),

@@ -35,7 +35,7 @@ fn examples_are_right() {
 }
 
 #[test]
-fn as_a_plugin_of_kubectl_it_says_so() {
+fn as_a_plugin_of_kubectl_it_uses_that_name() {
     let mut plugin = command(Some(Path::new("/usr/bin/kubectl-quorate")));
     plugin.build();
     let status = plugin.find_subcommand_mut("status").unwrap().render_long_help().to_string();

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_look_like_those_of_kubectl() {
+    fn tables_resemble_those_of_kubectl() {
         let rows = vec![vec!["a".to_owned(), String::new()], vec!["longer".to_owned(), "x".to_owned()]];
         assert_eq!(table(2, &["NAME", "B"], rows), "  NAME     B\n  a        -\n  longer   x\n");
     }

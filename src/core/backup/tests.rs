@@ -280,7 +280,7 @@ fn a_backup_that_is_two_intervals_old_is_none() {
 }
 
 #[test]
-fn what_is_said_to_be_saved_is_at_each_of_the_sites() {
+fn what_is_reported_as_saved_is_at_each_of_the_sites() {
     let reported = |held| {
         let status = status(&holding("", held));
         (status.revision, status.sites.join(" "))

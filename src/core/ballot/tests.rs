@@ -152,7 +152,7 @@ fn three_sites_agree_on_one_seed() {
 
 /// An external etcd is adopted by the site that declares it, with the same votes; no seed ever starts.
 #[test]
-fn a_foreign_etcd_needs_the_same_grant_and_no_seed() {
+fn an_external_etcd_needs_the_same_grant_and_no_seed() {
     let pem = "-----BEGIN CERTIFICATE-----";
     let mut w = World::new(serde_json::json!({
         "clusters": [{"name": "east"}, {"name": "north"}, {"name": "west"}],
@@ -234,7 +234,7 @@ fn one_vote_per_epoch_ever_and_a_uid_binds() {
 }
 
 #[test]
-fn data_of_an_earlier_life_refuse_the_vote() {
+fn data_of_an_earlier_incarnation_refuse_the_vote() {
     let mut w = three();
     let (east, west) = (site("east"), site("west"));
     let ballot = w.ballot(&east, Uid(7), Epoch(1));
@@ -303,7 +303,7 @@ fn a_skipped_site_joins_later() {
 }
 
 #[test]
-fn no_etcd_is_begun_over_volumes_that_nobody_has_a_record_of() {
+fn no_etcd_is_begun_over_volumes_without_a_record() {
     let mut w = three();
     let (east, west) = (site("east"), site("west"));
     w.lost = vec![west.clone()];
@@ -354,7 +354,7 @@ fn a_site_that_is_added_begins_no_ballot_even_if_it_is_the_first_by_name() {
 
 /// Two sites that a running federation moves to: the activation binds both, and neither knows of the bootstrap.
 #[test]
-fn who_was_brought_in_by_an_activation_never_gives_birth() {
+fn a_site_that_an_activation_added_never_bootstraps() {
     use crate::id::{OpId, Seq};
     use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, Operation, OperationKind};
     let mut w = World::new(serde_json::json!({"clusters": [{"name": "north"}, {"name": "south"}]}));
@@ -462,7 +462,7 @@ fn who_holds_another_spec_or_another_uid_does_not_agree() {
 }
 
 #[test]
-fn a_ballot_counts_as_long_as_the_spec_says_the_same() {
+fn a_ballot_counts_as_long_as_the_spec_is_the_same() {
     let mut w = three();
     let east = site("east");
     let ballot = w.ballot(&east, Uid(7), Epoch(1));

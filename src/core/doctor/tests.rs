@@ -68,7 +68,7 @@ fn a_healthy_site_has_no_findings() {
 }
 
 #[test]
-fn an_agent_that_is_silent_never_heard_or_heard_one_way_is_told_apart() {
+fn an_agent_that_is_silent_never_reached_or_reached_one_way_is_distinguished() {
     let silent = only(&examined(|a, _| {
         (a.peers[0].age_ms, a.peers[0].problem) = (Some(93_000), Some("connection refused".to_owned()));
     }));
@@ -142,7 +142,7 @@ fn disks_are_judged_by_room_and_by_the_time_of_a_synced_write() {
 }
 
 #[test]
-fn an_agent_that_does_not_answer_is_an_error_and_the_rest_is_looked_at_all_the_same() {
+fn an_agent_that_does_not_answer_is_an_error_and_the_rest_is_examined_all_the_same() {
     let mut host = host();
     host.fsync_us = vec![200_000];
     let found =
@@ -171,7 +171,7 @@ fn other_versions_are_noted() {
 }
 
 #[test]
-fn nobody_misses_the_file_of_a_federation_that_was_deleted() {
+fn no_site_misses_the_file_of_a_federation_that_was_deleted() {
     let found = |reason: Option<Code>| {
         let status = serde_json::json!({
             "namespace": "etcd", "name": "main", "observedFrom": "east", "epoch": 1, "generation": 1, "conditions": [],

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn another_leader_begins_anew_and_an_old_one_is_not_heard() {
+    fn another_leader_begins_again_and_an_old_one_is_ignored() {
         let mut commits = Commits::default();
         commits.note(&claim(2, 50), 1_000);
         commits.note(&claim(1, 900), 1_100);

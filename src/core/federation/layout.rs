@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_etcd_is_declared_by_one_of_the_sites() {
+    fn an_external_etcd_is_declared_by_one_of_the_sites() {
         use serde_json::json;
         let ca = "-----BEGIN CERTIFICATE-----";
         let with = |adopt: serde_json::Value| {

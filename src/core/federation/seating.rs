@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_spec_decides_where_nobody_is() {
+    fn the_spec_decides_where_no_member_is() {
         assert_eq!(seats(&["a/x-0", "a/y-1"], &[]), ["a/x-0", "a/y-1"]);
         assert_eq!(seats(&["a/x-0", "a/y-1"], &["b/x-0", "b/y-1"]), ["a/x-0", "a/y-1"]);
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn zones_in_another_order_move_nobody() {
+    fn zones_in_another_order_move_no_member() {
         assert_eq!(
             seats(&["a/x-0", "a/z-1", "a/y-2"], &["a/x-0", "a/y-1", "a/z-2"]),
             ["a/x-0", "a/y-1", "a/z-2"]
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn two_of_one_zone_are_told_apart() {
+    fn two_of_one_zone_are_distinguished() {
         let wanted = ["a/x-0", "a/x-1"];
         assert_eq!(seats(&wanted, &["a/x-1"]), ["a/x-0", "a/x-1"]);
         assert_eq!(seats(&["a/x-0"], &["a/x-0", "a/x-1"]), ["a/x-0"]);

@@ -136,7 +136,7 @@ fn without_a_grant_only_a_member_that_has_run_is_lost() {
 }
 
 #[test]
-fn a_directory_is_started_only_if_nothing_at_all_speaks_against_it() {
+fn a_directory_is_started_only_if_nothing_at_all_contradicts_it() {
     assert_eq!(Volume::start(|_| {}), Ok(Start::Resume));
     assert_eq!(Volume::start(|v| v.fenced = true), Err(Code::DataLost));
     assert_eq!(Volume::start(|v| v.outside = None), Err(Code::HighWaterMissing));

@@ -285,7 +285,7 @@ fn a_void_that_does_not_know_every_executor_is_not_acknowledged() {
 }
 
 #[test]
-fn an_intent_that_somebody_holds_open_stands_against_every_other_step() {
+fn an_intent_that_a_site_holds_open_stands_against_every_other_step() {
     let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\noffer north");
     let (mut view, desired) = (story.view(), story.desired());
     let Decision::Step(step) = plan::next(&view, &desired) else { panic!("a step") };

@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_intent_says_what_changed_last_and_what_is_effective() {
+    fn only_the_newest_intent_reports_what_changed_last_and_what_is_effective() {
         let seven = ask(&record(), &intent(7, 3)).unwrap();
         let late = seven.resolve(&resolution(&intent(5, 1), IntentState::Applied, vec![]));
         assert!(late.removed.contains(&MemberId(0xa)) && late.changed.is_none());

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_away_is_told_and_an_old_word_does_not_hold() {
+    fn a_site_that_was_away_is_notified_and_an_old_notice_does_not_hold() {
         let west = site("west");
         let away = record(1, &["east", "north", "west"]);
         let mut east = away.clone();
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_had_a_part_may_speak_while_nobody_is_heard_that_leads() {
+    fn a_former_participant_is_accepted_while_no_leader_is_reachable() {
         let me = site("east");
         let mut record = record(1, &["east", "north", "west"]);
         record.activate(activated(2, &["east", "north", "south"]));
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_left_speaks_again_when_its_own_spec_names_it() {
+    fn a_removed_site_is_accepted_again_when_its_own_spec_names_it() {
         let me = site("west");
         let mut record = record(1, &["east", "north", "west"]);
         record.activate(activated(2, &["east", "north", "south"]));

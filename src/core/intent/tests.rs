@@ -30,7 +30,7 @@ const PROMOTE: IntentKind = IntentKind::Change(Promote { member: MemberId(3) });
 const REMOVE: IntentKind = IntentKind::Change(Remove { member: MemberId(3), learner: false });
 
 #[test]
-fn each_kind_says_what_it_changes_and_of_whom() {
+fn each_kind_reports_what_it_changes_and_its_target() {
     let (member, peer_url) = (MemberId(3), PeerUrl("https://west:2380".into()));
     let add = |peer_url| {
         IntentKind::Change(AddLearner { slot: slot("west"), peer_url, incarnation: IncarnationId(1) })
@@ -140,7 +140,7 @@ fn an_addition_that_was_sent_is_sent_again() {
 }
 
 #[test]
-fn a_void_is_repeated_once_everybody_attests_or_is_gone() {
+fn a_void_is_repeated_once_every_site_attests_or_is_gone() {
     let kind = IntentKind::Void { closes: OpId(9) };
     let void = intent(5, 1, kind.clone(), &["east"]);
     let end = |sent| with(THREE, &[("east", &void, Open, sent)], |e| ending(&void, e));
@@ -151,7 +151,7 @@ fn a_void_is_repeated_once_everybody_attests_or_is_gone() {
 }
 
 #[test]
-fn a_promotion_waits_for_a_learner_that_lives_and_gives_up_another_one() {
+fn a_promotion_waits_for_a_learner_that_is_alive_and_gives_up_another_one() {
     let promote = intent(5, 1, PROMOTE, &["east"]);
     let end = |word: &str| {
         with(&format!("{THREE} learner {word}"), &[("east", &promote, Open, true)], |e| ending(&promote, e))
@@ -188,7 +188,7 @@ fn an_intent_is_overtaken_by_what_others_hold_instead() {
 }
 
 #[test]
-fn whoever_holds_a_void_and_never_acknowledged_what_it_closes_never_will() {
+fn a_site_that_holds_a_void_and_never_acknowledged_what_it_closes_never_will() {
     let open = intent(5, 1, REMOVE, &["north"]);
     let void = intent(6, 2, IntentKind::Void { closes: OpId(1) }, &["north"]);
     let void =
@@ -213,7 +213,7 @@ fn whoever_holds_a_void_and_never_acknowledged_what_it_closes_never_will() {
 
 /// Otherwise an attacker with the certificate of one site could trigger any step.
 #[test]
-fn what_one_site_alone_tells_of_is_closed_and_never_repeated() {
+fn what_one_site_alone_reports_is_closed_and_never_repeated() {
     let end = |intent: &Arc<Intent>, held: &[Holds<'_>]| with(FIVE, held, |e| ending(intent, e));
     let remove = intent(5, 1, REMOVE, &["west"]);
     let reported = ("west", &remove, Open, true);
@@ -271,7 +271,7 @@ fn of_two_open_steps_one_ends_with_the_other_if_that_removes_its_learner_or_it_s
 }
 
 #[test]
-fn what_is_closed_for_good_was_sent_by_nobody() {
+fn what_is_closed_permanently_was_never_sent() {
     let (open, closing) = (intent(5, 1, REMOVE, &["east"]), intent(6, 2, PROMOTE, &["west"]));
     let closed = |intent: &Intent, sent: bool, held: &[Holds<'_>]| {
         let acks = [(site("east"), sent)];
@@ -304,7 +304,7 @@ fn a_persons_word_for_a_death_counts_if_the_closing_intent_names_it() {
 
 /// An activation is recognised by its effect: the intent itself may have been followed by others at every site.
 #[test]
-fn an_activation_is_over_where_somebody_holds_its_spec() {
+fn an_activation_is_over_where_a_site_holds_its_spec() {
     let (generation, digest) = (Generation(2), Digest([7; 32]));
     let activation = intent(5, 1, IntentKind::ActivateSpec { generation, digest, timing: None }, &["east"]);
     let other = intent(4, 2, PROMOTE, &["west"]);

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_without_a_spec_is_told_from_one_with_another() {
+    fn a_site_without_a_spec_is_distinguished_from_one_with_another() {
         let story = Story::read("wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north");
         let without = |gone: &[&str], deleted: bool| {
             let mut view = story.view();

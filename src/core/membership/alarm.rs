@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn where_etcd_names_nobody_it_is_the_one_that_all_others_contradict() {
+    fn where_etcd_names_no_member_it_is_the_one_that_all_others_contradict() {
         let no_member = Some(Alarm { member: MemberId(0), kind: AlarmKind::Corrupt });
         let reported = |facts: &str| done(facts, no_member);
         let two = "member 1 east leader\nmember 2 west\n";

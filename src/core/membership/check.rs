@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_of_a_higher_term_ends_the_own_claim_while_it_is_heard() {
+    fn a_leader_of_a_higher_term_ends_the_own_claim_while_it_is_reachable() {
         let two = |age_ms| {
             reported(move |site, received| {
                 if site == "north" {
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_can_only_declare_dead_who_is_not_seen_alive() {
+    fn an_operator_can_only_declare_dead_who_is_not_seen_alive() {
         let five = "wish a b c d e\nlost 5\nmember 1 a leader\nmember 2 b\nmember 3 c\nmember 4 d unknown\nmember 5 e";
         assert_eq!(Story::read(five).check(&remove(5)), Err(Violation::HealthyRemoval(MemberId(5))));
         assert_eq!(Story::read(&format!("{five} unknown")).check(&remove(5)), Ok(()));

@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_executor_waits_as_long_as_a_token_lives() {
+    fn a_new_executor_waits_as_long_as_a_token_is_valid() {
         let mut tokens = Tokens::default();
         assert_eq!(ask(THREE, &mut tokens, 2, 1_000), Err(Code::TokenUnsure));
         assert_eq!(ask(THREE, &mut tokens, 2, 1_000 + TOKEN_MS - 1), Err(Code::TokenUnsure));
@@ -620,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_may_go_unasked_holds_up_steps_only_until_its_host_is_bound() {
+    fn a_voter_that_may_be_evicted_blocks_steps_only_until_its_host_is_bound() {
         let now = TOKEN_MS;
         let (mut tokens, view) = (settled(), Story::read(THREE).view());
         let request = TokenRequest { member: MemberId(2), spare: true, windowed: false };

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn each_local_member_remembers_whom_it_followed() {
+    fn each_local_member_remembers_its_leader() {
         let (mut before, after) = (view(2, 1, 7), reported_by("east", TO_WEST, view(2, 2, 8)));
         let third = before.sites[1].observation.as_ref().unwrap().members.clone();
         Arc::make_mut(before.sites[2].observation.as_mut().unwrap()).members.extend(third);

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_declaration_would_bring_is_told_while_writes_go_on() {
+    fn what_a_declaration_would_bring_is_reported_while_writes_go_on() {
         let spare = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
         let found = outlook(spare, &[Loss::Member(MemberId(2))]);
         let (_, end) = found.declared.unwrap();

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_calm_time_without_probes_holds_nothing_up() {
+    fn an_idle_time_without_probes_holds_nothing_up() {
         let story = Story::read(THREE);
         let (mut view, desired) = (story.view(), story.desired());
         for site in &mut view.sites {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draft_says_what_it_would_say_in_force() {
+    fn a_draft_shows_what_it_would_do_when_effective() {
         let silent =
             "wish east west north\nmember 1 east leader\nmember 2 west unknown\nmember 3 north\nlost 2";
         let story = Story::read(silent);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_birth_is_foreseen_learner_by_learner() {
+    fn a_bootstrap_is_foreseen_learner_by_learner() {
         for sites in [vec!["a"], vec!["a", "b"], vec!["a", "b", "c"], vec!["a", "b", "c", "d", "e"]] {
             let spec = spec(&sites);
             let layout = spec.layout().unwrap();
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_etcd_is_foreseen_to_leave() {
+    fn an_external_etcd_is_foreseen_to_leave() {
         let cluster_id = ClusterId(0xc);
         let cluster = SiteName::new("b").unwrap();
         let adopt =

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_told_if_its_voters_are_several_and_needed() {
+    fn a_node_is_reported_if_its_voters_are_several_and_needed() {
         let on = |nodes: &[&str], last: &str| {
             let members: Vec<_> = (1..=nodes.len()).map(|n| format!("member {n} a/x-{n}")).collect();
             let mut view = crate::membership::scenario::Story::read(&(members.join("\n") + last)).view();

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_has_a_turn_and_nobody_while_one_is_missed() {
+    fn each_voter_has_a_turn_and_none_while_one_is_missed() {
         let turns: Vec<_> = (0..6).map(|i| at(THREE, i * TURN_S).unwrap()).collect();
         assert_eq!(turns, [1, 3, 2, 1, 3, 2], "east, north, west");
         let other = THREE.replace("1 east", "999 east").replace("3 north", "7 north");
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_for_a_restart_goes_first() {
+    fn a_voter_that_waits_for_a_restart_goes_first() {
         let mut view = Story::read(THREE).view();
         let options = view.members[0].options.clone().unwrap();
         let newer = EtcdOptions { quota_bytes: options.quota_bytes + 1, ..options.clone() };

@@ -163,7 +163,7 @@ mod tests {
     use crate::membership::scenario::Story;
 
     #[test]
-    fn steps_are_told_in_words() {
+    fn steps_are_described_in_words() {
         let story =
             Story::read("wish east west\nmember 1 east leader\nmember 2 west\nmember 3 north learner");
         let decision = plan::next(&story.view(), &story.desired());

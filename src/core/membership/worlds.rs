@@ -162,7 +162,7 @@ impl Seen {
 }
 
 #[test]
-fn every_small_world_keeps_the_rules_and_ends_as_wished_or_in_a_reason() {
+fn every_small_world_keeps_the_rules_and_ends_up_to_date_or_in_a_reason() {
     let full = std::env::var("QUORATE_SUITE").is_ok_and(|suite| suite == "full");
     let threads: u64 = if full { 2 } else { 1 };
     let work = |mine: u64| {

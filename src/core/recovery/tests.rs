@@ -270,7 +270,7 @@ fn a_cluster_that_serves_conflicts_with_a_newer_epoch_of_its_own_federation() {
 }
 
 #[test]
-fn of_what_members_have_left_the_log_that_goes_furthest_counts() {
+fn of_what_members_have_left_the_most_recent_log_counts() {
     let mut w = World::with("Survivors", CONFIRM);
     w.observations[2].backup = None;
     assert_eq!(w.refused(0), Code::WaitingForClusters, "west may have more than everybody else");

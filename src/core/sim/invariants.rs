@@ -15,7 +15,7 @@ const STATE: [(&str, Check); 7] = [
     ("i1", i1_one_learner_at_most),
     ("i5", i5_nothing_starts_on_lost_data),
     ("i7", i7_one_seed_per_epoch),
-    ("i11", i11_nothing_living_is_archived),
+    ("i11", i11_nothing_live_is_archived),
     ("i18", i18_numbers_never_fall),
     ("no acknowledged write is lost", no_acknowledged_write_is_lost),
 ];
@@ -81,7 +81,7 @@ fn i7_one_seed_per_epoch(w: &World) -> Option<String> {
     twice.map(|(_, (uid, epoch, _))| format!("two seeds of {uid}/{epoch}"))
 }
 
-fn i11_nothing_living_is_archived(w: &World) -> Option<String> {
+fn i11_nothing_live_is_archived(w: &World) -> Option<String> {
     w.truth.reported[11].then(|| "the directory of a listed, unharmed voter was archived".to_owned())
 }
 

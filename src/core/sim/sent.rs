@@ -69,7 +69,7 @@ impl World {
             ("i9", i9_the_learner_was_good),
             ("i10", i10_the_leader_was_out_of_the_way),
             ("i11", i11_there_was_a_quorum),
-            ("i13", i13_the_cluster_was_calm),
+            ("i13", i13_the_cluster_was_stable),
             ("i14", i14_nothing_else_is_unknown),
             ("i15", i15_the_last_step_had_settled),
             ("i17", i17_there_was_a_backup),
@@ -212,7 +212,7 @@ fn i11_there_was_a_quorum(w: &World, _: &Sent<'_>) -> Option<String> {
     (silent > GRACE_MS).then(|| format!("no quorum for {silent} ms"))
 }
 
-fn i13_the_cluster_was_calm(w: &World, sent: &Sent<'_>) -> Option<String> {
+fn i13_the_cluster_was_stable(w: &World, sent: &Sent<'_>) -> Option<String> {
     if matches!(sent.call, Call::MoveLeader(_)) || sent.excused() {
         return None;
     }

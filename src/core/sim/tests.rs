@@ -19,7 +19,7 @@ fn histories_keep_every_invariant_and_explore_every_rule() {
 
 /// These seeds once did not settle, or forgot a step that had been sent. Not all of them draw a lying site.
 #[test]
-fn histories_in_which_a_liar_did_harm_once_end_as_wished() {
+fn histories_in_which_a_liar_did_harm_once_end_up_to_date() {
     let seeds = [
         20_093_741, 20_094_922, 20_095_544, 21_072_560, 22_044_958, 23_022_832, 23_032_971, 24_022_435,
         24_063_858, 24_142_907, 24_153_221, 25_045_330, 25_128_656,
@@ -41,7 +41,7 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
-fn a_history_without_faults_is_another_one_that_ends_as_wished() {
+fn a_history_without_faults_is_another_one_that_ends_up_to_date() {
     let faults = faults_of(5);
     assert!(faults.len() >= 3);
     let stable = play(5, Some(&[]), false);

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_checkpoint_says_the_same_in_one_entry() {
+    async fn a_checkpoint_holds_the_same_in_one_entry() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(&folder.path().to_string_lossy()).unwrap();
         let identity = Identity::of(7, "east".into());

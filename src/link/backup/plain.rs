@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_when() {
+    fn names_contain_the_time() {
         for (name, when) in [
             ("snapshot_2026-12-20_101500.db", Some(1_797_761_700)),
             ("backup/2026-12-20T10:15:00Z_etcd.zip", Some(1_797_761_700)),

@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_says_what_happened() {
+    fn the_text_reports_what_happened() {
         let error = classify(&Status::unavailable("etcdserver: unhealthy cluster"));
         assert_eq!(error.refused(), Some(Refused::UnhealthyCluster));
         assert_eq!(error.to_string(), "etcd refused (UnhealthyCluster): etcdserver: unhealthy cluster");

@@ -372,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_told_apart() {
+    fn refusals_are_distinguished() {
         let kind = |status, body: &str| refusal(StatusCode::from_u16(status).unwrap(), body.as_bytes());
         assert!(matches!(kind(412, "cluster ID mismatch\n"), Error::OtherCluster));
         assert!(matches!(kind(400, "mvcc: required revision has been compacted\n"), Error::Compacted));

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_and_troubles_are_read() {
+    fn versions_and_problems_are_read() {
         assert_eq!(version("3.6.16"), Version { major: 3, minor: 6, patch: 16 });
         assert_eq!(version("3.7.0-rc.1").minor, 7);
         let mut status = client::Status {

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sites_never_go_back_unless_the_site_is_introduced_anew() {
+    fn other_sites_never_go_back_unless_the_site_is_introduced_again() {
         let ((_a, east), (_b, west), (_c, again)) = (site("east"), site("west"), site("east"));
         let (trust, first) = (west.trust(), east.roots().unwrap());
         let mut ring = rotated(&east, 0);

@@ -121,7 +121,7 @@ fn a_damaged_root_is_refused_and_kept() {
 }
 
 #[test]
-fn a_leaf_is_made_anew_when_it_is_due_damaged_or_different() {
+fn a_leaf_is_made_again_when_it_is_due_damaged_or_different() {
     let state = tempfile::tempdir().unwrap();
     let pki = SitePki::init(state.path(), "east", "quorate.test").unwrap();
     let pair = pki.agent_pair();
@@ -221,7 +221,7 @@ fn a_client_root_comes_later_and_stays() {
 
 /// An external CA signs for keys that never leave their site, and only the requested names.
 #[test]
-fn a_foreign_ca_vouches_for_keys_that_stay_at_home() {
+fn an_external_ca_vouches_for_keys_that_stay_at_home() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let old = SitePki::init(&at("old"), "old", "old.example.com").unwrap();

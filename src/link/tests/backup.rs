@@ -74,7 +74,7 @@ fn change(etcd: &Etcd, random: &mut StdRng, revision: u64) {
     }
 }
 
-async fn restored_at_every_file_it_has_the_living_hash(minor: &str) {
+async fn restored_at_every_file_it_has_the_live_hash(minor: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Arc::new(Etcd::start(minor, &folder.path().join("data")));
     let seed: u64 = rand::random();
@@ -344,15 +344,15 @@ async fn the_first_format_is_still_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_3_5_follow() {
-    restored_at_every_file_it_has_the_living_hash("3.5").await;
+    restored_at_every_file_it_has_the_live_hash("3.5").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_3_6_follow() {
-    restored_at_every_file_it_has_the_living_hash("3.6").await;
+    restored_at_every_file_it_has_the_live_hash("3.6").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_3_7_follow() {
-    restored_at_every_file_it_has_the_living_hash("3.7").await;
+    restored_at_every_file_it_has_the_live_hash("3.7").await;
 }

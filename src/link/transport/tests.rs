@@ -144,7 +144,7 @@ async fn handlers_know_who_calls() {
 }
 
 #[tokio::test]
-async fn a_client_believes_only_whom_it_expects() {
+async fn a_client_trusts_only_the_expected_server() {
     let [east, west, north] = Site::mesh(["east", "west", "north"]);
     let server = Server::mesh(&east).await;
     let error = server.hello(&west.store(), "north").await.unwrap_err();
@@ -174,7 +174,7 @@ fn store_with(site: &Site, leaf: &Leaf, age_days: u64, trusted: &Site) -> TlsSto
 }
 
 #[tokio::test]
-async fn a_server_refuses_whom_it_should() {
+async fn a_server_refuses_unauthorized_clients() {
     let [east, west] = Site::mesh(["east", "west"]);
     let server = Server::mesh(&east).await;
     // Each of these trusts the server; the server must not trust them.
@@ -316,7 +316,7 @@ impl rustls::client::ResolvesClientCert for NoCertificate {
 }
 
 #[tokio::test]
-async fn slow_clients_block_nobody_and_are_cut_off() {
+async fn slow_clients_block_no_others_and_are_cut_off() {
     let [east, west] = Site::mesh(["east", "west"]);
     let limits = Limits { handshake: Duration::from_millis(300), per_source: 5, ..Limits::default() };
     let server = Server::start(east.store(), Admit::AnyAgent, limits).await;

@@ -83,7 +83,7 @@ fn a_first_grant_is_taken_with_its_record() {
 }
 
 #[test]
-fn a_grant_for_somebody_else_is_refused() {
+fn a_grant_for_another_member_is_refused() {
     let change: [fn(&mut Grant); 4] = [
         |grant| grant.uid = Uid(8),
         |grant| grant.slot.ordinal = 1,

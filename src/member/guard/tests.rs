@@ -224,7 +224,7 @@ fn a_directory_behind_any_mark_is_refused() {
 }
 
 #[test]
-fn a_foreign_directory_is_refused() {
+fn the_directory_of_another_member_is_refused() {
     for (cluster, member) in [(ClusterId(1), MEMBER), (CLUSTER, MemberId(1))] {
         let site = Site::started(GrantKind::Join);
         site.outside(IncarnationState::Started, 0, 0);

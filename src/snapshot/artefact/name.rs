@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_what_a_file_is() {
+    fn names_show_what_a_file_is() {
         let name = Name::parse("Incr-00000012-123456789-1796085439.gz.final").unwrap();
         assert_eq!((name.full, name.first, name.last, name.created), (false, 12, 123_456_789, 1_796_085_439));
         assert_eq!(name.codec, Codec::Gzip);

@@ -21,7 +21,7 @@ fn snapshot(etcd: &Etcd, file: &Path) -> Facts {
     facts
 }
 
-fn snapshots_say_what_etcd_said(minor: &str) {
+fn snapshots_match_what_etcd_reported(minor: &str) {
     let folder = tempfile::tempdir().unwrap();
     let etcd = Etcd::start(minor, &folder.path().join("data"));
     let file = folder.path().join("snapshot.db");
@@ -80,15 +80,15 @@ fn damage(whole: &[u8]) {
 
 #[test]
 fn etcd_3_5_snapshot() {
-    snapshots_say_what_etcd_said("3.5");
+    snapshots_match_what_etcd_reported("3.5");
 }
 
 #[test]
 fn etcd_3_6_snapshot() {
-    snapshots_say_what_etcd_said("3.6");
+    snapshots_match_what_etcd_reported("3.6");
 }
 
 #[test]
 fn etcd_3_7_snapshot() {
-    snapshots_say_what_etcd_said("3.7");
+    snapshots_match_what_etcd_reported("3.7");
 }

@@ -38,7 +38,7 @@ fn refused(chain: &Chain, until: Option<u64>) -> Error {
 }
 
 #[test]
-fn all_ways_to_compress_give_the_living_hash() {
+fn all_ways_to_compress_give_the_live_hash() {
     let buckets = [
         ("gzip", 2_680_245_881, 411),
         ("zlib", 621_772_214, 414),

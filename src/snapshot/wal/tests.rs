@@ -342,7 +342,7 @@ proptest! {
 
     /// A flipped bit never extends the log or changes its member.
     #[test]
-    fn a_flipped_bit_is_never_believed(at in 0usize..12_000, bit in 0u8..8) {
+    fn a_flipped_bit_is_never_accepted(at in 0usize..12_000, bit in 0u8..8) {
         let whole = sample();
         let facts = read_one(&whole).unwrap();
         let mut log = whole.clone();

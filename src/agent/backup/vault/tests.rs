@@ -126,7 +126,7 @@ async fn a_bad_file_does_not_count_until_it_is_copied_again() {
 }
 
 #[tokio::test]
-async fn a_damaged_or_deleted_manifest_is_written_anew_and_no_file_is_swept_meanwhile() {
+async fn a_damaged_or_deleted_manifest_is_written_again_and_no_file_is_swept_meanwhile() {
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
     let local_backups = local_backups(&folder);
@@ -193,7 +193,7 @@ async fn a_removal_asks_for_changes_only_once_their_full_snapshot_is_verified() 
 }
 
 #[tokio::test]
-async fn what_is_not_what_its_entry_says_leaves_nothing() {
+async fn what_is_not_what_its_entry_reports_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let (entry, bytes) = copy().await;
     let local_backups = local_backups(&folder);

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_somebody_else_changes_is_put_back() {
+    fn only_what_another_client_changes_is_put_back() {
         let (full, less) =
             (json!({"f:spec": {"f:ports": {}, "f:type": {}}}), json!({"f:spec": {"f:type": {}}}));
         let mut objects = Objects::default();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_noticed_also_while_nobody_watched() {
+    fn a_deletion_is_noticed_also_without_a_watch() {
         let fields = json!({"f:data": {}});
         let mut objects = Objects::default();
         let there = object(&[ours(1, &fields)]);

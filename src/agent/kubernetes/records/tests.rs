@@ -213,7 +213,7 @@ async fn a_record_that_is_deleted_after_unanswered_writes_is_written_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_watch_has_not_told_is_not_assumed() {
+async fn what_the_watch_has_not_reported_is_not_assumed() {
     let server = Server::default();
     let (records, shutdown) = server.replica();
     records.load().await;

@@ -125,7 +125,7 @@ fn everything_that_is_missing_is_named_at_once() {
 }
 
 #[test]
-fn a_member_that_was_never_started_is_told_from_one_that_does_not_respond() {
+fn a_member_that_was_never_started_is_distinguished_from_one_that_does_not_respond() {
     let mut all = facts(vec![found(1, "3.6.16"), found(2, "3.6.16"), found(3, "3.6.16")]);
     let seen = all.seen.as_mut().unwrap();
     for member in &mut seen.members[1..] {

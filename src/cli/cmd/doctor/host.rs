@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_machine_is_looked_at_without_leaving_a_trace() {
+    async fn a_machine_is_examined_without_leaving_a_trace() {
         let folder = tempfile::tempdir().unwrap();
         let site = pki::SitePki::init(folder.path(), "east", "quorate.test").unwrap();
         let broken = site.folder().join("broken.crt");

@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_learns_of_everybody_else_and_nobody_forgets() {
+    fn each_cluster_learns_of_all_others_and_keeps_what_it_knew() {
         let early = SiteRoots { client: None, ..roots("n") };
         let known = BTreeMap::from([("west".to_owned(), roots("w")), ("north".to_owned(), early)]);
         let stale = BTreeMap::from([("east".to_owned(), roots("old"))]);

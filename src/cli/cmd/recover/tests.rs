@@ -11,7 +11,7 @@ fn restore(confirm: &str) -> RestoreSpec {
 }
 
 #[test]
-fn the_lines_go_into_the_text_of_a_person() {
+fn the_lines_go_into_the_text_of_an_operator() {
     let first = restore("6f0c8d1e-0000-4000-8000-000000000001/2");
     let head = "# ours\napiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {name: main, namespace: etcd}\n";
     let spec = "    # three of them\n    clusters: [{name: east}, {name: north}, {name: west}]\n    version: \"3.6\"\n";
@@ -54,7 +54,7 @@ fn running(revision: i64) -> quorate_core::federation::observed::Status {
 }
 
 #[test]
-fn it_says_what_would_be_lost_and_takes_the_least() {
+fn it_reports_what_would_be_lost_and_takes_the_least() {
     let dead = stopped();
     let loss = Loss::of(&dead, &[&west(Some(4_711))], &[], None).unwrap();
     assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, Some(0), Epoch(2)));

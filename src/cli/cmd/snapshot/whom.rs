@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_says_who_this_host_is() {
+    fn the_backup_reports_who_this_host_is() {
         let member = |name: &str, url: &str| Member {
             id: 1,
             name: name.to_owned(),

@@ -93,7 +93,7 @@ fn a_move_that_has_begun_to_remove_ends_before_another_spec_counts() {
 }
 
 #[test]
-fn a_learner_goes_when_it_stands_still_or_nobody_will_ever_start_it() {
+fn a_learner_goes_when_it_stands_still_or_will_never_be_started() {
     let learner = format!("{THREE} learner");
     let reported = |change: &dyn Fn(&mut View)| first(&learner, change);
     let (promoted, dropped) = ("Promote 3 ScaleUp/3", "Remove learner 3 DropLearner/3");
@@ -167,7 +167,7 @@ fn an_even_state_is_left_backwards_only_for_a_new_voter_that_stays_away() {
 }
 
 #[test]
-fn nobody_joins_where_it_is_not_trusted_or_was_just_dropped() {
+fn no_member_joins_where_it_is_not_trusted_or_was_just_dropped() {
     let two = "wish east west north\nmember 1 east leader\nmember 2 west\noffer north";
     assert!(first(two, |_| {}).starts_with("AddLearner north"));
     let strange = |view: &mut View| {
@@ -207,7 +207,7 @@ fn a_plan_goes_on_to_the_end() {
 }
 
 #[test]
-fn the_site_of_a_missing_member_says_why_it_is_missing() {
+fn the_site_of_a_missing_member_reports_why_it_is_missing() {
     let unrecorded = |view: &mut View| Arc::make_mut(&mut observation(view, "north").record).missing = true;
     assert_eq!(first(&format!("{THREE} unknown"), unrecorded), "NoRecord");
     let learner = format!("{THREE} learner unknown");

@@ -167,7 +167,7 @@ fn a_removal_may_keep_a_concentration_that_no_other_removal_would_end() {
 }
 
 #[test]
-fn a_follower_tells_whether_it_hears_the_executor() {
+fn a_follower_reports_whether_it_reaches_the_executor() {
     let verdict = |age_ms| {
         verdict(
             |p| i8_only_the_executor(p.view),
@@ -213,7 +213,7 @@ fn only_the_freed_url_has_to_rest() {
 }
 
 #[test]
-fn a_learner_that_is_not_promoted_hears_why() {
+fn a_learner_that_is_not_promoted_learns_why() {
     let alive =
         |code| verdict(i9_promotable, &PROMOTE, |view, _| third(view).liveness = Liveness::Unknown(code));
     assert_eq!(alive(Code::LearnerUnreachable), Err(Code::LearnerUnreachable));
@@ -299,7 +299,7 @@ fn a_voter_that_is_cut_off_by_its_old_url_gets_the_new_one_while_all_others_live
 }
 
 #[test]
-fn other_data_are_passed_over_by_the_removal_of_whoever_has_them() {
+fn other_data_are_passed_over_by_the_removal_of_their_member() {
     let facts = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north different";
     let verdict = |member, operation| {
         let remove = StepKind::Change(Remove { member: MemberId(member), learner: false });

@@ -71,7 +71,7 @@ fn a_vote_that_is_not_durable_is_not_given() {
 
 /// The same observations are not sent again: only the stored ones contain them.
 #[test]
-fn what_was_said_before_the_spec_came_is_heard_afterwards() {
+fn what_was_reported_before_the_spec_came_is_used_afterwards() {
     let mut play = Play::of(&THREE);
     play.apply(&["east", "north"], &over(&["east", "north"]));
     play.wait(10);

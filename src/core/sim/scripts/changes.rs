@@ -55,7 +55,7 @@ fn a_restarted_agent_finds_its_members() {
 
 /// It is compared first and never answers. The voters are compared anyway; without that it could not even be removed.
 #[test]
-fn a_learner_that_nobody_reaches_is_dropped() {
+fn a_learner_that_is_unreachable_is_dropped() {
     let mut play = Play::three(&FOUR);
     let url = PeerUrl("https://main-south-0.south.quorate.test:2380".into());
     play.0.setup.unreachable.push(url.clone());
@@ -156,7 +156,7 @@ fn a_new_peer_url_is_served_beside_the_old_one_then_listed_then_alone() {
 }
 
 #[test]
-fn a_peer_url_that_somebody_does_not_reach_is_not_listed() {
+fn a_peer_url_that_a_site_does_not_reach_is_not_listed() {
     let mut play = Play::three(&THREE);
     play.0.apply_fault(Fault::Readdress(play.number("west")));
     play.0.setup.unreachable = vec![play.volume("west").url.clone()];

@@ -74,7 +74,7 @@ fn without_the_last_backup_it_stops_after_a_while_and_is_not_sealed() {
 }
 
 #[test]
-fn the_last_wish_counts_whenever_it_changes() {
+fn the_last_spec_counts_whenever_it_changes() {
     for ms in (0..40).map(|quarters| quarters * 500) {
         let mut play = saving();
         for wanted in [true, false, true] {
@@ -89,7 +89,7 @@ fn the_last_wish_counts_whenever_it_changes() {
 }
 
 #[test]
-fn a_hibernated_site_does_not_believe_that_it_was_removed() {
+fn a_hibernated_site_does_not_accept_that_it_was_removed() {
     let mut play = saving();
     want(&mut play, &THREE, true);
     play.until(60, sealed);

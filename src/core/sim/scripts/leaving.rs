@@ -48,7 +48,7 @@ fn the_site_that_leaves_may_lead_and_keep_a_spec_that_names_it() {
 }
 
 #[test]
-fn a_site_that_was_away_is_told_and_archives_its_old_directory() {
+fn a_site_that_was_away_is_notified_and_archives_its_old_directory() {
     let mut play = Play::three(&FOUR);
     play.off("west");
     // An unreachable site proves no loss: the operator declares that its data are not needed.

@@ -40,7 +40,7 @@ fn idle_etcds_are_listened_to_and_not_polled() {
 }
 
 #[test]
-fn idle_sites_never_look_silent() {
+fn idle_sites_never_seem_unreachable() {
     let mut play = Play::three(&THREE);
     play.wait(30);
     let reachable =
@@ -59,7 +59,7 @@ fn empty(name: &str) -> Input {
 }
 
 #[test]
-fn strangers_are_neither_heard_nor_answered() {
+fn untrusted_peers_are_neither_accepted_nor_answered() {
     let mut play = Play::three(&FOUR);
     assert!(matches!(play.ask("east", "south", Question::Record), Reply::NotAMember));
     play.send("east", empty("south"));
@@ -84,7 +84,7 @@ fn notice(play: &mut Play, from: &str) -> Input {
 }
 
 #[test]
-fn a_stranger_cannot_retire_a_site() {
+fn an_outsider_cannot_retire_a_site() {
     let mut play = Play::three(&FOUR);
     let notice = notice(&mut play, "south");
     play.send("west", notice);

@@ -35,7 +35,7 @@ fn a_lost_record_is_asked_back_and_never_invented() {
 
 /// A whole host was restored: only the other sites know how far its etcd was (rule I5).
 #[test]
-fn a_supervisor_that_asks_before_a_start_hears_what_the_others_have_seen() {
+fn a_supervisor_that_asks_before_a_start_receives_what_the_others_have_seen() {
     let mut play = Play::three(&THREE);
     let old = play.at("west").store.record.clone();
     let written = old.as_ref().unwrap().incarnations[0].mark.index.0;
@@ -76,7 +76,7 @@ fn a_rebuilt_record_attests_no_loss_of_an_etcd_that_starts_again() {
 }
 
 #[test]
-fn a_site_that_forgot_everything_does_not_begin_anew() {
+fn a_site_that_forgot_everything_does_not_begin_again() {
     for member_is_alive in [true, false] {
         let mut play = Play::three(&THREE);
         if !member_is_alive {
@@ -184,7 +184,7 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
 }
 
 #[test]
-fn deleted_with_its_only_namespace_a_federation_begins_anew() {
+fn deleted_with_its_only_namespace_a_federation_begins_again() {
     let mut play = Play::of(&["east"]);
     play.apply(&["east"], &single());
     play.settle(1, 30);

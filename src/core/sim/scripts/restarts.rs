@@ -102,7 +102,7 @@ fn the_former_leader_is_restarted_without_the_wait_of_a_new_executor() {
 }
 
 #[test]
-fn a_successor_whose_agent_was_restarted_waits_as_long_as_a_token_lives() {
+fn a_successor_whose_agent_was_restarted_waits_as_long_as_a_token_is_valid() {
     let (mut play, leader) = handed_over();
     play.wait(2);
     play.restart(&leader);
@@ -110,7 +110,7 @@ fn a_successor_whose_agent_was_restarted_waits_as_long_as_a_token_lives() {
 }
 
 #[test]
-fn a_leader_that_was_elected_waits_as_long_as_a_token_lives() {
+fn a_leader_that_was_elected_waits_as_long_as_a_token_is_valid() {
     let (mut play, mut spec) = (Play::three(&THREE), over(&THREE));
     play.wait(TOKEN_MS / 1_000);
     play.end("east", Process::Exited);
@@ -122,7 +122,7 @@ fn a_leader_that_was_elected_waits_as_long_as_a_token_lives() {
 }
 
 #[test]
-fn nobody_is_restarted_while_a_voter_is_missed() {
+fn no_member_is_restarted_while_a_voter_is_missed() {
     let mut play = far();
     play.until(LIMIT_S, |p| p.restarts().len() == 1);
     play.wait(3);
@@ -155,7 +155,7 @@ fn a_site_that_was_introduced_later_waits_for_a_restart_of_the_others() {
 }
 
 #[test]
-fn a_single_voter_pauses_and_says_so() {
+fn a_single_voter_pauses_and_reports_it() {
     let (mut play, mut spec) = (Play::of(&["east"]), single());
     play.apply(&["east"], &spec);
     play.settle(1, 60);

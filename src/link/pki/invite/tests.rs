@@ -167,7 +167,7 @@ async fn our_own_name_another_mesh_and_another_trust_domain_are_refused() {
 }
 
 #[tokio::test]
-async fn a_site_that_was_made_anew_is_not_trusted_silently() {
+async fn a_site_that_was_made_again_is_not_trusted_silently() {
     let [east, west, west2] = ["east", "west", "west"].map(site);
     let (token, waiting) = inviting(&east).await;
     accept(&token, &west.local).await.unwrap();
