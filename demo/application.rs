@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use quorate_harness::mesh::{Mesh, NAMESPACE, Site};
+use quorate_harness::writer::Writer;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::Pair;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::EtcdTls;
 use tokio::process::Command;
 
 use super::FEDERATION;
-use quorate_harness::mesh::{Mesh, NAMESPACE, Site};
-use quorate_harness::writer::Writer;
 
 /// Refresh interval of the endpoints.
 const RENEW: Duration = Duration::from_secs(1);

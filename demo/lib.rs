@@ -19,8 +19,8 @@ use quorate_harness::mesh::{self, Mesh, Plan, SiteAddress};
 use quorate_harness::process::random_id;
 use quorate_harness::watch::Watch;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::flags::Minor;
+use quorate_link::shutdown::Shutdown;
 use tokio::signal::unix::{SignalKind, signal};
 
 use story::Story;

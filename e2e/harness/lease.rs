@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::writer::ms;
 use anyhow::{Context as _, Result, ensure};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::shutdown::Shutdown;
+
+use crate::writer::ms;
 
 /// That of the leader election of Kubernetes' controllers, s.
 const TTL: i64 = 15;

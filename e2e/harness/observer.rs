@@ -9,14 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::shutdown::Shutdown;
 
 use crate::mesh::Mesh;
 use crate::process::{Kind, Process};
 use crate::sites::FEDERATION;
 use crate::watch::Watch;
-
 pub use calls::{Calls, metrics};
 pub use logs::{Added, EXTERNAL_TOKEN, Started, is_new};
 

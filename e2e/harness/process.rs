@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 /// The variable that carries `<run>.<site>`. Its prefix is not `QUORATE_`: those are settings of the agent.

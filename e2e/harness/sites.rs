@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 
 use crate::case::Minor;
 use crate::mesh::{Mesh, NAMESPACE, Plan, Site, SiteAddress, manifest};
@@ -25,7 +25,6 @@ use crate::net::{self, Net};
 use crate::observer::Observer;
 use crate::programs::{binary, etcd};
 use crate::watch::{Statuses, Watch};
-
 pub use events::LoggedEvent;
 pub use members::slot_of;
 pub use scope::{beside_external, in_zones, on_loopback, on_sites, without_sites};

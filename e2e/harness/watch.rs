@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberStatus, Status};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 
 use crate::mesh::{Mesh, NAMESPACE, Site};
 use crate::socket::{self, Event};

@@ -15,8 +15,8 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::Timestamp;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::EtcdClient;
+use quorate_link::shutdown::Shutdown;
 use tokio::time::MissedTickBehavior;
 
 /// How long a put may take.

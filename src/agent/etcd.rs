@@ -13,10 +13,10 @@ use quorate_core::id::{ClusterId, FederationKey, MemberId, PeerUrl, Revision, Si
 use quorate_core::users;
 use quorate_link::clock::Clock;
 use quorate_link::durable;
+use quorate_link::etcd::convert::status as seen;
 use quorate_link::etcd::peer_port::{PeerPort, Permits};
 use quorate_link::etcd::remembered::Compactions;
 use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
-use quorate_link::etcd::words::status as seen;
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, ExternalTls};

@@ -8,9 +8,9 @@ use quorate_api::config::SiteConfig;
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::peer_port::Permits;
 use quorate_link::pki::SitePki;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::Semaphore;
 

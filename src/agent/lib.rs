@@ -15,7 +15,7 @@ pub mod ports;
 pub mod process;
 pub mod registry;
 pub mod rotation;
-mod run;
+pub mod run;
 pub mod sponsorship;
 pub mod store;
 pub mod supervisors;

@@ -14,7 +14,7 @@ use quorate_core::backup::Work;
 use quorate_core::controller::Declared;
 use quorate_core::id::FederationKey;
 use quorate_core::report::{CertificateReport, PeerReport, SaveReport, SiteReport};
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 

@@ -12,12 +12,13 @@ use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::{BootId, SiteName};
 use quorate_link::clock::{self, Clock};
-use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::pki::{self, SitePki};
+use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::{Admit, Source, TlsStore, Trust, store as tls};
-use quorate_link::transport::{self, Limits, dial::DialError};
+use quorate_link::transport::dial::DialError;
+use quorate_link::transport::{self, Limits};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 

@@ -5,24 +5,24 @@
 //! [`earlier`] whether an empty etcd may start beside older backups (rule I20). Holding backups gives a site no influence
 //! on membership (rule I17).
 
-mod duty;
 pub mod earlier;
 pub mod history;
-mod local;
+mod job;
 mod saver;
 mod schedule;
 mod sets;
-mod status;
+mod state;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
 pub use crate::federation::copies::{Copies, Earlier, Survey, Wanted, Work};
 pub use crate::federation::status::Moving;
-pub use duty::{Assignment, BackupJob, Leader, Role, Run, needs_standbys};
-pub use local::BackupState;
+pub use job::{Assignment, BackupJob, Leader, Role, Run, needs_standbys};
 pub use saver::{Now, Outcome, Plan, Reading, Round};
 pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets};
+pub use state::BackupState;
 pub use status::{
     age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores, status,
     wanted,

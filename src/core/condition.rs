@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backup;
 use crate::federation::change::Change::AddLearner;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
@@ -19,9 +18,8 @@ use crate::membership::quorum::{arithmetic, at_risk, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::membership::{disruption, safety, upgrade};
 use crate::reason::{Code, Reason, Rule};
-use crate::recovery;
 use crate::remedy::Remedy;
-use crate::{timing, trust};
+use crate::{backup, recovery, timing, trust};
 
 /// Condition types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -278,7 +276,6 @@ pub fn conditions(
     decision: &Decision,
     data_lost: Option<&Reason>,
 ) -> Vec<Condition> {
-    use ConditionType as T;
     let now = arithmetic(view);
     let quorate = view.leader.is_some() && now.margin() >= 0;
     let mut all = vec![

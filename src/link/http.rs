@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use ::http::{StatusCode, header};
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use http::{StatusCode, header};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::drain::Shutdown;
 use crate::metrics::{CONTENT_TYPE, Metrics};
+use crate::shutdown::Shutdown;
 
 /// The tasks that must be ready before the process counts as ready; cheap to clone.
 #[derive(Debug, Clone, Default)]

@@ -4,7 +4,7 @@
 //! `GOOGLE_SERVICE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_KEY` and so on), or from the identity of the machine.
 
 mod environment;
-mod gently;
+mod paced;
 mod survey;
 
 use std::ffi::OsString;
@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use url::Url;
 
 pub use environment::{is_meant, self_contained};
-use gently::PacedWriter;
+use paced::PacedWriter;
 pub use survey::Survey;
 
 /// The size of the parts of a large object. Providers accept parts from 5 MiB on, and at most 10,000 of them, which is
@@ -228,7 +228,7 @@ impl Store {
                     .filter_map(|entry| entry.file_name().into_string().ok())
                     .collect())
             };
-            return match gently::blocking(read).await {
+            return match paced::blocking(read).await {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
                 read => read.map_err(|source| Error::Unreadable { name: self.url.clone(), source }),
             };
@@ -252,7 +252,7 @@ impl Store {
         let Some(root) = self.folder() else {
             return Ok(Survey { objects: self.list("").await?, unreadable: Vec::new() });
         };
-        let survey = gently::blocking(move || survey::folder(&root)).await;
+        let survey = paced::blocking(move || survey::folder(&root)).await;
         survey.map_err(|source| Error::Unreadable { name: self.url.clone(), source })
     }
 

@@ -18,9 +18,9 @@ use quorate_core::federation::member::{Grant, Mark, MemberReport};
 use quorate_core::id::{IncarnationId, Index, Term};
 use quorate_core::rotation::MemberRoots;
 use quorate_link::causes::chain;
-use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
 use quorate_link::pki;
+use quorate_link::shutdown::Shutdown;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::WatchStream;
@@ -32,7 +32,7 @@ use crate::process::logs;
 use crate::remote::Release;
 use crate::supervise::{Answer, Refusal, Request};
 use crate::volume::{Fenced, GRANT, Volume};
-use crate::{lend, restore, sample, segment};
+use crate::{backup_proxy, restore, sample, segment};
 
 struct Api {
     options: Arc<Options>,
@@ -205,6 +205,6 @@ impl Member for Api {
     type LendStream = BoxStream<'static, Result<Question, Status>>;
 
     async fn lend(&self, call: Call<Streaming<Reply>>) -> Result<Response<Self::LendStream>, Status> {
-        lend::serve(&self.options, call.into_inner(), &self.shutdown).await.map(Response::new)
+        backup_proxy::serve(&self.options, call.into_inner(), &self.shutdown).await.map(Response::new)
     }
 }

@@ -16,8 +16,8 @@ use axum::routing::get;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_core::federation::member::{MemberReport, Process};
-use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
+use quorate_link::shutdown::Shutdown;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

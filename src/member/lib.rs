@@ -7,12 +7,11 @@
 
 pub mod api;
 pub mod archive;
+mod backup_proxy;
 pub mod drill;
 pub mod grant;
 pub mod guard;
 mod http;
-mod itself;
-mod lend;
 mod preflight;
 pub mod process;
 mod remote;
@@ -21,6 +20,7 @@ mod restore;
 mod root;
 pub mod sample;
 pub mod segment;
+mod subprocess;
 mod supervise;
 pub mod volume;
 

@@ -25,7 +25,7 @@ use tonic::Status;
 
 use crate::guard::{self, Permit, StartMode};
 use crate::volume::Volume;
-use crate::{itself, rescue};
+use crate::{rescue, subprocess};
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Reason {
     let other = || Reason::new(Code::HostFault).detail(format!("cannot restore: {}", chain(error)));
@@ -93,7 +93,7 @@ async fn made(options: &Options, volume: &Volume, permit: &Permit, log: File) ->
 
 /// Restores a backup in a separate process. The new cluster has this single member, and an id that no old member has.
 async fn run(grant: &Grant, place: &str, folder: &Path) -> Result<(), Reason> {
-    let run = itself::command()
+    let run = subprocess::command()
         .map_err(|error| host::refused("cannot find this program", &error))?
         .args(["snapshot", "restore", place, "--output", "json", "--of", &grant.uid.to_string()])
         .args(["--name", &grant.name, "--initial-cluster", &format!("{}={}", grant.name, grant.peer_url)])

@@ -21,9 +21,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStdout};
 use tonic::Status;
 
-use crate::itself;
-use crate::sample;
 use crate::volume::Volume;
+use crate::{sample, subprocess};
 
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "__segment";
@@ -55,7 +54,7 @@ pub(crate) async fn made(
     let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
     let order = SegmentJob { options: Options::clone(options), epoch, after, alone };
     let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
-    let mut child = itself::command()
+    let mut child = subprocess::command()
         .map_err(failed)?
         .arg(SUBCOMMAND)
         .stdin(Stdio::piped())

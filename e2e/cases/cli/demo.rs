@@ -56,7 +56,7 @@ async fn demo(folder: &Path) -> Result<(Child, Vec<i32>)> {
     tokio::time::timeout(UP, up).await.context("the demo is not up")??;
     // The output has to be read to the end, or the demo could not write any more.
     let rest = async move { while let Ok(Some(_)) = lines.next_line().await {} };
-    let shutdown = quorate_link::drain::Shutdown::new();
+    let shutdown = quorate_link::shutdown::Shutdown::new();
     shutdown.spawn(rest);
     let pids = of_folder(folder);
     assert!(pids.len() >= 10, "four agents, three members and three etcds run: {pids:?}");

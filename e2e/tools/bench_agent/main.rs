@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Parser as _;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use serde_json::json;
 
 use agent::Agent;

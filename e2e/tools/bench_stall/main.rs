@@ -16,7 +16,7 @@ use quorate_harness::process::Kind;
 use quorate_harness::programs::etcd;
 use quorate_harness::sites::{FEDERATION, Sites, UP};
 use quorate_harness::socket;
-use quorate_link::backup::place::created;
+use quorate_link::backup::location::created;
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Pair, Root};
 use quorate_member::process::probe;

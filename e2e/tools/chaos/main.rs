@@ -21,7 +21,7 @@ use quorate_harness::sites::{Sites, UP};
 use quorate_harness::verify::verify;
 use quorate_harness::watch::{member_ids, settled};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

@@ -8,7 +8,7 @@ use anyhow::Result;
 use quorate_harness::watch::Watch;
 use quorate_harness::writer::Writer;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use serde::Serialize;
 
 /// How often the state is recorded.

@@ -6,7 +6,7 @@ use quorate_core::backup::{Reading, Round, Set};
 use quorate_core::comparison::is_small;
 use quorate_core::id::{FileId, Revision, Slot};
 use quorate_link::backup::incoming::{Incoming, key};
-use quorate_link::backup::place::created;
+use quorate_link::backup::location::created;
 use quorate_snapshot::manifest::{Entry, Hash, Kind, Segment, Served, Writer};
 
 use super::evidence::HASH_TIMEOUT;

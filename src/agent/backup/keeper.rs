@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_core::backup::{Assignment, BackupJob, Depth};
 use quorate_core::id::{Epoch, FederationKey, FileId, Uid};
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 
 use super::leftovers;
 use super::vault::{self, LocalBackups};

@@ -8,8 +8,8 @@
 //! revision has one content, so their files only overlap.
 
 pub(crate) mod access;
+mod bucket;
 mod child;
-mod copy;
 mod evidence;
 mod file;
 mod gather;
@@ -19,9 +19,9 @@ mod listing;
 mod moving;
 mod ownership;
 pub(crate) mod pack;
+mod replicate;
 mod repository;
 mod save;
-mod store;
 mod survey;
 mod tend;
 pub mod vault;
@@ -36,7 +36,7 @@ use crate::etcd::EtcdPorts;
 use crate::federation::Names;
 use crate::peers::FederationPeers;
 use crate::ports::{Fault, Runtime, Sender};
-pub(crate) use store::open;
+pub(crate) use bucket::open;
 use vault::LocalBackups;
 
 /// The parts that automatic backups need.

@@ -15,8 +15,8 @@ use quorate_link::store::{self, Store};
 use quorate_snapshot::manifest::{Checkpoint, Kind, live, retired};
 use serde_json::json;
 
+use super::bucket::{Bucket, open};
 use super::repository::{Repository, copy};
-use super::store::{Bucket, open};
 use super::{Backups, fault};
 use crate::ports::{Fault, Runtime};
 

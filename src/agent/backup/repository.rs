@@ -14,7 +14,7 @@ use quorate_core::id::{ClusterId, Epoch, FileId, Index, MemberId, Revision, Site
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::incoming::{Incoming, key};
 use quorate_link::backup::journal::{Journal, folder};
-use quorate_link::backup::place::created;
+use quorate_link::backup::location::created;
 use quorate_link::backup::{Error, remote, work};
 use quorate_link::store::Store;
 use quorate_snapshot::artefact::Bytes;

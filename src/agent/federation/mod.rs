@@ -24,7 +24,7 @@ use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, 
 pub use quorate_core::controller::{Input, Names, Published, Question, Reply};
 use quorate_core::report::SaveReport;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::backup::vault::LocalBackups;

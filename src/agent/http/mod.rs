@@ -1,6 +1,6 @@
 //! The HTTP servers: `/livez`, `/readyz` and `/metrics` on a port, the JSON API on a UNIX socket.
 
-mod api;
+pub(crate) mod api;
 mod leftovers;
 pub(crate) mod snapshots;
 
@@ -13,7 +13,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::registry::Registry;

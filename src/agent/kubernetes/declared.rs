@@ -13,8 +13,8 @@ use quorate_api::config::Kubernetes;
 use quorate_api::crd;
 use quorate_api::manifest::{self, Manifest};
 use quorate_core::id::{FederationKey, ObjectName, SiteName, ZoneName};
-use quorate_link::drain::Shutdown;
 use quorate_link::repeats::Failing;
+use quorate_link::shutdown::Shutdown;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 

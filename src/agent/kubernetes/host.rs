@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 
 use super::cluster::MemberObjects;
 use super::ledger::RecordWatch;

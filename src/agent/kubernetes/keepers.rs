@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 use quorate_api::config::{Kubernetes, SiteConfig};
-use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::repeats::Failing;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::transport::{Channel, dial};
 
 use super::site;

@@ -15,9 +15,9 @@ use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use quorate_core::federation::member::{IncarnationState, OutsideMark};
 use quorate_core::id::{Digest, FederationKey, IncarnationId, Slot};
 use quorate_core::intent::record::Record;
-use quorate_link::drain::Shutdown;
 use quorate_link::durable;
 use quorate_link::repeats::Failing;
+use quorate_link::shutdown::Shutdown;
 use tokio::sync::Mutex;
 
 use super::cluster::{MemberObjects, refusal};

@@ -14,7 +14,7 @@ use quorate_api::crd::{self, EtcdSnapshot, EtcdSnapshotStatus};
 use quorate_core::backup;
 use quorate_core::condition::{Condition, ConditionStatus};
 use quorate_core::id::{FederationKey, ObjectName, Revision};
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use serde_json::json;
 use tokio::sync::oneshot;
 

@@ -16,7 +16,7 @@ use quorate_link::transport::{Channel, dial};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Mesh, parting};
+use super::{Mesh, removal_notices};
 use crate::ports::Sender;
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
@@ -101,7 +101,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
                     }
                 }
                 Some(SyncMessage { message: Some(Message::Retired(retired)) }) => {
-                    if let Err(refusal) = parting::receive_notice(mesh, peer, retired).await {
+                    if let Err(refusal) = removal_notices::receive_notice(mesh, peer, retired).await {
                         mesh.refuse(peer.as_str(), refusal.reason, &refusal.detail);
                     }
                 }

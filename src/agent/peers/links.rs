@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::id::SiteName;
-use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, DialError, dial};
 use tokio::sync::Notify;

@@ -7,9 +7,9 @@ mod copies;
 mod envelope;
 mod issuers;
 mod links;
-mod parting;
 mod questions;
 mod reach;
+mod removal_notices;
 mod roots;
 mod server;
 

@@ -14,14 +14,14 @@ use quorate_api::peer::{
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName, Uid};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::transport::serve::PeerIdentity;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
-use super::{Mesh, Offer, RECEIVED_MAX, ReceivedView, Rpc, copies, parting, questions};
+use super::{Mesh, Offer, RECEIVED_MAX, ReceivedView, Rpc, copies, questions, removal_notices};
 use crate::backup::keeper::StandbyBackups;
 use crate::backup::vault::LocalBackups;
 use crate::federation::{Handle, Input, Question, Reply};
@@ -174,7 +174,11 @@ impl Peer for Service {
         let mesh = Arc::clone(&self.mesh);
         let mut incoming = request.into_inner();
         let (answers, stream) = mpsc::channel(4);
-        self.shutdown.spawn_until(parting::send_notices(Arc::clone(&mesh), site.clone(), answers.clone()));
+        self.shutdown.spawn_until(removal_notices::send_notices(
+            Arc::clone(&mesh),
+            site.clone(),
+            answers.clone(),
+        ));
         self.shutdown.spawn_until(async move {
             let mut last = (Vec::new(), 0);
             loop {

@@ -10,9 +10,9 @@ use quorate_api::peer::{Document, Envelope, HelloRequest, Ping, SyncMessage, Vie
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, ObjectName, SiteName};
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::pki::SitePki;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::{Admit, Source, TlsStore, Trust};
 use quorate_link::transport::{self, Channel, Limits, dial};
 use tempfile::TempDir;

@@ -20,10 +20,10 @@ use quorate_core::federation::observed::{MemberEndpoint, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::program;
 use quorate_link::options::Certificates;
 use quorate_link::pki::{ExternalPeers, SitePki};
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 

@@ -26,10 +26,10 @@ use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, SiteName, 
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::identity::Identity;
 use quorate_link::options::Certificates;
 use quorate_link::pki::Scope;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, dial};
 use tokio::io::AsyncReadExt as _;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate_agent::{Error, Options};
 use quorate_api::config::{Key, Peer};
-use quorate_link::drain::Shutdown;
 use quorate_link::host;
 use quorate_link::repeats::Failing;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::{self, Format};
 use tokio::sync::watch;
 

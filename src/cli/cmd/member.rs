@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate_core::federation::member::Grant;
-use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::{self, Format};
 use quorate_member::{HandOver, Service};
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::duty::SITES;
+use super::job::SITES;
 use super::{Copies, Moving, Wanted};
 use crate::federation::status::{BackupStatus, UnreachableBackup};
 use crate::federation::view::{SiteView, View};

@@ -3,13 +3,11 @@
 //! The agent and the simulator drive the same machine: they execute the [`Effect`] that it returns and pass back the
 //! [`Answer`]. A crash is simply a dropped machine: everything that must survive is in the records.
 
+mod interface;
 #[cfg(test)]
 pub(crate) mod tests;
-mod words;
 
 use std::sync::Arc;
-
-pub use words::*;
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{MemberList, RecordSummary};
@@ -22,6 +20,7 @@ use crate::membership::safety::Proposed;
 use crate::membership::step::{Decision, StepKind};
 use crate::membership::{check, plan};
 use crate::reason::{Code, Reason};
+pub use interface::*;
 
 #[derive(Debug)]
 enum State {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::store::Store;
 use jiff::Timestamp;
 use quorate_snapshot::artefact::Artefact;
 use quorate_snapshot::catalogue::Listed;
@@ -12,9 +11,10 @@ use quorate_snapshot::segment::{DeltaWriter, FullWriter, Header, Kind as Content
 
 use super::full::{Identity, found};
 use super::journal::Journal;
-use super::place::Location;
+use super::location::Location;
 use super::remote::{Meter, Writer};
 use super::{Error, work};
+use crate::store::Store;
 
 /// Adds every file of a backup to a store, in order. The store must not contain a backup of this identity yet.
 pub async fn import(

@@ -9,7 +9,7 @@ pub mod full;
 pub mod import;
 pub mod incoming;
 pub mod journal;
-pub mod place;
+pub mod location;
 mod plain;
 pub mod prune;
 pub mod remote;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::store::Store;
 use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live, retired};
 use quorate_snapshot::retention::{Keep, retire};
 
 use super::Error;
 use super::full::Identity;
 use super::journal::{Journal, folder};
-use super::place::created;
+use super::location::created;
+use crate::store::Store;
 
 /// The number of manifest entries between two checkpoints (docs/design/backup.md).
 const ENTRIES: u64 = 256;

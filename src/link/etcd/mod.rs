@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod client_port;
+pub mod convert;
 pub mod database;
 pub mod error;
 pub mod flags;
@@ -15,7 +16,6 @@ pub mod remembered;
 pub mod sampler;
 mod users;
 mod wire;
-pub mod words;
 
 pub use client::EtcdClient;
 pub use client_port::ClientPort;

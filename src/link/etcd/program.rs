@@ -6,8 +6,8 @@ use quorate_core::federation::observed::Version;
 use quorate_core::reason::{Code, Reason};
 use tokio::process::Command;
 
+use super::convert;
 use super::flags::{self, Minor};
-use super::words;
 use crate::host;
 
 /// A program that may be started.
@@ -110,5 +110,5 @@ pub async fn find(folder: &Path, version: &str) -> Result<Program, Error> {
     if number.is_none_or(|number| number < oldest) {
         return Err(Error::TooOld { path, found, oldest: format!("{wanted}.{oldest}") });
     }
-    Ok(Program { path, minor: wanted, version: words::version(&found) })
+    Ok(Program { path, minor: wanted, version: convert::version(&found) })
 }

@@ -10,7 +10,7 @@ use quorate_core::id::{MemberId, Term};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::client::{self, EtcdClient};
-use super::words::{members, status as seen};
+use super::convert::{members, status as seen};
 use crate::clock::Clock;
 
 /// The time limit for a status. etcd answers from memory, so a member that needs longer is unhealthy.

@@ -7,7 +7,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use libfuzzer_sys::fuzz_target;
-use quorate_link::etcd::words;
+use quorate_link::etcd::convert;
 use quorate_link::identity::{Identity, Validity};
 use quorate_link::pki::invite::{SiteCard, Token};
 use quorate_link::tls::pem;
@@ -35,7 +35,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         _ => {
             let _ = Identity::parse(text(), DOMAIN);
-            let _ = words::version(text());
+            let _ = convert::version(text());
         }
     }
 });

@@ -5,7 +5,7 @@
 
 mod authority;
 mod credentials;
-mod foreign;
+mod external;
 pub mod invite;
 mod leaf;
 mod ring;
@@ -16,20 +16,21 @@ mod unscoped;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorate_core::users::layout::KeyPair;
+
+use crate::clock::Clock;
+use crate::durable;
+use crate::identity::{self, Validity};
+use crate::tls::pem;
 use authority::Authority;
 pub use authority::Root;
 pub use credentials::expiry;
-pub use foreign::ExternalPeers;
+pub use external::ExternalPeers;
 pub use leaf::{ETCD_ROOT, Leaf, peer_common_name};
-use quorate_core::users::layout::KeyPair;
 pub use ring::{RING, Ring, digests, held, trusted};
 pub use scope::Scope;
 pub use trust::{Announced, SiteRoots, TrustFolder};
 pub use unscoped::UNSCOPED;
-
-use crate::clock::Clock;
-use crate::identity::{self, Validity};
-use crate::{durable, tls::pem};
 
 /// Held while the key and the certificate of a pair are replaced by those of another issuer, and do not match.
 static REPLACING: parking_lot::RwLock<()> = parking_lot::RwLock::new(());
@@ -331,7 +332,7 @@ impl SitePki {
     /// Signs a peer certificate for another site. The names come from the leaf, only the public key from the request.
     pub fn sponsor(&self, site: &str, leaf: &Leaf, request: &str) -> Result<String, Error> {
         let authority = self.authority(Root::Peer, Some(leaf))?;
-        foreign::signed(&authority, &self.of_site(site), leaf, request, &self.root_path(Root::Peer))
+        external::signed(&authority, &self.of_site(site), leaf, request, &self.root_path(Root::Peer))
     }
 
     /// Replaces the certificate of a sponsor by one of this site.

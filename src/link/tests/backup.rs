@@ -12,11 +12,12 @@ use quorate_link::backup::Error;
 use quorate_link::backup::changes::{Leases, since_of};
 use quorate_link::backup::follow::{Follow, Pace, WriteOutcome};
 use quorate_link::backup::full::Identity;
-use quorate_link::backup::place::Location;
+use quorate_link::backup::location::Location;
 use quorate_link::backup::remote::Meter;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::remembered::Compactions;
 use quorate_link::store::Store;
+use quorate_plain_etcd::Etcd;
 use quorate_snapshot::artefact::Artefact;
 use quorate_snapshot::bolt::Db;
 use quorate_snapshot::catalogue::RestorePoint;
@@ -24,11 +25,8 @@ use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::manifest::Entry;
 use quorate_snapshot::mvcc;
 use quorate_snapshot::segment::Segment;
-use rand::RngExt as _;
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-
-use quorate_plain_etcd::Etcd;
+use rand::{RngExt as _, SeedableRng as _};
 
 struct Quiet;
 

@@ -6,7 +6,7 @@
 
 pub mod crypto;
 pub mod etcd;
-mod foreign;
+mod external;
 mod parsed;
 pub mod pem;
 pub mod provided;
@@ -14,7 +14,7 @@ pub mod store;
 pub mod verify;
 
 pub use etcd::EtcdTls;
-pub use foreign::ExternalTls;
+pub use external::ExternalTls;
 pub use store::{Source, TlsStore, Trust};
 pub use verify::Admit;
 

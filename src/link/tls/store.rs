@@ -19,9 +19,9 @@ use rustls::{RootCertStore, SignatureScheme};
 
 use super::{crypto, pem};
 use crate::causes::chain;
-use crate::drain::Shutdown;
 use crate::identity::{self, Identity, Validity};
 use crate::pki::{Pair, Scope, TrustFolder};
+use crate::shutdown::Shutdown;
 
 /// Why the certificates cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -4,9 +4,9 @@ use std::time::Duration;
 use super::store::Error;
 use super::*;
 use crate::clock::Clock;
-use crate::drain::Shutdown;
 use crate::identity::Identity;
 use crate::pki::{Leaf, Pair, Root};
+use crate::shutdown::Shutdown;
 use crate::testing::{Site, UID};
 
 #[test]

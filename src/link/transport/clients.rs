@@ -14,8 +14,8 @@ use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt as _;
 
 use crate::causes::chain;
-use crate::drain::Shutdown;
 use crate::pki::Pair;
+use crate::shutdown::Shutdown;
 use crate::tls::etcd;
 use crate::tls::verify::reason;
 

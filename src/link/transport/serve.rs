@@ -18,9 +18,9 @@ use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
 use crate::clock::Clock;
-use crate::drain::Shutdown;
 use crate::identity::{self, Identity, Validity};
 use crate::repeats::Repeats;
+use crate::shutdown::Shutdown;
 use crate::tls::store::Error as StoreError;
 use crate::tls::verify::reason;
 use crate::tls::{Admit, TlsStore};

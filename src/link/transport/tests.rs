@@ -18,9 +18,9 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::serve::Counters;
 use super::*;
 use crate::clock::Clock;
-use crate::drain::Shutdown;
 use crate::identity::Identity;
 use crate::pki::{Leaf, Pair};
+use crate::shutdown::Shutdown;
 use crate::testing::{DOMAIN, Site, UID};
 use crate::tls::{Admit, Source, TlsStore, Trust, crypto, pem};
 

@@ -12,7 +12,7 @@ use quorate_link::etcd::client::Status;
 use rustix::process::{Pid, Signal};
 
 use super::helper::SUBCOMMAND;
-use crate::itself;
+use crate::subprocess;
 
 /// How long etcd may take to exit after SIGTERM: enough to transfer leadership and close the database.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ impl Child {
     /// thread.
     pub fn spawn(etcd: &Path, args: &[String], log: File) -> io::Result<Self> {
         let errors = log.try_clone()?;
-        let child = itself::command()?
+        let child = subprocess::command()?
             .args([SUBCOMMAND, "--", &std::process::id().to_string()])
             .arg(etcd)
             .args(args)

@@ -6,7 +6,7 @@
 mod hand_over;
 mod requests;
 mod returned;
-mod room;
+mod volume_use;
 mod watch;
 
 use std::future::Future;
@@ -24,15 +24,15 @@ use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
 use quorate_link::etcd::program::{self, Program};
 use quorate_link::etcd::{ClientPort, Minor};
 use quorate_link::identity::Identity;
 use quorate_link::lock::{self, Lock};
 use quorate_link::options::Options;
+use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::{Admit, EtcdTls, Source, TlsStore, Trust, store};
-use quorate_link::transport;
-use quorate_link::{durable, host, transport::Limits};
+use quorate_link::transport::{self, Limits};
+use quorate_link::{durable, host};
 use quorate_snapshot::wal;
 use smol_str::SmolStr;
 use tokio::net::TcpListener;
@@ -46,7 +46,6 @@ use crate::process::logs::Logs;
 use crate::process::{command, fatal};
 use crate::volume::Volume;
 use crate::{api, http, remote, restore};
-
 use hand_over::Clients;
 pub use hand_over::HandOver;
 pub(crate) use requests::{Answer, Refusal, Request};
@@ -236,7 +235,7 @@ struct Supervisor {
     exits: u32,
     /// The version of the last start, or of the last attempt.
     granted: Option<SmolStr>,
-    room: room::VolumeMeter,
+    room: volume_use::VolumeMeter,
     last_words: Option<String>,
     /// The fault of this host that prevents etcd from running.
     blocked: Option<Reason>,
@@ -279,7 +278,7 @@ impl Supervisor {
             starts: 0,
             exits: 0,
             granted: None,
-            room: room::VolumeMeter::default(),
+            room: volume_use::VolumeMeter::default(),
             last_words: None,
             blocked: None,
             nameless_since_ms: None,
@@ -445,7 +444,9 @@ impl Supervisor {
         let roots = quorate_link::pki::trusted(&self.options.certificates);
         let args = command::arguments(&self.options, &self.volume, minor, permit);
         let mut args = args.map_err(|error| error.problem())?;
-        args.extend(self.room.defragments.then(|| flags::argument(room::DEFRAGMENT, minor == Minor::V3_5)));
+        args.extend(
+            self.room.defragments.then(|| flags::argument(volume_use::DEFRAGMENT, minor == Minor::V3_5)),
+        );
         command::ports_free(&self.options, permit)?;
         self.names_known(permit).await?;
         let log = self.logs.open().map_err(|error| {

@@ -8,22 +8,20 @@
 //! which etcd starts. Two restores of the same data get the same ids.
 
 mod cluster;
+mod data_dir;
 mod files;
-mod place;
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
-pub use cluster::{Cluster, Member};
-
-use crate::Error;
 use crate::bolt::{Db, Edit, Rows};
 use crate::chain::{Built, Chain, Whole};
 use crate::compact::Compacted;
-use crate::inspect;
 use crate::mvcc::{self, Compaction, Revision, name};
-use place::NewDataDir;
+use crate::{Error, inspect};
+pub use cluster::{Cluster, Member};
+use data_dir::NewDataDir;
 
 /// How far a restore raises revisions. A watching client must never see a revision twice with different data: this is
 /// more than was ever written after a backup.
@@ -127,7 +125,7 @@ pub fn restore(chain: &Chain, order: &RestoreRequest<'_>) -> Result<Restored, Re
 fn fill(chain: &Chain, order: &RestoreRequest<'_>, place: &NewDataDir) -> Result<Restored, Refused> {
     let snap = place.part().join("snap");
     let path = snap.join("db");
-    let mut db = place::create(&path)?;
+    let mut db = data_dir::create(&path)?;
     let Whole { built, contents, members: known } =
         chain.whole(&db, order.until).map_err(Refused::into(&path))?;
     let size = db.metadata().map_err(Refused::folder(&path))?.len();
@@ -146,7 +144,7 @@ fn fill(chain: &Chain, order: &RestoreRequest<'_>, place: &NewDataDir) -> Result
     db.sync_all().map_err(Refused::folder(&path))?;
     let size = db.metadata().map_err(Refused::folder(&path))?.len();
     let (file, snapshot) = files::snapshot(&cluster);
-    place::write(&snap.join(file), &snapshot)?;
+    data_dir::write(&snap.join(file), &snapshot)?;
     place.finish(&files::wal(&cluster, member.id))?;
     let source = chain.full.name.clone();
     Ok(Restored { source, built, cluster, member, token, size, users: contents.users })
@@ -155,7 +153,7 @@ fn fill(chain: &Chain, order: &RestoreRequest<'_>, place: &NewDataDir) -> Result
 /// Copies the database without free space, which counts towards etcd's quota. `forget` also removes history, for
 /// clients that have to list everything again anyway.
 fn slimmed(db: &File, revision: u64, forget: bool, path: &Path) -> Result<File, Refused> {
-    let slim = place::create(path)?;
+    let slim = data_dir::create(path)?;
     let mut out = BufWriter::with_capacity(1 << 20, &slim);
     let compacted = Compacted::of(db, (revision, None), forget.then_some(revision));
     compacted.and_then(|compacted| compacted.write(&mut out)).map_err(Refused::into(path))?;

@@ -15,7 +15,7 @@ use quorate_snapshot::wal;
 
 use quorate_plain_etcd::{Etcd, Who, peer_url, programs, soon};
 
-fn chain(file: &Path) -> Chain {
+pub(crate) fn chain(file: &Path) -> Chain {
     let file = Arc::new(File::open(file).unwrap());
     Chain { full: Artefact::open("one", file).unwrap(), deltas: Vec::new(), hash: None }
 }

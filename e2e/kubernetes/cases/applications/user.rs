@@ -16,7 +16,7 @@ use kube::core::PartialObjectMeta;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use quorate_harness::progress::Progress;
 use quorate_link::clock::Clock;
-use quorate_link::drain::Shutdown;
+use quorate_link::shutdown::Shutdown;
 use tokio::time::MissedTickBehavior;
 
 use super::server;

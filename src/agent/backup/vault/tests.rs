@@ -136,7 +136,7 @@ async fn a_damaged_or_deleted_manifest_is_written_again_and_no_file_is_swept_mea
     std::fs::write(manifest.join(format!("{:020}.json", 2)), "{\"form").unwrap();
     open(&local_backups, UID).await;
     assert_eq!((local_backups.copies().last, problem(&local_backups)), (Revision(5), None));
-    quorate_link::backup::place::Location::open(&local_backups.path()).await.unwrap();
+    quorate_link::backup::location::Location::open(&local_backups.path()).await.unwrap();
 
     std::fs::remove_dir_all(&manifest).unwrap();
     open(&local_backups, UID).await;

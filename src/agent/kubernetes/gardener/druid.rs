@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use quorate_api::crd::{self, FederatedEtcd};
 use quorate_core::id::ClusterId;
-use quorate_link::etcd::{EtcdClient, words};
+use quorate_link::etcd::{EtcdClient, convert};
 use quorate_link::pki::Pair;
 use quorate_link::tls::{EtcdTls, ExternalTls};
 use serde_json::{Value, json};
@@ -129,7 +129,7 @@ impl Pass<'_> {
             tracing::warn!(endpoint = endpoints[0], %fault, "no answer of a member of etcd-druid");
             refuse(format!("{} does not answer the agent, whose log has the cause", endpoints[0]))
         })?;
-        let version = words::version(&status.version);
+        let version = convert::version(&status.version);
         let minor = format!("{}.{}", version.major, version.minor);
         quorate_core::federation::layout::supported(&minor).map_err(|why| {
             refuse(format!("the version of etcd {why}; etcd-druid's gate UpgradeEtcdVersion upgrades it"))

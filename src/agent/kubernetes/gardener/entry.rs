@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_link::backup::place::Location;
+use quorate_link::backup::location::Location;
 use quorate_link::store::{Object, Store};
 
 use super::bucket::Bucket;

@@ -10,10 +10,10 @@ use quorate_core::federation::view::MAX_LAG;
 use quorate_core::id::{ClusterId, FederationKey, MemberId, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::etcd::client;
-use quorate_link::etcd::words::{self, version};
+use quorate_link::etcd::convert::{self, version};
 use serde::Serialize;
 
-use super::look::{self, ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
+use super::examine::{self, ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
 use super::settings;
 
 /// The oldest patch of each minor whose membership changes are known to be sound (docs/design/etcd.md).
@@ -111,7 +111,7 @@ pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key
 /// The same checks that the agent makes before the adoption.
 fn cluster(seen: &ExaminedEtcd, key: &FederationKey, site: &SiteName) -> Vec<Check> {
     let statuses = seen.members.iter().filter_map(|m| m.status.as_ref());
-    let statuses: Vec<Status> = statuses.map(|s| words::status(s, None, true)).collect();
+    let statuses: Vec<Status> = statuses.map(|s| convert::status(s, None, true)).collect();
     let list = list(seen);
     let adopt = AdoptSpec {
         cluster: site.clone(),
@@ -204,7 +204,7 @@ fn versions(seen: &ExaminedEtcd) -> Vec<Check> {
 
 fn data(seen: &ExaminedEtcd) -> Vec<Check> {
     let voters: Vec<&ExaminedMember> = seen.members.iter().filter(|m| !m.listed.is_learner).collect();
-    if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !look::is_small(status)) {
+    if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !examine::is_small(status)) {
         return vec![ok(
             "data",
             "not compared: reading them would block writes of such a large etcd; the agents compare one member at a time",
@@ -348,5 +348,5 @@ pub(super) fn members(seen: &ExaminedEtcd) -> Vec<Member> {
 
 /// The list as the agents will read it.
 pub(super) fn list(seen: &ExaminedEtcd) -> MemberList {
-    words::members(seen.members.iter().map(|m| &m.listed))
+    convert::members(seen.members.iter().map(|m| &m.listed))
 }

@@ -1,8 +1,8 @@
 //! `quorate adopt`: checks an external etcd, shows what is missing and the planned steps, and on request writes the files that
 //! the agents need. The agents decide and perform the steps.
 
+mod examine;
 mod judge;
-mod look;
 mod model;
 mod settings;
 mod text;
@@ -109,7 +109,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let clusters = clusters(&args, &site)?;
     let facts = {
         let _spinner = Spinner::start("checking the etcd and its ports");
-        look::examine(&args, &site, &Client::new(site.socket())).await?
+        examine::examine(&args, &site, &Client::new(site.socket())).await?
     };
     let mut checks = judge::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
     let manifest =

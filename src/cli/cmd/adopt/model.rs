@@ -10,12 +10,11 @@ use quorate_core::federation::view::{
     Desired, Liveness, Maintenance, MemberView, SiteView, Space, Update, View,
 };
 use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
-use quorate_core::membership::plan;
-use quorate_core::membership::safety;
+use quorate_core::membership::{plan, safety};
 use quorate_core::node;
 
+use super::examine::ExaminedEtcd;
 use super::judge;
-use super::look::ExaminedEtcd;
 
 /// Longer than any time that a rule requires.
 const LONG_MS: u64 = 60_000;

@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 
 use quorate_link::etcd::client::{Header, Member, Status};
 
+use super::examine::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
 use super::judge::{self, Verdict};
-use super::look::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
 use super::{Args, model, read, text};
 
 fn status(id: u64, version: &str) -> Status {

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use quorate_core::federation::spec::EtcdSettings;
 use quorate_core::id::{FederationKey, SiteName};
 
+use super::examine::{ExaminedEtcd, Facts};
 use super::judge::{self, Verdict};
-use super::look::{ExaminedEtcd, Facts};
 use super::{Args, Report, settings};
 use crate::output::table::{table, wrap};
 

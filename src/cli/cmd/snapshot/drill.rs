@@ -9,8 +9,8 @@ use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::restore::{NewCluster, Refused, RestoreRequest, restore};
 use serde_json::json;
 
+use super::initial_cluster::NOWHERE;
 use super::source::Source;
-use super::whom::NOWHERE;
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;

@@ -4,15 +4,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_link::backup;
 use quorate_link::etcd::client::Status;
 use quorate_link::etcd::{self, EtcdClient};
 use quorate_link::pki::Pair;
-use quorate_link::store;
 use quorate_link::tls::{EtcdTls, ExternalTls};
+use quorate_link::{backup, store};
 
 use super::source::room;
-use crate::cmd::foreign::endpoints;
+use crate::cmd::client_urls::endpoints;
 use crate::failure::{Exit, Failure};
 
 /// Time limit for the status of one endpoint.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::import::import;
-use quorate_link::backup::place::Location;
+use quorate_link::backup::location::Location;
 use quorate_link::backup::remote::Meter;
 use quorate_link::durable::sha256_hex;
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use quorate_link::backup::place;
+use quorate_link::backup::location;
 use quorate_link::backup::remote::Meter;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::inspect::{Facts, inspect};
@@ -39,7 +39,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let path = Path::new(source.name());
     let bare = if path.is_file() && source.restore_point() == RestorePoint::Latest {
         let meter: Arc<dyn Meter> = Arc::new(Bar::start("reading"));
-        place::file(path, &meter).map_err(failed)?.full.database().cloned()
+        location::file(path, &meter).map_err(failed)?.full.database().cloned()
     } else {
         None
     };

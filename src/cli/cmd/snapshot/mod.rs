@@ -8,6 +8,7 @@ mod follow;
 mod hand_over;
 mod hash;
 mod import;
+mod initial_cluster;
 mod inspect;
 mod list;
 mod prune;
@@ -16,7 +17,6 @@ mod save;
 mod scratch;
 pub(super) mod source;
 mod verify;
-mod whom;
 
 use super::Outcome;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::jiff::Timestamp;
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::journal::Journal;
-use quorate_link::backup::place::Location;
+use quorate_link::backup::location::Location;
 use quorate_link::backup::prune::{Expired, Prune};
 use quorate_link::backup::remote::Meter;
 use quorate_link::store::Store;

@@ -8,8 +8,8 @@ use quorate_snapshot::inspect;
 use quorate_snapshot::restore::{BUMP, NewCluster, RestoreRequest, Restored, restore};
 use serde_json::json;
 
+use super::initial_cluster::{self, Members, NOWHERE};
 use super::source::Source;
-use super::whom::{self, Members, NOWHERE};
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
@@ -62,7 +62,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     let wrong = |text: String| Failure::message(Exit::Usage, format!("--initial-cluster: {text}"));
-    let members = args.initial_cluster.as_deref().map(whom::members).transpose().map_err(wrong)?;
+    let members = args.initial_cluster.as_deref().map(initial_cluster::members).transpose().map_err(wrong)?;
     let name = match &members {
         Some(members) => Some(own_name(members, args.name.as_deref()).map_err(wrong)?),
         None => args.name.clone(),
@@ -113,7 +113,7 @@ fn own_name(members: &Members, name: Option<&str>) -> Result<String, String> {
 
 /// This member alone, with its name and URLs in the backup.
 fn alone(known: &[inspect::Member], name: Option<&str>) -> (Members, String) {
-    let found = whom::found(known, name, whom::here);
+    let found = initial_cluster::found(known, name, initial_cluster::here);
     let urls = found.as_ref().map_or_else(|| vec![NOWHERE.to_owned()], |member| member.peer_urls.clone());
     let known = found.map(|member| member.name).filter(|name| !name.is_empty());
     let name = name.map(str::to_owned).or(known).unwrap_or_else(|| "default".to_owned());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::jiff::Timestamp;
-use quorate_link::backup::place::{self, Location, Other};
+use quorate_link::backup::location::{self, Location, Other};
 use quorate_link::backup::remote::Meter;
 use quorate_link::backup::work;
 use quorate_snapshot::catalogue::RestorePoint;
@@ -73,7 +73,7 @@ impl Source {
             on(chain)
         };
         let done = if path.is_file() {
-            let chain = place::file(path, &meter).map_err(failed)?;
+            let chain = location::file(path, &meter).map_err(failed)?;
             work(move || on(&chain)).await
         } else {
             let location = Location::open(&self.place).await.map_err(failed)?;

@@ -1,6 +1,6 @@
 //! Scripted tests of the controller in the simulated world. Every invariant of the histories is checked here too.
 
-mod birth;
+mod bootstrap;
 mod changes;
 mod deletion;
 mod evictions;

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use quorate_link::drain::Shutdown;
 use quorate_link::options::Options;
+use quorate_link::shutdown::Shutdown;
 use quorate_member::{HandOver, Service, exec_etcd};
 
 fn main() -> ExitCode {

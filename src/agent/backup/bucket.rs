@@ -17,9 +17,9 @@ use quorate_link::store::Store;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::copy::Attempts;
 use super::listing::Label;
 use super::ownership::Owner;
+use super::replicate::Attempts;
 use super::repository::Repository;
 use super::{Backups, access, fault, tend};
 use crate::host;

@@ -16,7 +16,7 @@ use quorate_link::transport::DialError;
 
 use super::Args;
 use crate::client::Client;
-use crate::cmd::foreign::endpoints;
+use crate::cmd::client_urls::endpoints;
 use crate::failure::{Exit, Failure};
 
 /// Time limit for a response of a member.
