@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_core::controller::{DataHash, Target};
 use quorate_core::executor::{Call, CallResult};
 use quorate_core::federation::observed::{Alarm, MemberList, Sample, Status};
 use quorate_core::id::{ClusterId, FederationKey, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
@@ -22,7 +23,7 @@ use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, ExternalTls};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
-use crate::ports::{DataHash, Fault, Target};
+use crate::fault::Fault;
 
 /// How long etcd may take to delete the rows of a compaction: it pauses after each thousand.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(10);

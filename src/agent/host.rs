@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_api::config::SiteConfig;
+use quorate_core::controller::Names;
 use quorate_core::controller::births::BootstrapLimit;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
@@ -14,14 +15,16 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::Semaphore;
 
+use crate::adoption::{AdoptionFiles, credentials, external_peers};
 use crate::backup::Backups;
-use crate::backup::vault::LocalBackups;
 use crate::etcd::{EtcdPorts, ExternalAccess, Listens};
-use crate::federation::{Federation, Handle, Names, Ports, Settings};
+use crate::federation::{Federation, Ports, Settings};
+use crate::handle::Handle;
+use crate::ids::uuid;
+use crate::local_backups::LocalBackups;
 use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
 use crate::ports::{Records, Runtime};
-use crate::process::{AdoptionFiles, credentials, external_peers};
 use crate::rotation::{Local, Members, Rotator};
 use crate::sponsorship::Sponsored;
 use crate::store;
@@ -150,9 +153,4 @@ impl Site {
         });
         Opened { task: Box::pin(task), handle, members, stop }
     }
-}
-
-/// A random UUID from the operating system's seeded generator.
-pub(crate) fn uuid() -> u128 {
-    uuid::Builder::from_random_bytes(rand::random()).into_uuid().as_u128()
 }

@@ -2,12 +2,17 @@
 //!
 //! [`run`] wires everything together. All decisions are made in `quorate-core`; this crate does the IO.
 
+pub mod adoption;
 pub mod backup;
 pub mod etcd;
+pub mod fault;
 pub mod federation;
+pub mod handle;
 pub mod host;
 pub mod http;
+mod ids;
 mod kubernetes;
+pub mod local_backups;
 pub mod manifests;
 pub mod metrics;
 pub mod peers;

@@ -5,17 +5,14 @@
 use std::ffi::OsString;
 use std::future::Future;
 
-use futures::stream::BoxStream;
-use quorate_core::controller::Failure;
-pub use quorate_core::controller::{
-    DataHash, Loaded, Publication, RemoteMembers, RemovalNotice, Sender, Serving, Supervised, Target,
-};
+use quorate_core::controller::{Loaded, RemoteMembers, Serving, Supervised};
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::intent::record::Record;
 use quorate_core::reason::Reason;
 
+use crate::fault::Fault;
 use crate::supervisors::Supervisors;
 
 /// The host of the local members: it gives them addresses and certificates, and runs their supervisors.
@@ -112,20 +109,6 @@ pub trait Runtime: Send + Sync + 'static {
 /// Environment variables. They contain secrets and are never logged.
 pub type Variables = Vec<(OsString, OsString)>;
 
-/// The bytes of a file, as a stream.
-pub type ByteStream = BoxStream<'static, Result<Vec<u8>, Interrupted>>;
-
-/// Why a backup file was not received.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Interrupted {
-    /// These changes are no longer available: a full backup is needed.
-    #[error("{0}")]
-    Gone(String),
-    /// Any other error.
-    #[error(transparent)]
-    Fault(#[from] Fault),
-}
-
 /// The durable record of one federation, and the high-water marks outside the member volumes.
 pub trait Records: Send + Sync + 'static {
     /// Reads the record with its version.
@@ -150,36 +133,4 @@ pub trait Records: Send + Sync + 'static {
     fn mark(&self, slot: &Slot, mark: &OutsideMark) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Reads the high-water mark of a slot.
     fn marked(&self, slot: &Slot) -> impl Future<Output = Option<OutsideMark>> + Send;
-}
-
-/// Why an adapter failed; the loop retries.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text}")]
-pub struct Fault {
-    text: String,
-    /// The host problem that caused it, if there is one; without the site.
-    pub problem: Option<Reason>,
-}
-
-impl Fault {
-    /// From a text.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), problem: None }
-    }
-
-    /// From an error, with its causes.
-    pub fn from_error(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self { text: crate::chain(error), problem: quorate_link::host::problem(error) }
-    }
-
-    /// From a host problem.
-    pub fn host(problem: Reason) -> Self {
-        Self { text: problem.to_string(), problem: Some(problem) }
-    }
-}
-
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self { text: fault.text, problem: fault.problem }
-    }
 }

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_api::manifest::Manifest;
 use quorate_core::backup::Work;
-use quorate_core::controller::Declared;
+use quorate_core::controller::{Declared, Input, Published};
 use quorate_core::id::FederationKey;
 use quorate_core::report::{CertificateReport, PeerReport, SaveReport, SiteReport};
 use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
-use crate::federation::{Handle, Input, Published};
+use crate::handle::Handle;
 use crate::host::{Host, Opened, Site};
 use crate::metrics::Metrics;
 use crate::peers::Mesh;

@@ -11,17 +11,18 @@ use quorate_core::id::{FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 use quorate_core::rotation::{Demand, Phase, Progress, Rotation};
 use quorate_link::clock::{self, Clock};
-use quorate_link::pki::{self, Announced, Ring, Root, SitePki};
+use quorate_link::pki::{self, Ring, Root, SitePki};
 use quorate_link::repeats::Failing;
 use quorate_link::tls::TlsStore;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::etcd::EtcdPorts;
-use crate::federation::Handle;
+use crate::fault::Fault;
+use crate::handle::Handle;
 use crate::kubernetes::SiteSecret;
 use crate::peers::Mesh;
-use crate::ports::{Fault, Runtime};
+use crate::peers::roots::{Message, NAMED};
+use crate::ports::Runtime;
 
 /// Interval of the questions to all sites during a rotation.
 const ROTATING_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,15 +40,6 @@ const JUMP_S: u128 = 60;
 
 /// Federations that are asked at the same time.
 const AT_ONCE: usize = 32;
-/// Reasons that one site reports.
-pub(crate) const NAMED: usize = 10;
-
-/// What a site sends to the others.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Message {
-    announced: Announced,
-    demand: Demand,
-}
 
 /// The local members of one federation.
 pub trait Members: Send + Sync {
@@ -100,8 +92,8 @@ impl<T: Runtime> Members for Local<T> {
 
 /// See the module.
 pub struct Rotator {
-    site: SiteName,
-    pki: SitePki,
+    pub(crate) site: SiteName,
+    pub(crate) pki: SitePki,
     tls: TlsStore,
     mesh: Arc<Mesh>,
     /// On Kubernetes, where the state folder ends with the pod.
@@ -110,12 +102,12 @@ pub struct Rotator {
     /// Held while roots are changed.
     writing: tokio::sync::Mutex<()>,
     /// What a generation was last seen to wait for.
-    waits: Mutex<(u64, Vec<Reason>)>,
+    pub(crate) waits: Mutex<(u64, Vec<Reason>)>,
     wake: Notify,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn fault(error: pki::Error) -> Fault {
+pub(crate) fn fault(error: pki::Error) -> Fault {
     Fault::from_error(&error)
 }
 
@@ -145,7 +137,7 @@ impl Rotator {
     }
 
     /// Why the demand did not hold at the last check; none before the first one of this state.
-    fn waits(&self, rotation: &Rotation) -> Option<Vec<Reason>> {
+    pub(crate) fn waits(&self, rotation: &Rotation) -> Option<Vec<Reason>> {
         let (generation, waits) = self.waits.lock().clone();
         (generation == rotation.generation).then_some(waits)
     }

@@ -1,5 +1,8 @@
 //! `quorate agent`: starts the loops from a configuration, and shuts them down.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,16 +25,16 @@ use quorate_link::transport::{self, Limits};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
-use crate::backup::keeper::StandbyBackups;
-use crate::backup::{leftovers, vault};
 use crate::etcd::IDLE_CONNECTIONS;
-use crate::host::{self, Host, Site};
+use crate::fault::Fault;
+use crate::host::{Host, Site};
 use crate::http;
 use crate::kubernetes::Active;
+use crate::local_backups::standby::StandbyBackups;
+use crate::local_backups::{self, leftovers};
 use crate::manifests::Folder;
 use crate::metrics::Metrics;
 use crate::peers::{self, Mesh};
-use crate::ports::Fault;
 use crate::process::{Addresses, ProcessHost};
 use crate::registry::Registry;
 use crate::rotation::Rotator;
@@ -235,7 +238,7 @@ pub(crate) async fn run_standby(
 /// Lets the backups of deleted federations expire, if that is configured.
 fn expire_backups(config: &SiteConfig, shutdown: &Shutdown) {
     if let Some(keep) = config.keep_deleted_backups {
-        shutdown.spawn_until(leftovers::expire(vault::root(config), keep));
+        shutdown.spawn_until(leftovers::expire(local_backups::root(config), keep));
     }
 }
 
@@ -277,7 +280,7 @@ fn mesh(
         mesh: config.mesh.clone(),
         peers: endpoints(others),
         from,
-        boot: BootId(host::uuid()),
+        boot: BootId(crate::ids::uuid()),
         tls: tls.clone(),
         pki: pki.clone(),
         memory: config.state_dir.join("peers.json"),

@@ -6,8 +6,8 @@ use quorate_core::adopt::CertificateRequest;
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::pki::{ExternalPeers, Pair, Scope, SitePki};
 
-use crate::ports::Fault;
-use crate::process::{AdoptionFiles, kinds_of};
+use crate::adoption::{AdoptionFiles, kinds_of};
+use crate::fault::Fault;
 
 /// The files of one federation for that. To them a sponsor is an external CA that is trusted already.
 #[derive(Debug, Clone)]

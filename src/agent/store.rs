@@ -5,15 +5,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_core::controller::Loaded;
 use quorate_core::federation::member::OutsideMark;
 use quorate_core::id::{FederationKey, ObjectName, SiteName, Slot};
 use quorate_core::intent::record::Record;
-use quorate_link::lock::Lock;
-use quorate_link::{durable, lock};
+use quorate_link::durable;
+use quorate_link::lock::{self, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::ports::{Fault, Loaded, Records};
+use crate::fault::Fault;
+use crate::ports::Records;
 
 const SITE: &str = "quorate.site/1";
 const SITE_FILE: &str = "site.json";

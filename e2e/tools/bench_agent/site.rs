@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_agent::metrics::Metrics;
 use quorate_agent::peers::{self, FederationPeers, Mesh};
-use quorate_agent::ports::{Publication, Sender};
+use quorate_core::controller::{Publication, Sender};
 use quorate_core::id::{BootId, Epoch, SiteName};
 use quorate_link::clock::Clock;
 use quorate_link::pki::SitePki;

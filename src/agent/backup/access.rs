@@ -6,7 +6,8 @@ use quorate_core::id::{SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::store::{canonical, self_contained};
 
-use crate::ports::{Fault, Variables};
+use crate::fault::Fault;
+use crate::ports::Variables;
 
 /// Whether a store is reached with the credentials or the file system of the agent, which all federations share.
 pub(crate) fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {

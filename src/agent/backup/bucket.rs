@@ -17,13 +17,14 @@ use quorate_link::store::Store;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::listing::Label;
 use super::ownership::Owner;
 use super::replicate::Attempts;
-use super::repository::Repository;
-use super::{Backups, access, fault, tend};
-use crate::host;
-use crate::ports::{Fault, Runtime, Variables};
+use super::{Backups, access};
+use crate::fault::Fault;
+use crate::local_backups::listing::Label;
+use crate::local_backups::repository::Repository;
+use crate::local_backups::{fault, maintain};
+use crate::ports::{Runtime, Variables};
 
 /// A store that is open.
 pub(super) struct Bucket {
@@ -70,7 +71,7 @@ impl<R: Runtime> Backups<R> {
                 .await?;
         }
         let mut store = open(url, credentials.as_ref())?;
-        let probe = format!("{}/probe/{}", folder(&uid.to_string()), Uuid::from_u128(host::uuid()));
+        let probe = format!("{}/probe/{}", folder(&uid.to_string()), Uuid::from_u128(crate::ids::uuid()));
         let excludes = store.excludes(&probe).await.map_err(|error| fault(&error.into()))?;
         if !excludes {
             // During a leader change two sites may write; an overwritten entry would break the whole backup set.
@@ -219,7 +220,7 @@ impl<R: Runtime> Backups<R> {
     /// new files do not wait for it.
     async fn prune_loop(&self, bucket: &Bucket) -> Result<Infallible, Fault> {
         let (there, mut wait) =
-            (&bucket.repository, Backoff::new(tend::VERIFY_RETRY, tend::VERIFY_RETRY_MAX));
+            (&bucket.repository, Backoff::new(maintain::VERIFY_RETRY, maintain::VERIFY_RETRY_MAX));
         let (url, key) = (there.store.url(), format!("{} verified", there.store.url()));
         let unverified = || there.sets().unverified().filter(|_| bucket.excludes);
         loop {

@@ -9,11 +9,12 @@ use quorate_link::backup::incoming::{Incoming, key};
 use quorate_link::backup::location::created;
 use quorate_snapshot::manifest::{Entry, Hash, Kind, Segment, Served, Writer};
 
+use super::Backups;
 use super::evidence::HASH_TIMEOUT;
-use super::repository::{Arriving, revision};
-use super::{Backups, fault};
-use crate::host;
-use crate::ports::{Interrupted, Runtime};
+use crate::fault::Interrupted;
+use crate::local_backups::fault;
+use crate::local_backups::repository::{Arriving, revision};
+use crate::ports::Runtime;
 
 /// etcd is asked for a hash once per this many files.
 const HASH_EACH: usize = 10;
@@ -44,7 +45,7 @@ impl<R: Runtime> Backups<R> {
         let mut parts = self.runtime.supervisors().segment(slot, round.epoch, last, leader.sealing).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
         let repository = self.local_backups.repository()?;
-        let arriving = repository.arriving(FileId(host::uuid()));
+        let arriving = repository.arriving(FileId(crate::ids::uuid()));
         let id = arriving.id.to_string();
         let incoming = Incoming::begin(&repository.store, &repository.uid.to_string(), &id).await;
         let mut incoming = incoming.map_err(|error| fault(&error))?;

@@ -10,9 +10,10 @@ use quorate_core::id::{Epoch, SiteName, Uid};
 use quorate_link::clock::Clock;
 
 use super::Backups;
-use super::repository::Repository;
-use super::vault::STILL_READING;
-use crate::ports::{Fault, Runtime};
+use crate::fault::Fault;
+use crate::local_backups::STILL_READING;
+use crate::local_backups::repository::Repository;
+use crate::ports::Runtime;
 
 /// Between two attempts.
 const GATHER_RETRY: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ const SITE_TIMEOUT: Duration = Duration::from_secs(10);
 const STORE_TIMEOUT: Duration = Duration::from_secs(45);
 
 impl<R: Runtime> Backups<R> {
-    pub(super) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
+    pub(crate) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
         if self.local_backups.read_state(|local| local.gathered) >= epoch {
             return;
         }

@@ -1,5 +1,5 @@
 //! Automatic backups (docs/design/backup.md). The agent beside the raft leader backs etcd up and copies the files to
-//! the agents of other sites. Each has its own [`vault`], which `quorate snapshot` reads like any other backup.
+//! the agents of other sites. Each has its own [`crate::local_backups`], which `quorate snapshot` reads like any other backup.
 //! `quorate_core::backup` decides; this module reads etcd, and writes, copies and audits the files.
 //!
 //! A bucket that the spec names gets the same files, and is a complete backup of its own.
@@ -9,35 +9,27 @@
 
 pub(crate) mod access;
 mod bucket;
-mod child;
 mod evidence;
 mod file;
 mod gather;
-pub mod keeper;
-pub(crate) mod leftovers;
-mod listing;
 mod moving;
 mod ownership;
-pub(crate) mod pack;
 mod replicate;
-mod repository;
 mod save;
 mod survey;
-mod tend;
-pub mod vault;
 
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use quorate_core::backup::{Assignment, Role};
+use quorate_core::controller::{Names, Sender};
 
 use crate::etcd::EtcdPorts;
-use crate::federation::Names;
+use crate::local_backups::LocalBackups;
 use crate::peers::FederationPeers;
-use crate::ports::{Fault, Runtime, Sender};
+use crate::ports::Runtime;
 pub(crate) use bucket::open;
-use vault::LocalBackups;
 
 /// The parts that automatic backups need.
 pub struct Backups<R> {
@@ -107,8 +99,4 @@ impl<R: Runtime> Backups<R> {
 
 const fn sender(assignment: &Assignment) -> Sender {
     Sender { uid: assignment.uid, epoch: assignment.epoch }
-}
-
-fn fault(error: &quorate_link::backup::Error) -> Fault {
-    Fault::from_error(error)
 }

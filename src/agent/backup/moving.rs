@@ -15,10 +15,12 @@ use quorate_link::store::{self, Store};
 use quorate_snapshot::manifest::{Checkpoint, Kind, live, retired};
 use serde_json::json;
 
+use super::Backups;
 use super::bucket::{Bucket, open};
-use super::repository::{Repository, copy};
-use super::{Backups, fault};
-use crate::ports::{Fault, Runtime};
+use crate::fault::Fault;
+use crate::local_backups::fault;
+use crate::local_backups::repository::{Repository, copy};
+use crate::ports::Runtime;
 
 /// Between two attempts; doubled each time.
 const MOVE_RETRY: Duration = Duration::from_secs(1);

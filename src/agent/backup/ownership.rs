@@ -5,9 +5,10 @@ use quorate_core::backup::Assignment;
 use quorate_core::id::Uid;
 use quorate_link::store::Store;
 
-use super::listing::{Label, Listing, labels};
 use super::{Backups, access, open};
-use crate::ports::{Fault, Runtime, Variables};
+use crate::fault::Fault;
+use crate::local_backups::listing::{Label, Listing, labels};
+use crate::ports::{Runtime, Variables};
 
 /// A store of a spec.
 pub(super) struct Folders {

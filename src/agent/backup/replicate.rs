@@ -11,8 +11,9 @@ use quorate_link::clock::Clock;
 use quorate_link::transport::Channel;
 
 use super::{Backups, sender};
-use crate::peers::Offer;
-use crate::ports::{Fault, Runtime};
+use crate::fault::Fault;
+use crate::local_backups::Offer;
+use crate::ports::Runtime;
 
 /// All files are offered again at this interval: an older agent does not report that it has lost some.
 const OFFER_INTERVAL: Duration = Duration::from_mins(5);

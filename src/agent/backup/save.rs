@@ -10,8 +10,9 @@ use tokio::sync::Notify;
 
 use super::Backups;
 use super::file::{FileRequest, NewFile};
-use super::repository::listed;
-use crate::ports::{Fault, Interrupted, Runtime};
+use crate::fault::{Fault, Interrupted};
+use crate::local_backups::repository::listed;
+use crate::ports::Runtime;
 
 /// How often it is checked whether a backup is due.
 const DUE_INTERVAL: Duration = Duration::from_secs(1);

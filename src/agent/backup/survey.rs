@@ -10,11 +10,12 @@ use quorate_core::id::{Digest, Uid};
 use quorate_link::clock::Clock;
 use quorate_link::store::Store;
 
-use super::listing::{Label, labels};
-use super::repository::earlier;
-use super::{Backups, access, leftovers, vault};
-use crate::peers::Offer;
-use crate::ports::{Fault, Runtime};
+use super::{Backups, access};
+use crate::fault::Fault;
+use crate::local_backups::listing::{Label, labels};
+use crate::local_backups::repository::earlier;
+use crate::local_backups::{self, Offer, leftovers};
+use crate::ports::Runtime;
 
 /// Between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,7 +44,7 @@ impl<R: Runtime> Backups<R> {
     }
 
     async fn here(&self) -> Result<Vec<Earlier>, Fault> {
-        let (store, mut found) = (vault::store(&self.local_backups.0.folder)?, Vec::new());
+        let (store, mut found) = (local_backups::store(&self.local_backups.0.folder)?, Vec::new());
         for uid in leftovers::uids(&store).await? {
             found.extend(earlier(&store, uid).await?);
         }
@@ -60,7 +61,7 @@ impl<R: Runtime> Backups<R> {
     }
 
     /// Keeps the survey for a spec up to date. Never returns.
-    pub(super) async fn survey(&self, assignment: &Assignment, spec: Digest) {
+    pub(crate) async fn survey(&self, assignment: &Assignment, spec: Digest) {
         let (begun, timeout) = (Clock::start(), Duration::from_millis(STORE_TIMEOUT_MS));
         // The etcd does not start empty, but with the data that its owner has named.
         let supplied = !assignment.bound && assignment.gather.is_none() && self.runtime.supplies_data().await;

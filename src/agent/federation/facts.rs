@@ -9,7 +9,7 @@ use quorate_core::id::{PeerUrl, Slot, Uid};
 use quorate_link::clock::Clock;
 
 use super::{Federation, Ports};
-use crate::backup::vault::LocalBackups;
+use crate::local_backups::LocalBackups;
 use crate::ports::{Records, Runtime};
 
 pub(super) struct Adapters<'a, T, R> {

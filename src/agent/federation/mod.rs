@@ -6,7 +6,6 @@
 #[cfg(feature = "crash-points")]
 pub(crate) mod crash;
 mod facts;
-mod message;
 mod notes;
 mod perform;
 mod reads;
@@ -20,31 +19,29 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::backup::{Copies, Wanted, Work};
 use quorate_core::controller::births::BootstrapLimit;
-use quorate_core::controller::{Command, Controller, Ids, Note, RequestId, Turn, Write, Written};
-pub use quorate_core::controller::{Input, Names, Published, Question, Reply};
+use quorate_core::controller::{
+    Command, Controller, Ids, Input, Names, Note, Published, Reply, RequestId, Turn, Write, Written,
+};
 use quorate_core::report::SaveReport;
 use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backup::vault::LocalBackups;
+use crate::adoption::AdoptionFiles;
 use crate::etcd::EtcdPorts;
+use crate::handle::{Handle, Message};
+use crate::local_backups::{EVICTED, LocalBackups};
 use crate::metrics::Metrics;
 use crate::peers::FederationPeers;
 use crate::ports::{Records, Runtime};
-use crate::process::AdoptionFiles;
 use crate::supervisors::Version;
 use facts::Adapters;
-pub use message::Handle;
-use message::Message;
 
 /// Messages that wait for the task, and requests that wait in the controller. Beyond that the senders wait.
 const INBOX: usize = 256;
 const REQUESTS: usize = 32;
 /// How long a stopping agent tries to revoke the permission to evict a member.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The event about backups of a deleted federation that were removed to make room.
-pub(crate) const EVICTED: &str = "BackupsEvicted";
 
 /// What the site provides to each federation.
 pub struct Settings {
@@ -184,7 +181,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         }
     }
 
-    async fn changed(backups: Option<&mut watch::Receiver<Copies>>) -> Option<()> {
+    pub(crate) async fn changed(backups: Option<&mut watch::Receiver<Copies>>) -> Option<()> {
         backups?.changed().await.ok()
     }
 
@@ -195,7 +192,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         Input::Facts
     }
 
-    async fn write(records: &R, write: Write) -> Written {
+    pub(crate) async fn write(records: &R, write: Write) -> Written {
         match write {
             Write::Store { marks, record, version } => {
                 for (slot, mark) in &marks {

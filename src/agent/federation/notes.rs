@@ -20,7 +20,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    pub(super) fn new(metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
         Self { metrics, events: Events::default(), failing: BTreeMap::new(), repeats: Repeats::default() }
     }
 
@@ -29,7 +29,7 @@ impl Notes {
         self.metrics.loop_seconds.observe(Duration::from_millis(ms).as_secs_f64());
     }
 
-    pub(super) fn take(&mut self, names: &Names, note: Note) {
+    pub(crate) fn take(&mut self, names: &Names, note: Note) {
         let Names { site, federation } = names;
         match note {
             Note::Event(kind, text) => {

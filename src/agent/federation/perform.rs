@@ -12,10 +12,11 @@ use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
-use crate::backup::vault::LocalBackups;
+use crate::adoption::{AdoptionFiles, Wanted};
+use crate::fault::Fault;
+use crate::local_backups::LocalBackups;
 use crate::peers::FederationPeers;
-use crate::ports::{Fault, Records, Runtime};
-use crate::process::{AdoptionFiles, Wanted};
+use crate::ports::{Records, Runtime};
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(20);

@@ -57,7 +57,7 @@ pub(super) async fn leader(etcd: &EtcdPorts, slots: &[Slot]) -> Option<ListedMem
 }
 
 /// The revision of a member that has given a linearizable answer: it has everything that was acknowledged before.
-pub(super) async fn revision(etcd: &EtcdPorts, slots: &[Slot]) -> Option<Revision> {
+pub(crate) async fn revision(etcd: &EtcdPorts, slots: &[Slot]) -> Option<Revision> {
     for slot in slots {
         if etcd.list(slot).await.is_some()
             && let Some(status) = etcd.brief(slot).await

@@ -8,12 +8,12 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
+use quorate_core::controller::Published;
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_core::report::FederationReport;
 use serde::Serialize;
 
 use super::leftovers;
-use crate::federation::Published;
 use crate::registry::Registry;
 
 /// See the module.

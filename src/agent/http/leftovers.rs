@@ -6,12 +6,13 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use quorate_core::backup::earlier::Leftover;
+use quorate_core::controller::Sender;
 use quorate_core::id::{FederationKey, Uid};
 
 use super::api::problem;
-use crate::backup::{leftovers, vault};
-use crate::peers::{FederationPeers, Offer};
-use crate::ports::{Fault, Sender};
+use crate::fault::Fault;
+use crate::local_backups::{self, Offer, leftovers};
+use crate::peers::FederationPeers;
 use crate::registry::Registry;
 
 /// Whether a federation here has this uid, or is about to be restored from its backups.
@@ -35,9 +36,10 @@ async fn unused(registry: &Registry) -> Result<Vec<Leftover>, Box<Response>> {
             format!("the agent is starting; try again once {awaited}"),
         )));
     }
-    let all =
-        leftovers::list(&vault::root(registry.config()), false, |name, uid| !in_use(registry, name, uid))
-            .await;
+    let all = leftovers::list(&local_backups::root(registry.config()), false, |name, uid| {
+        !in_use(registry, name, uid)
+    })
+    .await;
     all.map_err(|fault| Box::new(problem(StatusCode::CONFLICT, fault.to_string())))
 }
 
@@ -75,5 +77,5 @@ async fn remove(registry: &Registry, Leftover { federation, backups }: &Leftover
             Fault::new(format!("the standby replica {pod} still has its copies: {fault}"))
         })?;
     }
-    leftovers::remove(&vault::root(registry.config()), federation, backups.uid).await
+    leftovers::remove(&local_backups::root(registry.config()), federation, backups.uid).await
 }

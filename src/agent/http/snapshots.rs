@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
 use quorate_core::backup::{self, Copies, Work};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_core::controller::Published;
 use quorate_core::id::Revision;
 use quorate_core::report::SaveReport;
 use quorate_link::backup::journal::Journal;
@@ -15,9 +16,10 @@ use quorate_snapshot::manifest::live;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::backup::pack::final_key;
-use crate::federation::{Handle, Published};
-use crate::ports::{Fault, Variables};
+use crate::fault::Fault;
+use crate::handle::Handle;
+use crate::local_backups::pack::final_key;
+use crate::ports::Variables;
 
 /// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(15);

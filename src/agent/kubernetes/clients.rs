@@ -15,7 +15,7 @@ use quorate_link::tls::provided::{Provided, joined};
 
 use super::cluster::MemberObjects;
 use super::{folder, names, objects};
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// The files of a Secret of type `kubernetes.io/tls`; `ca.crt` is a common convention.
 const CERTIFICATE: &str = "tls.crt";

@@ -10,7 +10,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use quorate_link::durable;
 
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// The files of a folder by name, without subfolders: the keys of a Secret cannot contain a slash.
 pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, ByteString>, Fault> {

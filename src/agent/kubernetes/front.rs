@@ -21,8 +21,8 @@ use super::objects::port;
 use super::reach::{self, ClusterCache};
 use super::topology::{Certificate, Topology};
 use super::{clients, exposure, names};
+use crate::fault::Fault;
 use crate::host::Site;
-use crate::ports::Fault;
 
 /// Interval of checks of the applications' certificate; it is renewed at two thirds of its ninety days.
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);

@@ -6,7 +6,7 @@ use quorate_api::config::Kubernetes;
 use quorate_core::federation::spec::DEFAULT_VERSION;
 
 use super::names;
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// The image of a version at this site.
 pub(super) fn found(section: &Kubernetes, version: &str) -> Result<String, Fault> {

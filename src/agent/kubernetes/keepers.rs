@@ -16,8 +16,8 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::transport::{Channel, dial};
 
 use super::site;
+use crate::fault::Fault;
 use crate::host::Site;
-use crate::ports::Fault;
 
 /// Interval between two lists of the pods, and between two attempts to start.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -57,8 +57,8 @@ use tokio::net::TcpListener;
 use tower::limit::ConcurrencyLimitLayer;
 use tower::timeout::TimeoutLayer;
 
+use crate::fault::Fault;
 use crate::host::{Host, Site};
-use crate::ports::Fault;
 use crate::registry::Registry;
 pub(crate) use rotated::SiteSecret;
 

@@ -16,12 +16,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::cluster::MemberObjects;
 use super::exposure::{self, AddressSources};
 use super::index::{Changes, Index};
-use super::objects::Port;
+use super::names;
+use super::objects::{self, Port};
 use super::refusals::Refusals;
 use super::topology::{Topology, update};
-use super::{names, objects};
+use crate::fault::Fault;
 use crate::peers::leads_out;
-use crate::ports::Fault;
 
 /// Delay before host names of load balancers are resolved again, and failed writes are retried.
 const RECONCILE_RETRY: Duration = Duration::from_secs(10);

@@ -12,6 +12,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
 use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use quorate_core::controller::Loaded;
 use quorate_core::federation::member::{IncarnationState, OutsideMark};
 use quorate_core::id::{Digest, FederationKey, IncarnationId, Slot};
 use quorate_core::intent::record::Record;
@@ -23,7 +24,8 @@ use tokio::sync::Mutex;
 use super::cluster::{MemberObjects, refusal};
 use super::ledger::RecordWatch;
 use super::names;
-use crate::ports::{Fault, Loaded, Records};
+use crate::fault::Fault;
+use crate::ports::Records;
 use crate::store::{MARK, RECORD};
 
 /// The outcome of a write without an answer within this time is unknown.

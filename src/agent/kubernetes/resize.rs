@@ -14,7 +14,7 @@ use serde_json::json;
 use super::cluster::{MemberObjects, refusal};
 use super::volume::amount;
 use super::{names, objects};
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 fn of_etcd(pod: Option<&PodSpec>) -> ResourceRequirements {
     let etcd =

@@ -12,7 +12,7 @@ use quorate_link::durable;
 use quorate_link::pki::{Announced, RING, SitePki, UNSCOPED};
 
 use super::site;
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// The key with the roots of another site is this and its name.
 const ANNOUNCED: &str = "announced.";

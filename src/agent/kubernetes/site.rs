@@ -13,7 +13,7 @@ use quorate_link::repeats::Failing;
 use serde_json::json;
 
 use super::{SiteSecret, folder, names};
-use crate::ports::Fault;
+use crate::fault::Fault;
 use crate::store::{SiteIdentity, StateFolder};
 
 /// Interval of checks for roots of other sites.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use quorate_api::crd::{self, FederatedEtcdStatus};
+use quorate_core::controller::Published;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::{self, Clock};
 use serde_json::json;
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 use super::declared::finalizer;
 use super::events::{self, Events};
 use super::names;
-use crate::federation::{EVICTED, Published};
+use crate::local_backups::EVICTED;
 
 /// Changes within this time are combined.
 const DEBOUNCE: Duration = Duration::from_millis(200);

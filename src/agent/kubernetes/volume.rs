@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::cluster::MemberObjects;
 use super::names;
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 const STORAGE: &str = "storage";
 

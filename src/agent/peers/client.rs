@@ -9,6 +9,7 @@ use quorate_api::document::format;
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::sync_message::Message;
 use quorate_api::peer::{Contact, Fresh, HelloRequest, Ping, SyncMessage, ViewUpdate};
+use quorate_core::controller::Sender;
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
@@ -17,7 +18,6 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Mesh, removal_notices};
-use crate::ports::Sender;
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
 const PING_INTERVAL: Duration = Duration::from_secs(2);

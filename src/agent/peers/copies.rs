@@ -6,41 +6,23 @@ use futures::{StreamExt as _, stream};
 use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, KeepPart};
-use quorate_core::id::{Epoch, FileId, SiteName};
+use quorate_core::controller::Sender;
+use quorate_core::id::{FileId, SiteName};
 use quorate_link::backup::journal::folder;
 use quorate_link::store::Store;
-use quorate_link::transport::Channel;
-use quorate_link::transport::dial;
+use quorate_link::transport::{Channel, dial};
 use quorate_snapshot::manifest::Entry;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tonic::Streaming;
 
 use super::{FederationPeers, Rpc, Standbys};
-use crate::ports::{Fault, Sender};
+use crate::fault::Fault;
+use crate::local_backups::Offer;
 
 /// Bytes per message.
 const PART: u64 = 256 << 10;
 /// A full snapshot takes long on a slow link; a broken connection is noticed earlier.
 const TRANSFER_TIMEOUT: Duration = Duration::from_hours(2);
-
-/// The question to an agent that keeps copies of backups.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offer {
-    /// Files, by their ids.
-    pub files: Vec<FileId>,
-    /// The maximum size of all backups of the federation there, in bytes; a site that knows the spec uses that instead.
-    pub most: u64,
-    /// The restore that needs the files, by its epoch. The answer waits until the files there were read for it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<Epoch>,
-    /// For a standby replica: the federation was deleted on purpose.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub deleted: bool,
-    /// For a standby replica: the operator removes the backups of the sender's uid.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub remove: bool,
-}
 
 impl FederationPeers {
     /// The connection to the agent of another site.
@@ -94,7 +76,7 @@ impl FederationPeers {
 }
 
 /// The bytes that follow an entry.
-pub(super) fn parts(
+pub(crate) fn parts(
     stream: Streaming<KeepPart>,
 ) -> impl futures::Stream<Item = Result<Vec<u8>, Fault>> + Send {
     stream.map(|part| part.map(|part| part.data).map_err(|status| Fault::new(dial::failure(&status))))

@@ -1,12 +1,12 @@
 //! Compares the sender and the federation of a message with the certificate of its connection.
 
 use quorate_api::peer::Envelope;
+use quorate_core::controller::Sender;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName};
 use quorate_link::identity::Identity;
 use quorate_link::transport::serve::PeerIdentity;
 
 use super::{Mesh, PROTOCOL};
-use crate::ports::Sender;
 
 /// Why a message is refused; one word for the metric, the detail for the log only.
 #[derive(Debug, Clone, PartialEq, Eq)]

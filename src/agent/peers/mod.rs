@@ -10,7 +10,7 @@ mod links;
 mod questions;
 mod reach;
 mod removal_notices;
-mod roots;
+pub(crate) mod roots;
 mod server;
 
 #[cfg(test)]
@@ -27,6 +27,7 @@ use quorate_api::config::Cidr;
 use quorate_api::document;
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, Envelope};
+use quorate_core::controller::{Input, Publication, Question, RemovalNotice, Reply, Sender};
 use quorate_core::federation::distance::{Distance, Window};
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, SiteName};
@@ -44,10 +45,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::federation::{Handle, Input, Question, Reply};
+use crate::handle::Handle;
 use crate::metrics::Metrics;
-use crate::ports::{Publication, RemovalNotice, Sender};
-pub use copies::Offer;
 pub(crate) use reach::leads_out;
 pub use server::router;
 
@@ -334,7 +333,7 @@ impl Mesh {
 #[derive(Clone)]
 pub struct FederationPeers {
     mesh: Arc<Mesh>,
-    key: FederationKey,
+    pub(crate) key: FederationKey,
 }
 
 /// Which call carries a question.

@@ -1,11 +1,10 @@
 //! How the questions between agents travel. Client and server follow from one table.
 
 use quorate_api::document::{self, DocumentError, format};
+use quorate_core::controller::{Question, Reply, Sender};
 use quorate_core::id::SiteName;
 
 use super::{FederationPeers, Rpc};
-use crate::federation::{Question, Reply};
-use crate::ports::Sender;
 
 macro_rules! questions {
     ($($question:ident $(($body:ident))?: $rpc:ident, $asked:ident => $reply:ident, $answered:ident;)*) => {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use quorate_api::config::Cidr;
 use quorate_api::peer::ReachRequest;
 use quorate_api::peer::peer_client::PeerClient;
+use quorate_core::controller::Sender;
 use quorate_core::id::SiteName;
 use quorate_link::transport::Channel;
 
 use super::Mesh;
-use crate::ports::Sender;
 
 /// Timeout for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

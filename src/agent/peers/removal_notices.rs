@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_api::peer::SyncMessage;
 use quorate_api::peer::sync_message::Message as Body;
+use quorate_core::controller::{Input, Sender};
 use quorate_core::id::{Epoch, FederationKey, Generation, MemberId, SiteName, Uid};
 use quorate_core::intent::retirement::Retired;
 use tokio::sync::mpsc;
@@ -13,8 +14,6 @@ use tonic::Status;
 
 use super::Mesh;
 use super::envelope::{self, Refusal};
-use crate::federation::Input;
-use crate::ports::Sender;
 
 /// Interval for sending all notices again, in case one was not processed.
 const RESEND_INTERVAL: Duration = Duration::from_mins(1);

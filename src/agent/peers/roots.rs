@@ -6,14 +6,17 @@ use std::time::Duration;
 use quorate_api::document::{self, format};
 use quorate_api::peer::Document;
 use quorate_api::peer::peer_client::PeerClient;
+use quorate_core::controller::Sender;
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason};
+use quorate_core::rotation::Demand;
+use quorate_link::pki::Announced;
 use quorate_link::transport::Channel;
+use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::Mesh;
-use crate::ports::Sender;
-use crate::rotation::{Message, NAMED, Rotator};
+use crate::rotation::Rotator;
 
 /// The callee asks the supervisors of all its members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,4 +85,13 @@ impl Mesh {
         let envelope = Some(self.envelope(None, Sender::default()));
         Ok(Document { envelope, format: format::ROTATION_REPLY.to_owned(), body })
     }
+}
+
+/// Reasons that one site reports.
+pub(crate) const NAMED: usize = 10;
+/// What a site sends to the others.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Message {
+    pub(crate) announced: Announced,
+    pub(crate) demand: Demand,
 }

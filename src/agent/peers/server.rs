@@ -11,6 +11,7 @@ use quorate_api::peer::{
     Document, HelloReply, HelloRequest, KeepPart, Ping, Pong, ReachReply, ReachRequest, SyncMessage,
     ViewUpdate,
 };
+use quorate_core::controller::{Input, Question, Reply, Sender};
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{Epoch, FederationKey, ObjectName, SiteName, Uid};
 use quorate_link::clock::Clock;
@@ -21,11 +22,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::envelope::{self, Refusal};
-use super::{Mesh, Offer, RECEIVED_MAX, ReceivedView, Rpc, copies, questions, removal_notices};
-use crate::backup::keeper::StandbyBackups;
-use crate::backup::vault::LocalBackups;
-use crate::federation::{Handle, Input, Question, Reply};
-use crate::ports::Sender;
+use super::{Mesh, RECEIVED_MAX, ReceivedView, Rpc, copies, questions, removal_notices};
+use crate::handle::Handle;
+use crate::local_backups::standby::StandbyBackups;
+use crate::local_backups::{LocalBackups, Offer};
 
 /// Larger messages are refused before they are read (docs/design/networking.md).
 const LIMIT: usize = document::LIMIT + 64 * 1024;

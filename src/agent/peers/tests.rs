@@ -7,6 +7,7 @@ use quorate_api::document::{self, format};
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::sync_message::Message as Body;
 use quorate_api::peer::{Document, Envelope, HelloRequest, Ping, SyncMessage, ViewUpdate};
+use quorate_core::controller::{Publication, Sender};
 use quorate_core::federation::observed::SiteObservation;
 use quorate_core::id::{BootId, FederationKey, ObjectName, SiteName};
 use quorate_link::clock::Clock;
@@ -21,7 +22,6 @@ use tonic::{Code, Status};
 
 use super::{Mesh, Setup, router};
 use crate::metrics::Metrics;
-use crate::ports::{Publication, Sender};
 
 const DOMAIN: &str = "quorate.test";
 

@@ -503,7 +503,7 @@ mod tests {
         member("other", 0, false);
         let found =
             crate::supervisors::files::found(&store::folder(state.path(), &key("other")).join("members"));
-        assert_eq!(found, [crate::ports::Supervised { uid: Uid(7), slot: slot(0) }]);
+        assert_eq!(found, [quorate_core::controller::Supervised { uid: Uid(7), slot: slot(0) }]);
         let addresses = Addresses::load(Arc::clone(&site), &[key("main"), key("other")]);
         assert_eq!(peer_port(&addresses, "main", 1), Some(2390));
         addresses.place(&key("other"), &[slot(0)]).unwrap();

@@ -2,19 +2,19 @@
 //! the agent. An agent that restarts adopts it.
 
 mod addresses;
-mod adoption;
 mod child;
 mod host;
 mod slot;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_api::text;
+use quorate_core::controller::{RemoteMembers, Serving, Supervised};
 use quorate_core::federation::member::Grant;
 use quorate_core::federation::observed::{MemberEndpoint, Version};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
@@ -27,14 +27,14 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
+use crate::adoption::external_peers;
+use crate::fault::Fault;
 use crate::metrics::Metrics;
-use crate::ports::{Fault, RemoteMembers, Runtime, Serving, Supervised, Variables};
+use crate::ports::{Runtime, Variables};
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{self, ValidityCache};
 pub use addresses::{Address, Addresses};
-pub(crate) use adoption::kinds_of;
-pub use adoption::{AdoptionFiles, Wanted, credentials};
 pub use host::ProcessHost;
 
 /// etcd gets ten seconds to hand leadership over, its supervisor a few more.
@@ -42,11 +42,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state that all slots of one federation share.
 struct RuntimeState {
-    site: Arc<SiteConfig>,
+    pub(crate) site: Arc<SiteConfig>,
     addresses: Arc<Addresses>,
-    federation: FederationKey,
-    pki: SitePki,
-    folder: PathBuf,
+    pub(crate) federation: FederationKey,
+    pub(crate) pki: SitePki,
+    pub(crate) folder: PathBuf,
     executable: PathBuf,
     metrics: Arc<Metrics>,
     supervisors: Supervisors,
@@ -178,11 +178,6 @@ fn variables(text: &str) -> Variables {
         (!line.starts_with('#')).then(|| (name.trim().into(), bare.unwrap_or(value).into()))
     };
     text.lines().filter_map(line).collect()
-}
-
-/// The trust in the peers of an external etcd, stored with the federation.
-pub fn external_peers(pki: &SitePki, federation: &Path) -> ExternalPeers {
-    ExternalPeers::new(pki.clone(), federation.join("foreign"))
 }
 
 impl Runtime for ProcessRuntime {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
+use quorate_core::controller::Supervised;
 use quorate_core::id::Slot;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::{durable, host};
 use tokio::sync::watch;
 
 use super::{Address, RuntimeState, child};
-use crate::ports::{Fault, Supervised};
+use crate::fault::Fault;
 use crate::supervisors::bundles::Sources;
 use crate::supervisors::files::Subject;
 

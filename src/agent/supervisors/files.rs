@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_core::controller::Supervised;
 use quorate_core::id::{Slot, Uid};
 use quorate_link::clock::Clock;
 use quorate_link::options::{Certificates, FILE, Options};
@@ -16,7 +17,7 @@ use quorate_link::tls::provided::{Provided, supersede};
 
 use super::Supervisors;
 use super::bundles::Sources;
-use crate::ports::{Fault, Supervised};
+use crate::fault::Fault;
 
 /// Interval of certificate checks for a slot: a large site has too many files to read them each time.
 const POLL_INTERVAL_MS: u64 = 60_000;

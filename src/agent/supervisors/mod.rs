@@ -19,7 +19,7 @@ use quorate_api::member::{
     GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart, SegmentRequest,
     StopRequest, VouchRequest, WatchRequest,
 };
-use quorate_core::controller::Stale;
+use quorate_core::controller::{Stale, Supervised};
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, MemberReport};
 use quorate_core::federation::observed::Sample;
 use quorate_core::id::{Epoch, FederationKey, IncarnationId, Revision, SiteName, Slot, Uid};
@@ -37,7 +37,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::ports::{ByteStream, Fault, Interrupted, Supervised};
+use crate::fault::{ByteStream, Fault, Interrupted};
 
 /// Delay before the next connection: a supervisor that was just started does not listen yet.
 const DIAL_RETRY: Duration = Duration::from_millis(50);

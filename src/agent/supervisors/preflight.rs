@@ -9,7 +9,7 @@ use quorate_core::membership::upgrade::minor;
 use quorate_core::reason::{Code, Reason};
 
 use super::{Supervisors, refused};
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 impl Supervisors {
     /// Why the running members must not get this version.

@@ -11,7 +11,7 @@ use quorate_core::reason::{Code, Reason};
 use quorate_core::rotation::{Demand, MemberRoots};
 
 use super::{Supervisors, bundles, refused};
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// A supervisor answers from its files, unless it is restarting its etcd.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

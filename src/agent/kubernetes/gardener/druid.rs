@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 use super::adoption::{self, ADOPT, Act, DruidStatefulSet, REPLICAS};
 use super::etcd::Pass;
 use super::{OPERATION, Phase, Refusal, Stop, fence, report};
+use crate::fault::Fault;
 use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::{folder, names, objects};
-use crate::ports::Fault;
 
 /// On the old StatefulSet, from the point of no return on. The policy of the chart guards its spec then.
 const REPLACED: &str = "quorate.dev/replaced";

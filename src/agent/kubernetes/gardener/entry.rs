@@ -7,8 +7,9 @@ use quorate_link::store::{Object, Store};
 
 use super::bucket::Bucket;
 use super::origin::{NewestBackup, named_final};
-use crate::backup::pack::Initial;
-use crate::ports::{Fault, Variables};
+use crate::fault::Fault;
+use crate::local_backups::pack::Initial;
+use crate::ports::Variables;
 
 /// The folder of the objects that say which `Etcd` has started from which backup.
 const RESTORED: &str = "restored/";

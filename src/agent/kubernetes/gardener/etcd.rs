@@ -24,10 +24,10 @@ use super::translate::{self, translate};
 use super::{
     MANAGER, OPERATION, RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop, fence, network, report, resource, seeds,
 };
+use crate::fault::Fault;
 use crate::kubernetes::records::RECORD_KEY;
 use crate::kubernetes::status::now;
 use crate::kubernetes::{cluster, folder, names};
-use crate::ports::Fault;
 use crate::store::RECORD;
 
 /// Interval of passes during an adoption: the pods of etcd-druid are not watched.

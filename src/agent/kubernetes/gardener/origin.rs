@@ -6,7 +6,7 @@
 use quorate_snapshot::catalogue::Listed;
 
 use super::Refusal;
-use crate::backup::pack::{Initial, final_key};
+use crate::local_backups::pack::{Initial, final_key};
 
 /// On the namespace, since gardenlet replaces the annotations of an `Etcd`: the revision that the operator accepts.
 pub(super) const CONFIRM: &str = "quorate.dev/restore-revision";

@@ -13,8 +13,8 @@ use super::bucket::Bucket;
 use super::entry::Entry;
 use super::report::{self, Copied};
 use super::{RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop};
+use crate::fault::Fault;
 use crate::kubernetes::status::now;
-use crate::ports::Fault;
 
 /// Interval of checks for the final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);

@@ -14,13 +14,14 @@
 //! In every other case the record counts as lost, and is rebuilt from those of the other sites.
 
 use k8s_openapi::api::core::v1::Secret;
+use quorate_core::controller::Loaded;
 use quorate_core::id::Digest;
 use quorate_core::intent::record::Record;
 
 use super::{RECORD_KEY, SecretRecords, SecretVersion, State, WRITE_TIMEOUT, WriteOutcome, data, parameters};
+use crate::fault::Fault;
 use crate::kubernetes::cluster::refusal;
 use crate::kubernetes::names;
-use crate::ports::{Fault, Loaded};
 
 impl SecretRecords {
     /// Whether the Secret that this agent knows was deleted.

@@ -3,10 +3,10 @@
 use quorate_link::options::{self, Options};
 
 use super::RuntimeState;
+use crate::adoption::credentials;
+use crate::fault::Fault;
 use crate::kubernetes::cluster::Described;
 use crate::kubernetes::{folder, names};
-use crate::ports::Fault;
-use crate::process::credentials;
 
 impl RuntimeState {
     /// Copies the operator's Secret to the folder with the credentials, or removes that after the adoption.

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use quorate_core::id::Slot;
 
 use super::{KubernetesRuntime, RECONCILE_RETRY};
-use crate::federation::Handle;
+use crate::handle::Handle;
 use crate::http::snapshots;
 use crate::kubernetes::objects::port;
 

@@ -14,10 +14,10 @@ use quorate_link::tls::provided::{Provided, former_roots};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{RECONCILE_RETRY, RuntimeState};
+use crate::fault::Fault;
 use crate::kubernetes::cluster::Described;
 use crate::kubernetes::topology::{Certificate, update};
 use crate::kubernetes::{folder, names};
-use crate::ports::Fault;
 
 /// Interval of checks for changed Secrets.
 const POLL_INTERVAL: Duration = Duration::from_mins(1);

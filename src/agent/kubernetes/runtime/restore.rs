@@ -18,13 +18,12 @@ use quorate_link::clock::Clock;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::RuntimeState;
-use crate::backup::pack::{Initial, fetched, packed};
-use crate::backup::vault::LocalBackups;
+use crate::fault::Fault;
 use crate::kubernetes::cluster::refusal;
-use crate::kubernetes::image;
 use crate::kubernetes::objects::{self, Owner};
-use crate::kubernetes::{names, trouble};
-use crate::ports::Fault;
+use crate::kubernetes::{image, names, trouble};
+use crate::local_backups::LocalBackups;
+use crate::local_backups::pack::{Initial, fetched, packed};
 
 /// How long one call waits for the restore, which goes on afterwards: less than an action of the controller may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -8,8 +8,9 @@ use quorate_link::pki::digests;
 
 use super::RuntimeState;
 use crate::backup::access::{self, Policy};
+use crate::fault::Fault;
 use crate::http::snapshots::StoreAccess;
-use crate::ports::{Fault, Variables};
+use crate::ports::Variables;
 
 impl RuntimeState {
     /// Whether certificates that older agents of this site have issued still open every etcd. Federations claim their

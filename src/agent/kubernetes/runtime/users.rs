@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_link::clock::Clock;
 
 use super::KubernetesRuntime;
-use crate::federation::Handle;
+use crate::handle::Handle;
 use crate::kubernetes::clients;
 use crate::kubernetes::users::reconcile::{Pass, Reconciler, Situation};
 

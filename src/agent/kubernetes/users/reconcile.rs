@@ -20,11 +20,11 @@ use quorate_link::tls::EtcdTls;
 
 use super::secrets::{Issued, Secrets};
 use super::status::{self, Problem};
+use crate::fault::Fault;
 use crate::host::Site;
 use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::names;
 use crate::kubernetes::objects::port;
-use crate::ports::Fault;
 
 /// Between two checks of a user. The shortest certificate is due for renewal 40 minutes before it expires.
 const RECHECK_MS: u64 = 10 * 60_000;

@@ -11,10 +11,10 @@ use quorate_core::users::layout::{Connection, Credentials, Files, Layout};
 use quorate_link::pki;
 
 use super::status::Problem;
+use crate::fault::Fault;
 use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::objects::Owner;
 use crate::kubernetes::{folder, names};
-use crate::ports::Fault;
 
 /// Cluster API sees only Secrets with this label.
 const CLUSTER_NAME: &str = "cluster.x-k8s.io/cluster-name";

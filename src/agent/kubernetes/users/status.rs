@@ -9,9 +9,9 @@ use quorate_core::id::SiteName;
 use serde_json::json;
 
 use super::secrets::Issued;
+use crate::fault::Fault;
 use crate::kubernetes::names;
 use crate::kubernetes::status::now;
-use crate::ports::Fault;
 
 /// Why a user is not ready.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

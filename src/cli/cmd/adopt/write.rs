@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_agent::process::credentials;
+use quorate_agent::adoption::credentials;
 use quorate_api::config::SiteConfig;
 use quorate_core::id::FederationKey;
 use quorate_link::durable::{PRIVATE, PUBLIC, write_file};

@@ -10,16 +10,16 @@ use quorate_link::clock::Clock;
 use quorate_link::repeats::Failing;
 use tokio::sync::Semaphore;
 
-use super::child;
 use super::listing::Label;
-use super::vault::LocalBackups;
-use crate::ports::{Fault, Variables};
+use super::{LocalBackups, child};
+use crate::fault::Fault;
+use crate::ports::Variables;
 
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
 /// Pause after a failed verification; doubled each time.
-pub(super) const VERIFY_RETRY: Duration = Duration::from_secs(20);
-pub(super) const VERIFY_RETRY_MAX: Duration = Duration::from_mins(10);
+pub(crate) const VERIFY_RETRY: Duration = Duration::from_secs(20);
+pub(crate) const VERIFY_RETRY_MAX: Duration = Duration::from_mins(10);
 /// Pause after a folder could not be read.
 const LIST_RETRY: Duration = Duration::from_secs(5);
 
@@ -30,7 +30,7 @@ fn maintained(assignment: &Assignment) -> Option<(Uid, bool)> {
 
 impl LocalBackups {
     /// Never returns.
-    pub(super) async fn maintain(&self) {
+    pub(crate) async fn maintain(&self) {
         let mut job = self.0.job.subscribe();
         loop {
             let now = maintained(&job.borrow_and_update().assignment);
@@ -163,7 +163,7 @@ impl LocalBackups {
     }
 
     /// Verifies the newest backup of a uid at a place in a subprocess, and deletes expired ones if it is good.
-    pub(super) async fn prune(
+    pub(crate) async fn prune(
         &self,
         place: &str,
         uid: Uid,

@@ -13,11 +13,11 @@ use quorate_link::backup::journal::folder;
 use quorate_link::backup::work;
 use quorate_link::store::Store;
 
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// What is known about a folder beyond its manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Label {
+pub(crate) enum Label {
     /// The namespace and the name of the federation, as `NAMESPACE.NAME`. The URL of a store does not tell them.
     Name(String),
     /// The federation was deleted on purpose when its backups had reached this far, at this time in seconds since 1970.
@@ -27,7 +27,7 @@ pub(super) enum Label {
 }
 
 impl Label {
-    pub(super) fn name(federation: &FederationKey) -> Self {
+    pub(crate) fn name(federation: &FederationKey) -> Self {
         Self::Name(format!("{}.{}", federation.namespace, federation.name))
     }
 
@@ -44,7 +44,7 @@ impl Label {
     }
 
     /// Its key in a store.
-    pub(super) fn key(&self, uid: Uid) -> String {
+    pub(crate) fn key(&self, uid: Uid) -> String {
         format!("{}/label/{self}", folder(&uid.to_string()))
     }
 }
@@ -60,7 +60,7 @@ impl fmt::Display for Label {
 }
 
 /// The labels of a folder.
-pub(super) async fn labels(store: &Store, uid: Uid) -> Result<Vec<Label>, Fault> {
+pub(crate) async fn labels(store: &Store, uid: Uid) -> Result<Vec<Label>, Fault> {
     let objects = store.list(&format!("{}/label", folder(&uid.to_string()))).await;
     let objects = objects.map_err(|error| Fault::from_error(&error))?;
     Ok(objects.iter().filter_map(|object| Label::parse(object.key.rsplit('/').next()?)).collect())
@@ -68,9 +68,9 @@ pub(super) async fn labels(store: &Store, uid: Uid) -> Result<Vec<Label>, Fault>
 
 /// The content of a folder.
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     /// The backup files, each with its size and modification time if those were read.
-    pub(super) files: BTreeMap<FileId, Option<(u64, i64)>>,
+    pub(crate) files: BTreeMap<FileId, Option<(u64, i64)>>,
     /// The number of manifest entries, and the highest sequence number among them.
     pub(super) entries: (u64, u64),
     pub(super) labels: Vec<Label>,
@@ -84,7 +84,7 @@ pub(super) fn file_id(name: &str) -> Option<FileId> {
 impl Listing {
     /// One request for each thousand objects of a bucket. In a folder each size costs a system call, so only those of
     /// `measured` (sorted) are read; all if that is none.
-    pub(super) async fn of(store: &Store, uid: Uid, measured: Option<Vec<FileId>>) -> Result<Self, Fault> {
+    pub(crate) async fn of(store: &Store, uid: Uid, measured: Option<Vec<FileId>>) -> Result<Self, Fault> {
         let folder = folder(&uid.to_string());
         if let Some(path) = store.folder().map(|root| root.join(&folder)) {
             let unreadable = format!("cannot list {}", path.display());

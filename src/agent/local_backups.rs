@@ -3,6 +3,14 @@
 //! It has a subfolder for each uid that the name has had, and works on the one that is assigned. Each site has its own
 //! manifest, in the order in which files arrived.
 
+mod child;
+pub(crate) mod leftovers;
+pub(crate) mod listing;
+pub(crate) mod maintain;
+pub(crate) mod pack;
+pub(crate) mod repository;
+pub mod standby;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,40 +27,40 @@ use quorate_link::durable;
 use quorate_link::store::Store;
 use quorate_snapshot::manifest::Entry;
 use quorate_snapshot::seal;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
-use super::repository::Repository;
-use super::{fault, leftovers};
-use crate::ports::Fault;
+use crate::fault::Fault;
+use repository::Repository;
 
 /// This much of a disk stays free, or a twentieth of it if that is less.
 const FREE: u64 = 1 << 30;
 /// The answer to an offer for a restore that comes too early.
-pub(super) const STILL_READING: &str = "the files here are not read for this restore yet";
+pub(crate) const STILL_READING: &str = "the files here are not read for this restore yet";
 
 /// See the module; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct LocalBackups(pub(super) Arc<Inner>);
+pub struct LocalBackups(pub(crate) Arc<Inner>);
 
 #[derive(Debug)]
-pub(super) struct Inner {
-    pub(super) site: SiteName,
-    pub(super) folder: PathBuf,
+pub(crate) struct Inner {
+    pub(crate) site: SiteName,
+    pub(crate) folder: PathBuf,
     /// `quorate`, which verifies and prunes as a subprocess.
-    pub(super) program: PathBuf,
-    pub(super) clock: Clock,
+    pub(crate) program: PathBuf,
+    pub(crate) clock: Clock,
     /// The size limit, in bytes.
     most: AtomicU64,
-    pub(super) job: watch::Sender<BackupJob>,
+    pub(crate) job: watch::Sender<BackupJob>,
     local: Mutex<BackupState>,
     repository: Mutex<Option<Arc<Repository>>>,
     held: watch::Sender<Copies>,
     /// Changes with the sets.
-    pub(super) files: watch::Sender<()>,
+    pub(crate) files: watch::Sender<()>,
     /// Makes the next listing due.
-    pub(super) list_now: Notify,
+    pub(crate) list_now: Notify,
     /// The last restore for which all files were read.
-    pub(super) read_for: AtomicU64,
+    pub(crate) read_for: AtomicU64,
     /// The messages of events that the task of the federation has not taken yet.
     evictions: Mutex<Vec<String>>,
 }
@@ -68,7 +76,7 @@ pub(crate) fn folder(root: &Path, federation: &FederationKey) -> PathBuf {
 }
 
 /// Opens a folder that may not exist yet.
-pub(super) fn store(folder: &Path) -> Result<Store, Fault> {
+pub(crate) fn store(folder: &Path) -> Result<Store, Fault> {
     Store::open(&folder.to_string_lossy()).map_err(|error| Fault::from_error(&error))
 }
 
@@ -118,7 +126,7 @@ impl LocalBackups {
     }
 
     /// Changes what the site knows, and publishes the result.
-    pub(super) fn edit_state<T>(&self, change: impl FnOnce(&mut BackupState) -> T) -> T {
+    pub(crate) fn edit_state<T>(&self, change: impl FnOnce(&mut BackupState) -> T) -> T {
         let mut local = self.0.local.lock();
         let result = change(&mut local);
         let next = local.copies();
@@ -127,12 +135,12 @@ impl LocalBackups {
     }
 
     /// The same for what does not change the published summary.
-    pub(super) fn read_state<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
+    pub(crate) fn read_state<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
         read(&mut self.0.local.lock())
     }
 
     /// Has the task of the federation read the facts again.
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.0.held.send_modify(|_| {});
     }
 
@@ -187,7 +195,7 @@ impl LocalBackups {
     }
 
     /// Sets what blocks the copy to a site, a pod or a store, or that nothing does any more.
-    pub(super) fn set_problem(&self, place: &str, problem: Option<Reason>) {
+    pub(crate) fn set_problem(&self, place: &str, problem: Option<Reason>) {
         if let (true, Some(problem)) =
             (self.edit_state(|local| local.set_problem(place, problem.clone())), problem)
         {
@@ -196,7 +204,7 @@ impl LocalBackups {
     }
 
     /// The backups of the assigned uid.
-    pub(super) fn repository(&self) -> Result<Arc<Repository>, Fault> {
+    pub(crate) fn repository(&self) -> Result<Arc<Repository>, Fault> {
         let uid = self.read_state(|local| local.uid()).ok_or_else(unread)?;
         let mut known = self.0.repository.lock();
         if let Some(known) = known.as_ref().filter(|known| known.uid == uid) {
@@ -206,12 +214,12 @@ impl LocalBackups {
     }
 
     /// The sets, once they are read.
-    pub(super) fn sets(&self) -> Result<Arc<Sets>, Fault> {
+    pub(crate) fn sets(&self) -> Result<Arc<Sets>, Fault> {
         self.read_state(|local| local.sets().cloned()).ok_or_else(unread)
     }
 
     /// Publishes what a repository has found, or why it cannot be read.
-    pub(super) fn found(&self, repository: &Repository, result: Result<(), Fault>) -> Result<(), Fault> {
+    pub(crate) fn found(&self, repository: &Repository, result: Result<(), Fault>) -> Result<(), Fault> {
         let changed = self.edit_state(|local| {
             // Under the lock, so that an older state never replaces a newer one.
             let sets = result.as_ref().map(|()| repository.sets()).map_err(ToString::to_string);
@@ -226,7 +234,7 @@ impl LocalBackups {
     }
 
     /// Lists the files, reads those of a depth, and publishes the result.
-    pub(super) async fn scan(&self, depth: Depth) -> Result<(), Fault> {
+    pub(crate) async fn scan(&self, depth: Depth) -> Result<(), Fault> {
         let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
         let listed = repository.list(depth >= Depth::Newest).await;
         self.read_state(|local| local.listed(begun_ms));
@@ -289,7 +297,7 @@ impl LocalBackups {
     }
 
     /// Checks the entry of a file from elsewhere.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &self,
         (uid, epoch): (Uid, Epoch),
         entry: &Entry,
@@ -323,14 +331,14 @@ impl LocalBackups {
     }
 
     /// Checks that there is room for the next backup: a full snapshot takes about as much as the last one.
-    pub(super) async fn room_for(&self, full: bool, database: u64) -> Result<(), Fault> {
+    pub(crate) async fn room_for(&self, full: bool, database: u64) -> Result<(), Fault> {
         let before = self.sets()?.newest().map(|set| set.head.file.size);
         // The rest is for what is written meanwhile, which other sites have to accept too.
         self.room(if full { before.unwrap_or(database) } else { 0 }, self.size_limit() / 20 * 19).await
     }
 
     /// Checks that so many more bytes fit (docs/design/backup.md): a backup must never fill a disk that others need.
-    pub(super) async fn room(&self, bytes: u64, usable: u64) -> Result<(), Fault> {
+    pub(crate) async fn room(&self, bytes: u64, usable: u64) -> Result<(), Fault> {
         let (needed, most, place) =
             (self.sets()?.size().saturating_add(bytes), self.size_limit(), self.0.folder.display());
         if needed > usable {
@@ -353,7 +361,7 @@ impl LocalBackups {
     }
 
     /// Frees so many bytes by removing backups of deleted federations; false if those are too few.
-    pub(super) async fn evict(&self, bytes: u64) -> bool {
+    pub(crate) async fn evict(&self, bytes: u64) -> bool {
         let Some(root) = self.0.folder.parent() else { return false };
         let (removed, enough) = leftovers::evict(root, bytes, self.read_state(|local| local.uid())).await;
         if !removed.is_empty() {
@@ -365,4 +373,29 @@ impl LocalBackups {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
+
+/// The event about backups of a deleted federation that were removed to make room.
+pub(crate) const EVICTED: &str = "BackupsEvicted";
+
+/// The question to an agent that keeps copies of backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// Files, by their ids.
+    pub files: Vec<FileId>,
+    /// The maximum size of all backups of the federation there, in bytes; a site that knows the spec uses that instead.
+    pub most: u64,
+    /// The restore that needs the files, by its epoch. The answer waits until the files there were read for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Epoch>,
+    /// For a standby replica: the federation was deleted on purpose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
+    /// For a standby replica: the operator removes the backups of the sender's uid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove: bool,
+}
+
+pub(crate) fn fault(error: &quorate_link::backup::Error) -> Fault {
+    Fault::from_error(error)
+}

@@ -8,17 +8,17 @@ use quorate_snapshot::mvcc::Change;
 use quorate_snapshot::segment::{FullWriter, Header, Kind as Content};
 use tempfile::TempDir;
 
-use super::super::listing::Label;
+use super::listing::Label;
 use super::*;
 
-pub(in crate::backup) const UID: Uid = Uid(7);
+pub(crate) const UID: Uid = Uid(7);
 
 fn local_backups(folder: &TempDir) -> LocalBackups {
     LocalBackups::new(SiteName::new("west").unwrap(), folder.path().join("etcd.main"), "/bin/false".into())
 }
 
 /// Assigns a uid, and reads its folder.
-pub(in crate::backup) async fn open(local_backups: &LocalBackups, uid: Uid) {
+pub(crate) async fn open(local_backups: &LocalBackups, uid: Uid) {
     let assignment = Assignment { uid: Some(uid), bound: true, epoch: Epoch(1), ..Assignment::default() };
     local_backups.assign(BackupJob { assignment, ..BackupJob::default() });
     local_backups.scan(Depth::Unread).await.unwrap();
@@ -26,7 +26,7 @@ pub(in crate::backup) async fn open(local_backups: &LocalBackups, uid: Uid) {
 }
 
 /// The file of a full snapshot with one key, and its entry as another site has it.
-pub(in crate::backup) async fn copy() -> (Entry, Vec<u8>) {
+pub(crate) async fn copy() -> (Entry, Vec<u8>) {
     let change = Change { key: b"k", mod_revision: 5, value: b"v", ..Change::default() };
     let database = tempfile::tempfile().unwrap();
     let mut edit = Edit::create(&database, 4_096);

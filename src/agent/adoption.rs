@@ -11,9 +11,9 @@ use quorate_core::adopt::{CertificateKind, CertificateRequest};
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
 use quorate_link::durable;
 use quorate_link::options::Certificates;
-use quorate_link::pki::{self, ExternalPeers, Leaf, Pair};
+use quorate_link::pki::{self, ExternalPeers, Leaf, Pair, SitePki};
 
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// The operator's folder for one federation.
 pub fn credentials(state: &Path, federation: &FederationKey) -> PathBuf {
@@ -172,6 +172,11 @@ impl AdoptionFiles {
         })
         .await
     }
+}
+
+/// The trust in the peers of an external etcd, stored with the federation.
+pub fn external_peers(pki: &SitePki, federation: &Path) -> ExternalPeers {
+    ExternalPeers::new(pki.clone(), federation.join("foreign"))
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use tokio::sync::Mutex;
 
 use super::listing::{Label, labels};
 use super::repository::earlier;
-use super::vault;
-use crate::ports::Fault;
+use crate::fault::Fault;
+use crate::local_backups;
 
 /// The longest time between two looks for expired backups.
 const POLL_INTERVAL: Duration = Duration::from_mins(10);
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_mins(10);
 static EVICTING: Mutex<()> = Mutex::const_new(());
 
 /// The uids that have a folder in a store.
-pub(super) async fn uids(store: &Store) -> Result<Vec<Uid>, Fault> {
+pub(crate) async fn uids(store: &Store) -> Result<Vec<Uid>, Fault> {
     let folders = store.folders("q1").await.map_err(|error| Fault::from_error(&error))?;
     Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
 }
@@ -47,7 +47,7 @@ pub(crate) async fn list(
 ) -> Result<Vec<Leftover>, Fault> {
     let mut all = Vec::new();
     for federation in names(root) {
-        let store = vault::store(&vault::folder(root, &federation))?;
+        let store = local_backups::store(&local_backups::folder(root, &federation))?;
         for uid in uids(&store).await?.into_iter().filter(|uid| wanted(&federation, *uid)) {
             if !deleted || labels(&store, uid).await?.iter().any(|label| matches!(label, Label::Deleted(..)))
             {
@@ -60,7 +60,7 @@ pub(crate) async fn list(
 }
 
 /// Labels backups as those of a deleted federation, unless they are. `reach`: those of other places get that far.
-pub(super) async fn label(store: &Store, found: &Earlier, reach: (Epoch, Revision)) -> Result<(), Fault> {
+pub(crate) async fn label(store: &Store, found: &Earlier, reach: (Epoch, Revision)) -> Result<(), Fault> {
     if found.deleted_at.is_none() {
         let label = Label::Deleted(reach.max(found.reach()), Clock::unix_seconds());
         let created = store.clone().of_one_writer().create(&label.key(found.uid), "label\n".into()).await;
@@ -70,8 +70,8 @@ pub(super) async fn label(store: &Store, found: &Earlier, reach: (Epoch, Revisio
 }
 
 /// Labels all backups in the folder of a name. Returns them.
-pub(super) async fn label_all(folder: &Path) -> Result<Vec<Earlier>, Fault> {
-    let (store, mut all) = (vault::store(folder)?, Vec::new());
+pub(crate) async fn label_all(folder: &Path) -> Result<Vec<Earlier>, Fault> {
+    let (store, mut all) = (local_backups::store(folder)?, Vec::new());
     for uid in uids(&store).await? {
         if let Some(found) = earlier(&store, uid).await? {
             label(&store, &found, found.reach()).await?;
@@ -83,7 +83,7 @@ pub(super) async fn label_all(folder: &Path) -> Result<Vec<Earlier>, Fault> {
 
 /// Removes the backups of one uid. The labels go last: what an interruption leaves is still that of a deleted federation.
 pub(crate) async fn remove(root: &Path, federation: &FederationKey, uid: Uid) -> Result<(), Fault> {
-    let name = vault::folder(root, federation);
+    let name = local_backups::folder(root, federation);
     let folder = name.join(journal::folder(&uid.to_string()));
     for path in [folder.join("data"), folder.join("manifest"), folder] {
         match tokio::fs::remove_dir_all(&path).await {

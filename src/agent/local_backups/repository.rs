@@ -25,7 +25,7 @@ use tokio::sync::{Mutex as Turn, Semaphore};
 
 use super::fault;
 use super::listing::{Label, Listing, file_id};
-use crate::ports::Fault;
+use crate::fault::Fault;
 
 /// Bytes that are copied at once.
 const PART: u64 = 1 << 20;
@@ -35,9 +35,9 @@ static READS: [Semaphore; 2] = [Semaphore::const_new(2), Semaphore::const_new(2)
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Repository {
-    pub(super) store: Store,
-    pub(super) uid: Uid,
+pub(crate) struct Repository {
+    pub(crate) store: Store,
+    pub(crate) uid: Uid,
     site: SiteName,
     /// None until it is read, and when it may have changed.
     manifest: Turn<Option<Manifest>>,
@@ -55,9 +55,9 @@ struct Manifest {
 }
 
 /// A file that is being written. Unless it is listed by then, a local one is deleted when this is dropped.
-pub(super) struct Arriving {
+pub(crate) struct Arriving {
     repository: Arc<Repository>,
-    pub(super) id: FileId,
+    pub(crate) id: FileId,
     stays: bool,
 }
 
@@ -76,12 +76,12 @@ impl Drop for Arriving {
     }
 }
 
-pub(super) fn revision(of: u64) -> Revision {
+pub(crate) fn revision(of: u64) -> Revision {
     Revision(i64::try_from(of).unwrap_or(i64::MAX))
 }
 
 /// The file of an entry, in the terms of the decisions.
-pub(super) fn listed(entry: &Entry, state: FileState) -> Option<Listed> {
+pub(crate) fn listed(entry: &Entry, state: FileState) -> Option<Listed> {
     let segment = entry.segment.as_ref()?;
     let hash = |hash: manifest::Hash| {
         (revision(hash.rev), DataHash { hash: hash.hash, compacted: Revision(hash.compact_rev) })
@@ -123,7 +123,7 @@ fn sets(entries: &[Entry]) -> Sets {
 }
 
 /// What a folder holds, if any backup file. Changes nothing, and counts files whose manifest cannot be read.
-pub(super) async fn earlier(store: &Store, uid: Uid) -> Result<Option<Earlier>, Fault> {
+pub(crate) async fn earlier(store: &Store, uid: Uid) -> Result<Option<Earlier>, Fault> {
     let listing = Listing::of(store, uid, None).await?;
     if listing.files.is_empty() {
         return Ok(None);
@@ -157,7 +157,7 @@ pub(super) async fn earlier(store: &Store, uid: Uid) -> Result<Option<Earlier>, 
 }
 
 /// Copies a backup file. It appears in the other store only if it is the one that its entry describes.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     from: &Store,
     to: &Store,
     federation: &str,
@@ -180,13 +180,13 @@ pub(super) async fn copy(
 
 impl Repository {
     /// Reads nothing yet. `site` is the one that writes.
-    pub(super) fn new(store: Store, uid: Uid, site: SiteName) -> Arc<Self> {
+    pub(crate) fn new(store: Store, uid: Uid, site: SiteName) -> Arc<Self> {
         let (manifest, sets, labels, arriving) = Default::default();
         Arc::new(Self { store, uid, site, manifest, sets, labels, arriving })
     }
 
     /// The sets, as they were found last.
-    pub(super) fn sets(&self) -> Arc<Sets> {
+    pub(crate) fn sets(&self) -> Arc<Sets> {
         Arc::clone(&self.sets.lock())
     }
 
@@ -204,7 +204,7 @@ impl Repository {
     }
 
     /// An entry to fill in.
-    pub(super) fn blank(&self, kind: Kind, epoch: Epoch) -> Entry {
+    pub(crate) fn blank(&self, kind: Kind, epoch: Epoch) -> Entry {
         let identity = Identity::of(0, self.site.to_string());
         Entry { federation: self.uid.to_string(), epoch: epoch.0, ..identity.entry(kind, None) }
     }
@@ -250,7 +250,7 @@ impl Repository {
     }
 
     /// Compares the manifest with the files that exist. It is read again if it has other entries, or with `thorough`.
-    pub(super) async fn list(&self, thorough: bool) -> Result<(), Fault> {
+    pub(crate) async fn list(&self, thorough: bool) -> Result<(), Fault> {
         let mut manifest = self.manifest.lock().await;
         // The semaphore is never closed.
         let _turn = if self.store.folder().is_some() { LISTINGS.acquire().await.ok() } else { None };
@@ -277,7 +277,7 @@ impl Repository {
     }
 
     /// Opens a file; few of its bytes are read.
-    pub(super) async fn open<T: Send + 'static>(
+    pub(crate) async fn open<T: Send + 'static>(
         &self,
         file: &File,
         read: impl FnOnce(Segment<Bytes>) -> Result<T, quorate_snapshot::Error> + Send + 'static,
@@ -288,7 +288,7 @@ impl Repository {
     }
 
     /// Lists the files, and reads those of a depth.
-    pub(super) async fn audit(&self, depth: Depth) -> Result<(), Fault> {
+    pub(crate) async fn audit(&self, depth: Depth) -> Result<(), Fault> {
         self.list(depth >= Depth::Newest).await?;
         self.read(depth).await
     }
@@ -327,7 +327,7 @@ impl Repository {
     }
 
     /// The entries of these files, in that order.
-    pub(super) async fn entries(&self, files: &[File]) -> Result<Vec<Entry>, Fault> {
+    pub(crate) async fn entries(&self, files: &[File]) -> Result<Vec<Entry>, Fault> {
         let mut found = BTreeMap::new();
         // A checkpoint has the entries of many files.
         for seq in files.iter().map(|file| file.seq).collect::<BTreeSet<_>>() {
@@ -343,13 +343,13 @@ impl Repository {
     }
 
     /// Announces a file, before its first byte is written.
-    pub(super) fn arriving(self: &Arc<Self>, id: FileId) -> Arriving {
+    pub(crate) fn arriving(self: &Arc<Self>, id: FileId) -> Arriving {
         self.arriving.lock().push(id);
         Arriving { repository: Arc::clone(self), id, stays: false }
     }
 
     /// Lists a file that was written and checked; only then does it count. One that replaces a bad file has its entry.
-    pub(super) async fn commit(&self, entry: Entry, mut file: Arriving) -> Result<(), Fault> {
+    pub(crate) async fn commit(&self, entry: Entry, mut file: Arriving) -> Result<(), Fault> {
         let mut turn = self.manifest.lock().await;
         // After an error the entry may have been written or not.
         let mut manifest = match turn.take() {
@@ -379,7 +379,7 @@ impl Repository {
     }
 
     /// Copies the file of an entry from another place, and lists it.
-    pub(super) async fn take(self: &Arc<Self>, from: &Store, entry: Entry) -> Result<(), Fault> {
+    pub(crate) async fn take(self: &Arc<Self>, from: &Store, entry: Entry) -> Result<(), Fault> {
         let named = entry.segment.as_ref().zip(listed(&entry, FileState::Whole));
         let (segment, listed) = named.ok_or_else(|| Fault::new("the entry names no file"))?;
         let file = self.arriving(listed.file.id);
@@ -400,7 +400,7 @@ impl Repository {
 
     /// Takes the files that a choice names out of the manifest, so that no restore stumbles over them. Unlike a retired
     /// file, such a one can be copied here again.
-    pub(super) async fn unlist(&self, choice: impl FnOnce(&Sets) -> Vec<FileId>) -> Result<(), Fault> {
+    pub(crate) async fn unlist(&self, choice: impl FnOnce(&Sets) -> Vec<FileId>) -> Result<(), Fault> {
         let mut manifest = self.manifest.lock().await;
         let sets = self.sets();
         let gone: BTreeSet<FileId> = choice(&sets).into_iter().collect();
@@ -446,7 +446,7 @@ impl Repository {
     }
 
     /// Stores a label, unless the last listing has it.
-    pub(super) async fn label(&self, label: Label) -> Result<(), Fault> {
+    pub(crate) async fn label(&self, label: Label) -> Result<(), Fault> {
         if !self.labels.lock().contains(&label) {
             let store = self.store.clone().of_one_writer();
             store
@@ -459,7 +459,7 @@ impl Repository {
     }
 
     /// Removes the labels of a kind that the last listing has.
-    pub(super) async fn unlabel(&self, of_kind: fn(&Label) -> bool) -> Result<(), Fault> {
+    pub(crate) async fn unlabel(&self, of_kind: fn(&Label) -> bool) -> Result<(), Fault> {
         let labels: Vec<Label> = self.labels.lock().iter().filter(|label| of_kind(label)).cloned().collect();
         for label in labels {
             self.store.remove(&label.key(self.uid)).await.map_err(|error| Fault::from_error(&error))?;
@@ -469,7 +469,7 @@ impl Repository {
     }
 
     /// Stores that etcd lacks the state of these backups, or that it has it after all.
-    pub(super) async fn diverged(&self, at: Option<(Epoch, Revision)>) -> Result<(), Fault> {
+    pub(crate) async fn diverged(&self, at: Option<(Epoch, Revision)>) -> Result<(), Fault> {
         match at {
             Some(at) => self.label(Label::Diverged(at)).await?,
             None => self.unlabel(|label| matches!(label, Label::Diverged(_))).await?,

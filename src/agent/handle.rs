@@ -8,11 +8,11 @@ use quorate_core::id::SiteName;
 use quorate_core::report::SaveReport;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backup::vault::LocalBackups;
+use crate::local_backups::LocalBackups;
 
 /// A message to the task. Small: each of a thousand inboxes has room for some dozens.
 #[derive(Debug)]
-pub(super) enum Message {
+pub(crate) enum Message {
     /// News for the controller.
     Input(Box<Input>),
     /// An operator requests a backup now; not answered if this site keeps no backups.
@@ -37,7 +37,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    pub(super) fn new(
+    pub(crate) fn new(
         inbox: mpsc::Sender<Message>,
         published: watch::Receiver<Arc<Published>>,
         local_backups: Option<LocalBackups>,

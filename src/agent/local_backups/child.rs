@@ -6,7 +6,8 @@ use std::process::Stdio;
 use quorate_link::store::is_meant;
 use tokio::process::Command;
 
-use crate::ports::{Fault, Variables};
+use crate::fault::Fault;
+use crate::ports::Variables;
 
 /// The command, without arguments. Its temporary files lie beside the backups, and not on etcd's disk.
 pub(super) fn snapshot(program: &Path, local_backups: &Path) -> Command {
