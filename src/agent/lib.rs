@@ -11,11 +11,12 @@ pub mod handle;
 pub mod host;
 pub mod http;
 mod ids;
-mod kubernetes;
+pub mod kubernetes;
 pub mod local_backups;
 pub mod manifests;
 pub mod metrics;
 pub mod peers;
+pub mod platform;
 pub mod ports;
 pub mod process;
 pub mod registry;
@@ -25,7 +26,6 @@ pub mod sponsorship;
 pub mod store;
 pub mod supervisors;
 
-pub use run::{Error, Options, run};
+pub use run::{Error, Options, run, run_standby};
 
 pub(crate) use quorate_link::causes::chain;
-pub(crate) use run::run_standby;

@@ -1,16 +1,16 @@
-//! What differs between machines and Kubernetes, in types of `quorate-core`: each trait has one adapter for either.
-//!
-//! No protobuf, path or certificate appears here. A failed request yields a missing value, never an old one.
+//! The traits in which machines and Kubernetes differ. A failed request yields a missing value, never an old one.
 
 use std::ffi::OsString;
 use std::future::Future;
 
+use futures::future::BoxFuture;
 use quorate_core::controller::{Loaded, RemoteMembers, Serving, Supervised};
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::intent::record::Record;
 use quorate_core::reason::Reason;
+use quorate_link::pki::{Announced, SitePki};
 
 use crate::fault::Fault;
 use crate::supervisors::Supervisors;
@@ -133,4 +133,24 @@ pub trait Records: Send + Sync + 'static {
     fn mark(&self, slot: &Slot, mark: &OutsideMark) -> impl Future<Output = Result<(), Fault>> + Send;
     /// Reads the high-water mark of a slot.
     fn marked(&self, slot: &Slot) -> impl Future<Output = Option<OutsideMark>> + Send;
+}
+
+/// The durable copy of the CA roots of a site whose state folder does not outlive the agent.
+pub trait RootStore: Send + Sync {
+    /// Whether the roots come from another issuer, so that quorate cannot rotate them.
+    fn has_issuer(&self) -> bool;
+    /// Stores the files of the site's own roots.
+    fn store_local<'a>(
+        &'a self,
+        pki: &'a SitePki,
+        files: Vec<(String, Vec<u8>)>,
+    ) -> BoxFuture<'a, Result<(), Fault>>;
+    /// Stores which certificates without a scope the site has issued.
+    fn store_unscoped<'a>(&'a self, pki: &'a SitePki) -> BoxFuture<'a, Result<(), Fault>>;
+    /// Stores the roots that another site has announced.
+    fn store_announced<'a>(
+        &'a self,
+        site: &'a SiteName,
+        announced: &'a Announced,
+    ) -> BoxFuture<'a, Result<(), Fault>>;
 }

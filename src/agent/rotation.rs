@@ -19,10 +19,9 @@ use tokio::sync::Notify;
 use crate::etcd::EtcdPorts;
 use crate::fault::Fault;
 use crate::handle::Handle;
-use crate::kubernetes::SiteSecret;
 use crate::peers::Mesh;
-use crate::peers::roots::{Message, NAMED};
-use crate::ports::Runtime;
+use crate::peers::roots::{Message, NAMED, RootsFollower};
+use crate::ports::{RootStore, Runtime};
 
 /// Interval of the questions to all sites during a rotation.
 const ROTATING_INTERVAL: Duration = Duration::from_secs(2);
@@ -97,7 +96,7 @@ pub struct Rotator {
     tls: TlsStore,
     mesh: Arc<Mesh>,
     /// On Kubernetes, where the state folder ends with the pod.
-    secret: Option<SiteSecret>,
+    root_store: Option<Box<dyn RootStore>>,
     members: Mutex<BTreeMap<FederationKey, Arc<dyn Members>>>,
     /// Held while roots are changed.
     writing: tokio::sync::Mutex<()>,
@@ -111,15 +110,25 @@ pub(crate) fn fault(error: pki::Error) -> Fault {
     Fault::from_error(&error)
 }
 
+impl RootsFollower for Rotator {
+    fn follow<'a>(
+        &'a self,
+        from: &'a SiteName,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Vec<Reason>, Fault>> {
+        self.take_announcement(from, message).boxed()
+    }
+}
+
 impl Rotator {
     pub(crate) fn new(
         site: SiteName,
         (pki, tls): (SitePki, TlsStore),
         mesh: Arc<Mesh>,
-        secret: Option<SiteSecret>,
+        root_store: Option<Box<dyn RootStore>>,
     ) -> Arc<Self> {
         let (members, writing, waits, wake) = Default::default();
-        Arc::new(Self { site, pki, tls, mesh, secret, members, writing, waits, wake })
+        Arc::new(Self { site, pki, tls, mesh, root_store, members, writing, waits, wake })
     }
 
     /// Adds the members of a federation.
@@ -169,7 +178,7 @@ impl Rotator {
 
     /// Begins a rotation, at an operator's request.
     pub async fn begin(&self, compromised: bool) -> Result<(), Fault> {
-        if self.secret.as_ref().is_some_and(SiteSecret::given) {
+        if self.root_store.as_deref().is_some_and(RootStore::has_issuer) {
             return Err(Fault::new(format!(
                 "the roots of site {} come from an issuer: quorate does not replace them",
                 self.site
@@ -194,8 +203,8 @@ impl Rotator {
         let _alone = self.writing.lock().await;
         let mut ring = self.pki.ring_or_first().map_err(fault)?;
         change(&mut ring)?;
-        if let Some(secret) = &self.secret {
-            secret.store_own(&self.pki, ring.files().map_err(fault)?).await?;
+        if let Some(root_store) = &self.root_store {
+            root_store.store_local(&self.pki, ring.files().map_err(fault)?).await?;
         }
         self.wake.notify_one();
         self.pki.store(&ring).map_err(fault)?;
@@ -224,13 +233,12 @@ impl Rotator {
         waits
     }
 
-    /// Trusts the roots that another site announces, and returns why its demand does not hold here yet.
-    pub(crate) async fn follow(&self, from: &SiteName, message: &Message) -> Result<Vec<Reason>, Fault> {
+    async fn take_announcement(&self, from: &SiteName, message: &Message) -> Result<Vec<Reason>, Fault> {
         let (Message { announced, demand }, trust) = (message, self.pki.trust());
         let alone = self.writing.lock().await;
         if trust.is_news(from.as_str(), announced).map_err(fault)? {
-            if let Some(secret) = &self.secret {
-                secret.store_other(from, announced).await?;
+            if let Some(root_store) = &self.root_store {
+                root_store.store_announced(from, announced).await?;
             }
             trust.follow(from.as_str(), announced).map_err(fault)?;
             tracing::info!(peer = %from, generation = announced.generation, "another site has changed its CA roots");
@@ -242,7 +250,7 @@ impl Rotator {
 
     /// Takes the rotation from phase to phase; never ends. To be called once all federations with a record are entered.
     pub(crate) async fn run(self: Arc<Self>) {
-        self.mesh.answer_rotations(&self);
+        self.mesh.answer_rotations(Arc::<Self>::downgrade(&self));
         let rotations = async {
             let (mut spread, failing) = (None, Failing::default());
             loop {
@@ -274,8 +282,8 @@ impl Rotator {
             tokio::time::sleep(TRUST_INTERVAL).await;
             let _alone = self.writing.lock().await;
             let unscoped = Some(self.mesh.read_unscoped());
-            if let Some(secret) = self.secret.as_ref().filter(|_| stored != unscoped) {
-                match secret.store_unscoped(&self.pki).await {
+            if let Some(root_store) = self.root_store.as_ref().filter(|_| stored != unscoped) {
+                match root_store.store_unscoped(&self.pki).await {
                     Ok(()) => stored = unscoped,
                     Err(fault) => {
                         tracing::debug!(%fault, "cannot store until when certificates without a scope are valid");

@@ -13,7 +13,7 @@ use axum::Router;
 use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::births::BootstrapLimit;
-use quorate_core::id::{BootId, SiteName};
+use quorate_core::id::BootId;
 use quorate_link::clock::{self, Clock};
 use quorate_link::identity::Identity;
 use quorate_link::pki::{self, SitePki};
@@ -23,25 +23,21 @@ use quorate_link::tls::{Admit, Source, TlsStore, Trust, store as tls};
 use quorate_link::transport::dial::DialError;
 use quorate_link::transport::{self, Limits};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 use crate::etcd::IDLE_CONNECTIONS;
 use crate::fault::Fault;
-use crate::host::{Host, Site};
+use crate::host::Site;
 use crate::http;
-use crate::kubernetes::Active;
 use crate::local_backups::standby::StandbyBackups;
 use crate::local_backups::{self, leftovers};
-use crate::manifests::Folder;
 use crate::metrics::Metrics;
-use crate::peers::{self, Mesh};
-use crate::process::{Addresses, ProcessHost};
+use crate::peers::{self, Mesh, endpoints};
+use crate::platform::Platform;
 use crate::registry::Registry;
 use crate::rotation::Rotator;
 use crate::store::{self, SiteIdentity, StateFolder};
 
-/// How often manifests are read.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often certificate files are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the agent's certificate is checked for renewal and the expiry metrics are updated.
@@ -53,15 +49,13 @@ const OPENED_AT_ONCE: usize = 16;
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The configuration of the site.
-    pub config: SiteConfig,
+    pub config: Arc<SiteConfig>,
     /// Whether to stop the members too at the end; otherwise they keep running and are adopted later.
     pub stop_members: bool,
-    /// The program whose subcommand `member` runs a supervisor; none = this program.
-    pub executable: Option<PathBuf>,
+    /// The program whose subcommand `member` runs a supervisor.
+    pub executable: PathBuf,
     /// The last lines of this process's log.
     pub log: Recent,
-    /// The peers of the configuration as it is now.
-    pub peers: watch::Receiver<Vec<Peer>>,
 }
 
 /// Why the agent cannot run.
@@ -106,17 +100,8 @@ pub enum Error {
 }
 
 /// Runs the agent until `shutdown` is signalled.
-pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
-    let Options { config, stop_members, executable, log, peers } = options;
-    let config = Arc::new(config);
-    let executable = match executable {
-        Some(path) => path,
-        None => std::env::current_exe().map_err(Error::Executable)?,
-    };
-    let active = tokio::select! {
-        active = cluster(&config, &executable) => active?,
-        () = shutdown.signalled() => return Ok(()),
-    };
+pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdown) -> Result<(), Error> {
+    let Options { config, stop_members, executable, log } = options;
     let fixed = SiteIdentity {
         site: config.site.clone(),
         mesh: config.mesh.clone(),
@@ -134,12 +119,13 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
     let socket_path = config.socket();
     let socket =
         http::socket(&socket_path).map_err(|source| Error::Socket { path: socket_path.clone(), source })?;
-    let known = match &active {
-        Some(active) => active.known().await?,
-        None => state.federations(),
-    };
-    let secret = active.as_ref().map(Active::secret);
-    let rotator = Rotator::new(config.site.clone(), (pki.clone(), tls.clone()), Arc::clone(&mesh), secret);
+    let recorded = platform.recorded(&state).await?;
+    let rotator = Rotator::new(
+        config.site.clone(),
+        (pki.clone(), tls.clone()),
+        Arc::clone(&mesh),
+        platform.root_store(),
+    );
     let site = Site {
         config: Arc::clone(&config),
         executable,
@@ -153,13 +139,7 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
         idle_permits: Arc::new(Semaphore::new(IDLE_CONNECTIONS)),
         shutdown: shutdown.clone(),
     };
-    let host: Arc<dyn Host> = if let Some(active) = &active {
-        active.host(site.clone())
-    } else {
-        let addresses = Arc::new(Addresses::load(Arc::clone(&config), &known));
-        Arc::new(ProcessHost { site: site.clone(), addresses })
-    };
-    let registry = Registry::new(site, host, log);
+    let registry = Registry::new(site.clone(), platform.host(site.clone(), &recorded), log);
     tracing::info!(
         site = %config.site,
         version = env!("CARGO_PKG_VERSION"),
@@ -177,26 +157,15 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
     serve_mesh(mesh_listener, tls.clone(), Admit::AnyAgent, router, &shutdown);
     mesh.read_unscoped();
     mesh.start(&shutdown);
-    // On Kubernetes a change of the chart's values replaces the pod.
-    if active.is_none() {
-        shutdown.spawn_until(follow_peers(peers, Arc::clone(&mesh), tls, shutdown.clone()));
-    }
     // Records first: a member without a manifest still belongs to this site.
-    futures::stream::iter(known)
+    futures::stream::iter(recorded)
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
         .await;
     mesh.opening(false);
     registry.done("records are read");
     shutdown.spawn_until(rotator.run());
     expire_backups(&config, &shutdown);
-    if let Some(active) = active {
-        shutdown.spawn(active.work(Arc::clone(&registry), pki, shutdown.clone()));
-    } else {
-        let folder = Folder::new(config.manifests.clone())
-            .at(config.site.clone(), config.zones.clone())
-            .remembering(config.state_dir.join("manifests.json"));
-        shutdown.spawn_until(manifests(Arc::clone(&registry), folder));
-    }
+    platform.start(site, Arc::clone(&registry));
 
     shutdown.signalled().await;
     tracing::info!(stop_members, "agent stops");
@@ -209,16 +178,8 @@ pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), Error> {
     Ok(())
 }
 
-/// The Kubernetes cluster that the agent runs in, once this replica is the active one.
-async fn cluster(config: &Arc<SiteConfig>, executable: &Path) -> Result<Option<Active>, Error> {
-    match &config.kubernetes {
-        Some(section) => Ok(Some(Active::become_active(section, config, executable).await?)),
-        None => Ok(None),
-    }
-}
-
 /// Keeps copies of backups for the active agent of this site, until `shutdown` is signalled. Accepts no other peer.
-pub(crate) async fn run_standby(
+pub async fn run_standby(
     config: &Arc<SiteConfig>,
     executable: &Path,
     shutdown: &Shutdown,
@@ -262,7 +223,7 @@ fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, shutdown:
 }
 
 /// The connections to the other agents in the configuration.
-fn mesh(
+pub(crate) fn mesh(
     config: &SiteConfig,
     others: &[Peer],
     (pki, tls): (&SitePki, &TlsStore),
@@ -289,28 +250,6 @@ fn mesh(
     Ok(Mesh::new(setup, Arc::clone(metrics))?)
 }
 
-fn endpoints(peers: &[Peer]) -> Vec<(SiteName, String)> {
-    peers.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect()
-}
-
-/// Connects to the peers of a changed configuration, until dropped.
-async fn follow_peers(
-    mut peers: watch::Receiver<Vec<Peer>>,
-    mesh: Arc<Mesh>,
-    tls: TlsStore,
-    shutdown: Shutdown,
-) {
-    while peers.changed().await.is_ok() {
-        let now = endpoints(&peers.borrow_and_update());
-        match mesh.set_peers(now, &tls, &shutdown) {
-            Ok(()) => {
-                tracing::info!(peers = mesh.peers().len(), "the peers of the configuration have changed");
-            }
-            Err(error) => tracing::error!(error = crate::chain(&error), "the changed peers cannot be used"),
-        }
-    }
-}
-
 async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
     TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })
 }
@@ -319,32 +258,6 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
 fn serve_mesh(listener: TcpListener, tls: TlsStore, admit: Admit, router: Router, shutdown: &Shutdown) {
     let (limits, counters) = (Limits::default(), Arc::default());
     shutdown.spawn(transport::serve(listener, tls, admit, router, limits, counters, shutdown.clone()));
-}
-
-/// Reads the manifests until dropped.
-async fn manifests(registry: Arc<Registry>, mut folder: Folder) {
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    loop {
-        tick.tick().await;
-        let scanned = tokio::task::spawn_blocking(move || {
-            let changes = folder.scan();
-            (folder, changes)
-        });
-        let Ok((back, changes)) = scanned.await else { return };
-        folder = back;
-        for manifest in changes.changed {
-            tracing::info!(federation = %manifest.key, digest = %manifest.digest.short(), "manifest read");
-            registry.manifest(manifest).await;
-        }
-        for key in changes.deleted {
-            tracing::warn!(federation = %key, "manifest deleted; members run until it is deleted everywhere");
-            registry.deleted(&key).await;
-        }
-        let problem = |(path, problem): (&PathBuf, &String)| format!("{}: {problem}", path.display());
-        registry.set_files(folder.files());
-        registry.set_problems(folder.problems().iter().map(problem).collect());
-        registry.done("manifests are read");
-    }
 }
 
 /// Renews the agent's certificates in time, and updates the expiry metrics.

@@ -12,6 +12,7 @@ use super::ledger::RecordWatch;
 use super::reach::ClusterCache;
 use super::records::SecretRecords;
 use super::runtime::KubernetesRuntime;
+use super::users::Users;
 use crate::host::{Host, Opened, Site};
 
 /// See the module.
@@ -20,6 +21,7 @@ pub(super) struct KubernetesHost {
     pub(super) section: Arc<Kubernetes>,
     pub(super) client: kube::Client,
     pub(super) cache: ClusterCache,
+    pub(super) users: Users,
     pub(super) member_objects: MemberObjects,
     pub(super) record_watch: RecordWatch,
 }
@@ -32,7 +34,7 @@ impl Host for KubernetesHost {
 
     fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
-            let Self { site, section, client, cache, member_objects, record_watch } = self;
+            let Self { site, section, client, cache, users, member_objects, record_watch } = self;
             let site = &Site { shutdown, ..site.clone() };
             let runtime =
                 KubernetesRuntime::new(site, section, member_objects.clone(), cache.clone(), federation);
@@ -50,7 +52,8 @@ impl Host for KubernetesHost {
             let runtime = Arc::new(runtime);
             // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
-            site.shutdown.spawn_until(Arc::clone(&runtime).follow_users(opened.handle.clone()));
+            site.shutdown
+                .spawn_until(Arc::clone(&runtime).follow_users(users.clone(), opened.handle.clone()));
             if section.backup_endpoints {
                 site.shutdown.spawn_until(runtime.serve_backup_ports(opened.handle.clone()));
             }

@@ -11,7 +11,7 @@ mod events;
 mod exposure;
 mod folder;
 mod front;
-mod gardener;
+pub mod gardener;
 mod healing;
 mod host;
 mod image;
@@ -44,6 +44,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use futures::future::BoxFuture;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ListParams};
@@ -59,8 +60,11 @@ use tower::timeout::TimeoutLayer;
 
 use crate::fault::Fault;
 use crate::host::{Host, Site};
+use crate::platform::Platform;
+use crate::ports::RootStore;
 use crate::registry::Registry;
-pub(crate) use rotated::SiteSecret;
+use crate::store::StateFolder;
+use rotated::SiteSecret;
 
 /// Timeout for connecting and writing to the API server: one that is reachable accepts both within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,13 +74,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 const AT_ONCE: usize = 32;
 
 /// The Kubernetes cluster, with this agent as the active replica.
-pub(crate) struct Active {
+pub struct Active {
     client: Client,
     section: Kubernetes,
     config: Arc<SiteConfig>,
     election: lease::LeaderElection,
     cache: reach::ClusterCache,
     healing: healing::Healing,
+    users: users::Users,
+    controllers: Vec<BoxFuture<'static, ()>>,
     record_watch: ledger::RecordWatch,
     member_objects: cluster::MemberObjects,
 }
@@ -84,7 +90,7 @@ pub(crate) struct Active {
 impl Active {
     /// Waits until this replica is the active one, then loads the site's persistent data into the state folder. A
     /// waiting replica is healthy, so it answers the probes of its pod.
-    pub(crate) async fn become_active(
+    pub async fn become_active(
         section: &Kubernetes,
         config: &Arc<SiteConfig>,
         executable: &Path,
@@ -114,41 +120,33 @@ impl Active {
             (reach::ClusterCache::new(), healing::Healing::new(), ledger::RecordWatch::default());
         let member_objects = cluster::MemberObjects::new(client.clone(), healing.clone());
         let (section, config) = (section.clone(), Arc::clone(config));
-        Ok(Self { client, section, config, election, cache, healing, record_watch, member_objects })
+        let (users, controllers) = (users::Users::default(), Vec::new());
+        Ok(Self {
+            client,
+            section,
+            config,
+            election,
+            cache,
+            healing,
+            users,
+            controllers,
+            record_watch,
+            member_objects,
+        })
     }
 
-    /// Creates the host that opens federations in this Kubernetes cluster.
-    pub(crate) fn host(&self, site: Site) -> Arc<dyn Host> {
-        let (section, client, cache) =
-            (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
-        site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
-        let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
-        Arc::new(host::KubernetesHost { site, section, client, cache, member_objects, record_watch })
+    /// The client of the API server.
+    pub const fn client(&self) -> &Client {
+        &self.client
     }
 
-    /// The durable place of the site's roots.
-    pub(crate) fn secret(&self) -> SiteSecret {
-        SiteSecret::new(&self.client, &self.section)
-    }
-
-    /// The federations that have a record in this Kubernetes cluster.
-    pub(crate) async fn known(&self) -> Result<Vec<FederationKey>, Fault> {
-        let records = ListParams::default().labels(&format!("{}=record", names::KIND));
-        let mut found = Vec::new();
-        for (_, api) in apis::<Secret>(&self.client, &self.section) {
-            let secrets = api.list(&records).await.map_err(|error| Fault::from_error(&error))?;
-            let key = |secret: &Secret| {
-                let namespace = ObjectName::new(&secret.namespace()?).ok()?;
-                let name = ObjectName::new(secret.labels().get(names::FEDERATION)?).ok()?;
-                Some(FederationKey { namespace, name })
-            };
-            found.extend(secrets.items.iter().filter_map(key));
-        }
-        Ok(found)
+    /// Adds a controller that runs beside those of quorate, for as long as this replica is the active one.
+    pub fn add_controller(&mut self, controller: BoxFuture<'static, ()>) {
+        self.controllers.push(controller);
     }
 
     /// Runs the site-wide tasks of the active agent until dropped; ends when another replica is active.
-    pub(crate) async fn work(mut self, registry: Arc<Registry>, pki: SitePki, shutdown: Shutdown) {
+    async fn work(mut self, registry: Arc<Registry>, pki: SitePki, shutdown: Shutdown) {
         let here = (self.config.site.clone(), self.config.zones.clone());
         let policies = self.section.network_policy;
         let requests =
@@ -171,9 +169,9 @@ impl Active {
             let cache = self.cache.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.record_watch.follow(&self.client, &self.section, &self.healing);
-            let etcds = Box::pin(gardener::run(&self.client, &self.section, &self.config));
-            let users = self.cache.users.follow(&self.client, &self.section, &registry, &spec_watcher);
-            let made = futures::future::join5(healing, records, led, etcds, Box::pin(users));
+            let others = futures::future::join_all(self.controllers);
+            let users = self.users.follow(&self.client, &self.section, &registry, &spec_watcher);
+            let made = futures::future::join5(healing, records, led, others, Box::pin(users));
             futures::future::join5(spec_watcher.watch(&self.section), requests, trust, cache, made).await;
         };
         tokio::select! {
@@ -210,4 +208,48 @@ async fn client() -> Result<Client, Fault> {
     // Limits the time until an answer begins. A watch answers immediately too, so it is not cut off.
     let answers = TimeoutLayer::new(RESPONSE_TIMEOUT);
     Ok(builder.with_layer(&answers).with_layer(&ConcurrencyLimitLayer::new(AT_ONCE)).build())
+}
+
+impl Platform for Active {
+    fn host(&self, site: Site, _: &[FederationKey]) -> Arc<dyn Host> {
+        let (section, client, cache) =
+            (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
+        site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
+        let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
+        Arc::new(host::KubernetesHost {
+            users: self.users.clone(),
+            site,
+            section,
+            client,
+            cache,
+            member_objects,
+            record_watch,
+        })
+    }
+
+    fn root_store(&self) -> Option<Box<dyn RootStore>> {
+        Some(Box::new(SiteSecret::new(&self.client, &self.section)))
+    }
+
+    fn recorded<'a>(&'a self, _: &'a StateFolder) -> BoxFuture<'a, Result<Vec<FederationKey>, Fault>> {
+        let apis = apis::<Secret>(&self.client, &self.section);
+        Box::pin(async move {
+            let records = ListParams::default().labels(&format!("{}=record", names::KIND));
+            let mut found = Vec::new();
+            for (_, api) in apis {
+                let secrets = api.list(&records).await.map_err(|error| Fault::from_error(&error))?;
+                let key = |secret: &Secret| {
+                    let namespace = ObjectName::new(&secret.namespace()?).ok()?;
+                    let name = ObjectName::new(secret.labels().get(names::FEDERATION)?).ok()?;
+                    Some(FederationKey { namespace, name })
+                };
+                found.extend(secrets.items.iter().filter_map(key));
+            }
+            Ok(found)
+        })
+    }
+
+    fn start(self: Box<Self>, site: Site, registry: Arc<Registry>) {
+        site.shutdown.spawn(self.work(registry, site.pki, site.shutdown.clone()));
+    }
 }

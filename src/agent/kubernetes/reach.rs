@@ -48,7 +48,6 @@ pub(super) struct ClusterCache {
     services: Index<Service>,
     pub(super) pods: Index<Pod>,
     pub(super) nodes: Index<Node>,
-    pub(super) users: super::users::Users,
     refusals: Refusals,
     pub(super) changes: Changes,
     permits: Arc<Semaphore>,
@@ -62,7 +61,6 @@ impl ClusterCache {
             pods: Index::new(changes.clone()),
             nodes: Index::new(changes.clone()),
             refusals: Refusals::new(changes.clone()),
-            users: super::users::Users::default(),
             changes,
             permits: Arc::new(Semaphore::new(AT_ONCE)),
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::BoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
@@ -13,6 +14,7 @@ use quorate_link::pki::{Announced, RING, SitePki, UNSCOPED};
 
 use super::site;
 use crate::fault::Fault;
+use crate::ports::RootStore;
 
 /// The key with the roots of another site is this and its name.
 const ANNOUNCED: &str = "announced.";
@@ -21,55 +23,13 @@ const ANNOUNCED: &str = "announced.";
 pub(crate) struct SiteSecret {
     secrets: Api<Secret>,
     name: String,
-    given: bool,
+    has_issuer: bool,
 }
 
 impl SiteSecret {
     pub(super) fn new(client: &Client, section: &Kubernetes) -> Self {
         let secrets = Api::namespaced(client.clone(), section.namespace.as_str());
-        Self { secrets, name: site::secret_name(section), given: section.roots.is_some() }
-    }
-
-    /// Whether the roots were made by another issuer.
-    pub(crate) const fn given(&self) -> bool {
-        self.given
-    }
-
-    /// Stores the files of the site's roots. If the Secret has another state than the folder, the folder gets that one:
-    /// the answer to an earlier write was lost, or another replica was active.
-    pub(crate) async fn store_own(&self, pki: &SitePki, files: Vec<(String, Vec<u8>)>) -> Result<(), Fault> {
-        self.update(|data| {
-            let path = pki.folder().join(RING);
-            if let Some(ByteString(stored)) = data.get(RING) {
-                let changed = durable::write_file(&path, stored, durable::PRIVATE);
-                if changed.map_err(|error| Fault::from_error(&error))? {
-                    return Err(Fault::new(format!("Secret {} had other roots; try again", self.name)));
-                }
-            }
-            data.extend(files.into_iter().map(|(name, content)| (name, ByteString(content))));
-            Ok(())
-        })
-        .await
-    }
-
-    /// Stores which certificates without a scope the site has issued.
-    pub(crate) async fn store_unscoped(&self, pki: &SitePki) -> Result<(), Fault> {
-        let text = std::fs::read(pki.folder().join(UNSCOPED)).map_err(|error| Fault::from_error(&error))?;
-        self.update(|data| {
-            data.insert(UNSCOPED.to_owned(), ByteString(text));
-            Ok(())
-        })
-        .await
-    }
-
-    /// Stores what another site has announced.
-    pub(crate) async fn store_other(&self, site: &SiteName, announced: &Announced) -> Result<(), Fault> {
-        let text = serde_json::to_vec(announced).map_err(|error| Fault::from_error(&error))?;
-        self.update(|data| {
-            data.insert(format!("{ANNOUNCED}{site}"), ByteString(text));
-            Ok(())
-        })
-        .await
+        Self { secrets, name: site::secret_name(section), has_issuer: section.roots.is_some() }
     }
 
     /// Fails if the Secret is changed meanwhile.
@@ -90,5 +50,61 @@ impl SiteSecret {
             Some((key.strip_prefix(ANNOUNCED)?.to_owned(), serde_json::from_slice(&text).ok()?))
         };
         Ok(secret.data.into_iter().flatten().filter_map(one).collect())
+    }
+}
+
+impl RootStore for SiteSecret {
+    fn has_issuer(&self) -> bool {
+        self.has_issuer
+    }
+
+    /// If the Secret has another state than the folder, the folder gets that one:
+    /// the answer to an earlier write was lost, or another replica was active.
+    fn store_local<'a>(
+        &'a self,
+        pki: &'a SitePki,
+        files: Vec<(String, Vec<u8>)>,
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            self.update(|data| {
+                let path = pki.folder().join(RING);
+                if let Some(ByteString(stored)) = data.get(RING) {
+                    let changed = durable::write_file(&path, stored, durable::PRIVATE);
+                    if changed.map_err(|error| Fault::from_error(&error))? {
+                        return Err(Fault::new(format!("Secret {} had other roots; try again", self.name)));
+                    }
+                }
+                data.extend(files.into_iter().map(|(name, content)| (name, ByteString(content))));
+                Ok(())
+            })
+            .await
+        })
+    }
+
+    fn store_unscoped<'a>(&'a self, pki: &'a SitePki) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            let text =
+                std::fs::read(pki.folder().join(UNSCOPED)).map_err(|error| Fault::from_error(&error))?;
+            self.update(|data| {
+                data.insert(UNSCOPED.to_owned(), ByteString(text));
+                Ok(())
+            })
+            .await
+        })
+    }
+
+    fn store_announced<'a>(
+        &'a self,
+        site: &'a SiteName,
+        announced: &'a Announced,
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            let text = serde_json::to_vec(announced).map_err(|error| Fault::from_error(&error))?;
+            self.update(|data| {
+                data.insert(format!("{ANNOUNCED}{site}"), ByteString(text));
+                Ok(())
+            })
+            .await
+        })
     }
 }

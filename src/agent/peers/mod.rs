@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_api::config::Cidr;
+use quorate_api::config::{Cidr, Peer};
 use quorate_api::document;
 use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, Envelope};
@@ -108,7 +108,7 @@ pub struct Mesh {
     issuers: Mutex<Arc<Issuers>>,
     /// Counts the client roots that peers have sent.
     client_roots: watch::Sender<u64>,
-    rotator: OnceLock<Weak<crate::rotation::Rotator>>,
+    rotator: OnceLock<Weak<dyn roots::RootsFollower>>,
     highest: Mutex<BTreeMap<SiteName, u32>>,
     contacts: contact::Contacts,
     memory: PathBuf,
@@ -450,4 +450,9 @@ impl FederationPeers {
     pub fn round_trip(&self, site: &SiteName) -> Option<Distance> {
         self.mesh.round_trip(site)
     }
+}
+
+/// The sites and addresses of configured peers.
+pub(crate) fn endpoints(peers: &[Peer]) -> Vec<(SiteName, String)> {
+    peers.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect()
 }

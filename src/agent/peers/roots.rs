@@ -1,8 +1,9 @@
-//! Tells all other sites the CA roots of this one, and passes theirs on to [`Rotator`].
+//! Announces the CA roots of this site to all others, and passes their announcements on to a [`RootsFollower`].
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_api::document::{self, format};
 use quorate_api::peer::Document;
 use quorate_api::peer::peer_client::PeerClient;
@@ -16,17 +17,27 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::Mesh;
-use crate::rotation::Rotator;
+use crate::fault::Fault;
 
 /// The callee asks the supervisors of all its members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// On Kubernetes the roots of all sites share one Secret. This is enough for a hundred rotations.
 const LIMIT: usize = 64 << 10;
 
+/// Receives the announcements of other sites.
+pub(crate) trait RootsFollower: Send + Sync {
+    /// Trusts the announced roots, and returns why the demand of that site does not hold here yet.
+    fn follow<'a>(
+        &'a self,
+        from: &'a SiteName,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Vec<Reason>, Fault>>;
+}
+
 impl Mesh {
     /// From now on the announcements of other sites are answered.
-    pub(crate) fn answer_rotations(&self, rotator: &Arc<Rotator>) {
-        self.rotator.get_or_init(|| Arc::downgrade(rotator));
+    pub(crate) fn answer_rotations(&self, follower: Weak<dyn RootsFollower>) {
+        self.rotator.get_or_init(|| follower);
     }
 
     /// Has the bundles of applications written again.
@@ -91,7 +102,7 @@ impl Mesh {
 pub(crate) const NAMED: usize = 10;
 /// What a site sends to the others.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Message {
+pub(crate) struct Message {
     pub(crate) announced: Announced,
     pub(crate) demand: Demand,
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod child;
 mod host;
+pub mod machine;
 mod slot;
 
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ impl ProcessRuntime {
             metrics,
             supervisors,
             processes: Mutex::default(),
-            validity: ValidityCache::new(),
+            validity: ValidityCache::default(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
             external,

@@ -2,8 +2,12 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_agent::kubernetes::Active;
+use quorate_agent::platform::Platform;
+use quorate_agent::process::machine::Machine;
 use quorate_agent::{Error, Options};
 use quorate_api::config::{Key, Peer};
 use quorate_link::host;
@@ -59,17 +63,36 @@ pub(super) fn run(args: &Args) -> Outcome {
     let (_, log) = telemetry::init_kept(*log_format, &site.log_level)
         .map_err(|error| Failure::new(Exit::Usage, error))?;
     let (configured, peers) = watch::channel(site.peers.clone());
-    let options = Options { config: site, stop_members: *stop_members, executable: None, log, peers };
+    let executable = std::env::current_exe().map_err(|error| failure(Error::Executable(error)))?;
+    let options = Options { config: Arc::new(site), stop_members: *stop_members, executable, log };
     super::runtime(true)?.block_on(async {
         let shutdown = Shutdown::new();
         shutdown.on_signals()?;
         shutdown.spawn_until(follow(config.clone(), flags, configured));
-        let result = Box::pin(quorate_agent::run(options, shutdown.clone())).await;
+        let result = Box::pin(run_on_platform(options, Machine { peers }, shutdown.clone())).await;
         shutdown.start();
         shutdown.finish(SHUTDOWN_TIMEOUT).await;
         result.map_err(failure)?;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Runs the agent in its Kubernetes cluster once this replica is the active one there, or else on this machine.
+async fn run_on_platform(options: Options, machine: Machine, shutdown: Shutdown) -> Result<(), Error> {
+    let platform: Box<dyn Platform> = if let Some(section) = &options.config.kubernetes {
+        let mut active = tokio::select! {
+            active = Active::become_active(section, &options.config, &options.executable) => active?,
+            () = shutdown.signalled() => return Ok(()),
+        };
+        active.add_controller(quorate_agent::kubernetes::gardener::controller(
+            active.client().clone(),
+            Arc::clone(&options.config),
+        ));
+        Box::new(active)
+    } else {
+        Box::new(machine)
+    };
+    quorate_agent::run(options, platform, shutdown).await
 }
 
 /// Reads the configuration again and again for its peers; nothing else changes without a restart. A file that cannot be

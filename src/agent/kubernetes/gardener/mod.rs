@@ -22,15 +22,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt as _, future};
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller, Error};
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
-use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_api::config::SiteConfig;
 use quorate_core::id::SiteName;
 use quorate_link::repeats::Failing;
 use serde_json::{Value, json};
@@ -131,8 +131,13 @@ fn resource(kind: &str) -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind))
 }
 
-/// Reconciles until dropped, if the configuration asks for it.
-pub(super) async fn run(client: &Client, section: &Kubernetes, config: &SiteConfig) {
+/// The controller, which reconciles until it is dropped. It ends at once unless the configuration asks for it.
+pub fn controller(client: Client, config: Arc<SiteConfig>) -> BoxFuture<'static, ()> {
+    Box::pin(async move { run(&client, &config).await })
+}
+
+async fn run(client: &Client, config: &SiteConfig) {
+    let Some(section) = &config.kubernetes else { return };
     let Some(gardener) = &section.gardener else { return };
     let seed = Seed {
         client: client.clone(),

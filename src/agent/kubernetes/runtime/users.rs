@@ -8,6 +8,7 @@ use quorate_link::clock::Clock;
 use super::KubernetesRuntime;
 use crate::handle::Handle;
 use crate::kubernetes::clients;
+use crate::kubernetes::users::Users;
 use crate::kubernetes::users::reconcile::{Pass, Reconciler, Situation};
 
 /// An election, or the start of this agent, is over before that and changes the status of no user.
@@ -24,16 +25,15 @@ pub(super) struct Published {
 
 impl KubernetesRuntime {
     /// Runs until dropped.
-    pub(in super::super) async fn follow_users(self: Arc<Self>, handle: Handle) {
+    pub(in super::super) async fn follow_users(self: Arc<Self>, users: Users, handle: Handle) {
         let (shared, federation) = (&self.shared, &self.shared.federation);
-        let (mut updates, mut changes) = (handle.watch(), shared.cache.users.changes.of(federation));
+        let (mut updates, mut changes) = (handle.watch(), users.changes.of(federation));
         let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
         // Most of a thousand federations have no users, and need no memory for them.
         let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
         loop {
             changes.mark_unchanged();
-            let (objects, published) =
-                (shared.cache.users.of(federation), Arc::clone(&updates.borrow_and_update()));
+            let (objects, published) = (users.of(federation), Arc::clone(&updates.borrow_and_update()));
             let (requests, written) = (*renewals.borrow_and_update(), *secret.borrow_and_update());
             let desired = published.effective.as_ref().and_then(|spec| spec.authentication());
             let has_leader = published.status.leader.is_some();
@@ -42,8 +42,7 @@ impl KubernetesRuntime {
             let mut pause = Duration::MAX;
             match objects {
                 None => {
-                    shared.users.lock().written =
-                        written.filter(|_| shared.cache.users.is_unserved(federation));
+                    shared.users.lock().written = written.filter(|_| users.is_unserved(federation));
                 }
                 Some(objects) if objects.is_empty() && desired.is_none() && reconciler.is_none() => {
                     self.publish_users(Published { roots: Some(String::new()), written });
