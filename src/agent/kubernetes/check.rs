@@ -9,7 +9,7 @@ use quorate_core::federation::observed::Version;
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 
-use super::cluster::{self, MemberObjects};
+use super::cluster::MemberObjects;
 use super::objects::{self, Owner};
 use super::{image, trouble};
 
@@ -45,7 +45,8 @@ impl MemberObjects {
         let owner = Owner { federation, reference: described.owner.as_ref() };
         let job = objects::check_job(&owner, &described.section(site, section), version, &image);
         let name = job.name_any();
-        let failed = |error: kube::Error| unchecked(format!("Job {name}: {}", cluster::refusal(&error)));
+        let failed =
+            |error: kube::Error| unchecked(format!("Job {name}: {}", super::client::refusal(&error)));
         let pods = self.pods_of(federation, &job).await.map_err(failed)?;
         if let Some(found) = pods.iter().find_map(result) {
             return Ok(found);

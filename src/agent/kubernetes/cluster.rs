@@ -12,8 +12,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use k8s_openapi::{ByteString, NamespaceResourceScope};
 use kube::api::{
-    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, ObjectMeta, Patch,
-    PatchParams, PostParams, Preconditions,
+    Api, DeleteParams, DynamicObject, ListParams, ObjectMeta, Patch, PatchParams, PostParams, Preconditions,
 };
 use kube::core::Resource;
 use kube::{Client, ResourceExt as _};
@@ -23,21 +22,21 @@ use quorate_api::workload::Workloads;
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::federation::spec;
 use quorate_core::id::{FederationKey, SiteName, Slot, ZoneName};
-use quorate_core::reason::{Code, Reason};
 use quorate_link::repeats::Repeats;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use super::client::{refusal, resource};
 use super::healing::Healing;
 use super::objects::{self, Owner};
-use super::{image, names, volume};
+use super::{image, names};
 use crate::fault::Fault;
 
 /// See the module; cheap to clone.
 #[derive(Clone)]
 pub(super) struct MemberObjects {
-    client: Client,
+    pub(super) client: Client,
     healing: Healing,
     /// Suppresses repeated log messages about objects that cannot be updated.
     pub(super) repeats: Arc<Repeats>,
@@ -52,33 +51,11 @@ pub(super) struct Workload<'a> {
     pub(super) section: &'a Kubernetes,
 }
 
-/// The cause in a refusal to create an object, because its namespace is being deleted.
-const TERMINATING: &str = "NamespaceTerminating";
-
-/// Converts an API server error. A namespace that is being deleted has its own reason, since it accepts no objects.
-pub(super) fn refusal(error: &kube::Error) -> Fault {
-    let mut fault = Fault::from_error(error);
-    if let kube::Error::Api(status) = error {
-        let mut causes = status.details.iter().flat_map(|details| &details.causes);
-        let ends = causes.find(|cause| cause.reason == TERMINATING);
-        fault.problem =
-            ends.map(|cause| Reason::new(Code::NamespaceTerminating).detail(cause.message.as_str()));
-    }
-    fault
-}
-
-/// The resource of `FederatedEtcd`, read without a schema, so that a malformed object does not hide the others.
-pub(super) fn resource() -> ApiResource {
-    let (group, version) = crd::API_VERSION.split_once('/').unwrap_or((crd::GROUP, "v1alpha1"));
-    let kind = GroupVersionKind::gvk(group, version, crd::KIND);
-    ApiResource::from_gvk_with_plural(&kind, crd::PLURAL)
-}
-
 /// The parts of a `FederatedEtcd` that the objects of its members depend on.
 #[derive(Default)]
 pub(super) struct Described {
     pub(super) owner: Option<OwnerReference>,
-    version: Option<String>,
+    pub(super) version: Option<String>,
     /// None if the object is missing or invalid: then existing workloads stay unchanged.
     workloads: Option<Workloads>,
     pub(super) backup: Option<Box<spec::BackupSpec>>,
@@ -459,7 +436,10 @@ impl MemberObjects {
         self.apply(federation, &secret).await?;
         // The budget has to exist before a pod that could be evicted.
         self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
-        let storage = set.as_deref().and_then(volume::made_with).unwrap_or_else(|| section.storage.clone());
+        let storage = set
+            .as_deref()
+            .and_then(super::objects::set::made_with)
+            .unwrap_or_else(|| section.storage.clone());
         let mut made = Kubernetes { storage, ..(*section).clone() };
         if let Some(set) = set.as_ref().filter(|_| described.valid()) {
             let next = || objects::member_set(&owner, &made, slot, &image);

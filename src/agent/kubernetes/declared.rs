@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use kube::api::{Api, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, DynamicObject};
 use kube::core::Status;
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
@@ -18,11 +18,13 @@ use quorate_link::shutdown::Shutdown;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
-use super::cluster::{MemberObjects, orphans, resource};
+use super::client::resource;
+use super::cluster::{MemberObjects, orphans};
 use super::events::Events;
 use super::index::PAGE;
+use super::names;
+use super::status::{self, finalizer};
 use super::watch::{Namespaces, events_of};
-use super::{names, status};
 use crate::manifests::misfit;
 use crate::registry::Registry;
 
@@ -32,14 +34,14 @@ const RECONCILE_RETRY: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(super) struct SpecWatcher {
-    client: Client,
+    pub(super) client: Client,
     member_objects: MemberObjects,
     registry: Arc<Registry>,
     here: (SiteName, Vec<ZoneName>),
     /// Whether NetworkPolicies are enabled for members.
     policies: bool,
     shutdown: Shutdown,
-    events: Events,
+    pub(super) events: Events,
     /// The last state of each object, and the federations whose status is written.
     known: Arc<Mutex<Watched>>,
 }
@@ -60,7 +62,7 @@ struct Watched {
 struct Listed {
     there: BTreeMap<FederationKey, bool>,
     /// Those that the new list has not contained yet.
-    before: BTreeMap<FederationKey, bool>,
+    pub(super) before: BTreeMap<FederationKey, bool>,
 }
 
 impl Listed {
@@ -69,7 +71,7 @@ impl Listed {
         self.before.append(&mut self.there);
     }
 
-    fn names(&mut self, object: &DynamicObject) {
+    pub(super) fn names(&mut self, object: &DynamicObject) {
         if let Some(key) = key(object) {
             self.before.remove(&key);
             self.there.insert(key, orphans(object));
@@ -115,7 +117,7 @@ fn declaration(object: &DynamicObject) -> Declaration {
     }
 }
 
-fn key(object: &DynamicObject) -> Option<FederationKey> {
+pub(super) fn key(object: &DynamicObject) -> Option<FederationKey> {
     let namespace = ObjectName::new(&object.namespace()?).ok()?;
     Some(FederationKey { namespace, name: ObjectName::new(&object.name_any()).ok()? })
 }
@@ -322,30 +324,8 @@ impl SpecWatcher {
     }
 }
 
-/// Server-side apply changes only the agent's own entry. The uid prevents it from creating a deleted object again.
-pub(super) async fn finalizer(
-    api: &Api<DynamicObject>,
-    object: &DynamicObject,
-    held: bool,
-) -> kube::Result<()> {
-    let finalizers: &[&str] = if held { &[names::FINALIZER] } else { &[] };
-    let name = object.name_any();
-    let patch = json!({
-        "apiVersion": crd::API_VERSION, "kind": crd::KIND,
-        "metadata": {
-            "name": name, "namespace": object.namespace(), "uid": object.uid(), "finalizers": finalizers,
-        },
-    });
-    let parameters = PatchParams::apply(names::HOLDER).force();
-    match api.patch(&name, &parameters, &Patch::Apply(patch)).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if is_another(&status) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 /// Whether an object was deleted or replaced by another one of the same name, which has another uid.
-fn is_another(status: &Status) -> bool {
+pub(super) fn is_another(status: &Status) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     [404, 409].contains(&status.code) || causes.any(|cause| cause.field == "metadata.uid")
 }

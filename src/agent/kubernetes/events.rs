@@ -6,7 +6,7 @@ use kube::{Client, Resource as _};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
 use quorate_core::reason::Code;
 
-use super::cluster::resource;
+use super::client::resource;
 use super::names;
 
 /// The API server refuses notes of this many bytes and more.

@@ -6,11 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use quorate_api::config::{Exposure, ExposureMode};
 
-use super::names;
+use super::names::{self, READY};
 use super::objects::Port;
-
-/// The condition type of pods and nodes that are ready.
-pub(super) const READY: &str = "Ready";
 
 /// Maximum number of nodes published for a member, over all zones. Every node forwards to it, but each added or removed
 /// one changes slices in all Kubernetes clusters, and an `EndpointSlice` holds at most 1000 endpoints.

@@ -16,11 +16,11 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::repeats::Repeats;
 use tokio::sync::watch;
 
+use super::cache::ClusterCache;
 use super::cluster::MemberObjects;
 use super::objects::port;
-use super::reach::{self, ClusterCache};
 use super::topology::{Certificate, Topology};
-use super::{clients, exposure, names};
+use super::{clients, exposure, names, reach};
 use crate::fault::Fault;
 use crate::host::Site;
 

@@ -7,9 +7,9 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
 use quorate_link::shutdown::Shutdown;
 
+use super::cache::ClusterCache;
 use super::cluster::MemberObjects;
 use super::ledger::RecordWatch;
-use super::reach::ClusterCache;
 use super::records::SecretRecords;
 use super::runtime::KubernetesRuntime;
 use super::users::Users;

@@ -17,10 +17,10 @@ use quorate_core::id::FederationKey;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::exposure::READY;
+use super::names::{self, READY};
 use super::objects::port;
+use super::trouble;
 use super::watch::events_of;
-use super::{names, trouble};
 
 /// Objects per page of a list.
 pub(super) const PAGE: u32 = 50;

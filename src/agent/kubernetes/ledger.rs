@@ -18,8 +18,7 @@ use tokio::sync::watch;
 
 use super::healing::Healing;
 use super::index::PAGE;
-use super::names;
-use super::records::RECORD_KEY;
+use super::names::{self, RECORD_KEY};
 use super::watch::events_of;
 
 /// Namespace and name of a Secret.
@@ -158,7 +157,7 @@ impl RecordWatch {
 
     /// Watches the records in the configured namespaces until dropped.
     pub(super) async fn follow(&self, client: &Client, section: &Kubernetes, healing: &Healing) {
-        let apis = super::apis::<Secret>(client, section).into_iter();
+        let apis = super::client::apis::<Secret>(client, section).into_iter();
         futures::future::join_all(apis.map(|(namespace, api)| self.one(namespace, api, healing))).await;
     }
 

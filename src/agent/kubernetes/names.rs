@@ -172,6 +172,14 @@ pub(super) fn claim(slot: &str) -> String {
     format!("{VOLUME}-{}", pod(slot))
 }
 
+/// The key of the record in its Secret.
+pub(super) const RECORD_KEY: &str = "record.json";
+/// The key of a mark in its Secret; the file that the supervisor reads.
+pub(super) const MARK_KEY: &str = "mark.json";
+
+/// The condition type of pods and nodes that are ready.
+pub(super) const READY: &str = "Ready";
+
 #[cfg(test)]
 mod tests {
     use super::*;

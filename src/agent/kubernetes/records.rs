@@ -21,9 +21,10 @@ use quorate_link::repeats::Failing;
 use quorate_link::shutdown::Shutdown;
 use tokio::sync::Mutex;
 
-use super::cluster::{MemberObjects, refusal};
+use super::client::refusal;
+use super::cluster::MemberObjects;
 use super::ledger::RecordWatch;
-use super::names;
+use super::names::{self, MARK_KEY, RECORD_KEY};
 use crate::fault::Fault;
 use crate::ports::Records;
 use crate::store::{MARK, RECORD};
@@ -34,10 +35,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_RETRY: Duration = Duration::from_secs(1);
 /// The error while the record is missing and nothing is written.
 const DELETED: &str = "the record was deleted; it is restored first";
-/// The key of the record in its Secret.
-pub(super) const RECORD_KEY: &str = "record.json";
-/// The key of a mark in its Secret; the file that the supervisor reads.
-pub(super) const MARK_KEY: &str = "mark.json";
 
 /// See the module. A write replaces only the version that was read, so that a write by another replica is detected and
 /// never overwritten.
@@ -48,7 +45,7 @@ pub(super) struct SecretRecords {
     /// The incarnation and state with which kubelet was last made to refresh the mark in the pod of each slot.
     written_marks: Mutex<BTreeMap<Slot, (IncarnationId, IncarnationState)>>,
     record_watch: RecordWatch,
-    federation: FederationKey,
+    pub(super) federation: FederationKey,
     /// Stops the agent.
     shutdown: Shutdown,
     state: Mutex<State>,
@@ -62,7 +59,7 @@ struct State {
     /// The version of the Secret; none if it does not exist.
     at: Option<SecretVersion>,
     /// The digest of the record at the last read or write.
-    text: Option<Digest>,
+    pub(super) text: Option<Digest>,
     /// The digests of the records whose writes have had no answer since then. Any of them may have taken effect. None
     /// was reported to a site, so they may be replaced.
     unsure: BTreeSet<Digest>,
@@ -95,7 +92,7 @@ impl SecretVersion {
 struct Read {
     loaded: Loaded,
     at: Option<SecretVersion>,
-    text: Option<Digest>,
+    pub(super) text: Option<Digest>,
 }
 
 /// The outcome of a write.
@@ -180,7 +177,7 @@ impl SecretRecords {
     }
 
     /// Stops this agent, because another one of this Kubernetes cluster has written.
-    fn end(&self) -> Fault {
+    pub(super) fn end(&self) -> Fault {
         tracing::error!(federation = %self.federation, "another agent of this site changed the record; this one stops");
         self.shutdown.start();
         Fault::new("the record was changed by another agent of this cluster")
@@ -214,7 +211,7 @@ impl SecretRecords {
     }
 
     /// Builds the Secret to write.
-    fn secret(&self, name: &str, kind: &str, content: Option<(&str, Vec<u8>)>) -> Secret {
+    pub(super) fn secret(&self, name: &str, kind: &str, content: Option<(&str, Vec<u8>)>) -> Secret {
         let mut labels = names::labels(&self.federation.name);
         labels.insert(names::KIND.to_owned(), kind.to_owned());
         Secret {

@@ -18,9 +18,9 @@ use quorate_link::shutdown::Shutdown;
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::status::now;
+use super::client::{apis, now};
+use super::names;
 use super::watch::events_of;
-use super::{apis, names};
 use crate::registry::Registry;
 
 /// Interval of checks whether the backup is complete.

@@ -11,7 +11,8 @@ use quorate_api::workload::Resources;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
-use super::cluster::{MemberObjects, refusal};
+use super::client::refusal;
+use super::cluster::MemberObjects;
 use super::volume::amount;
 use super::{names, objects};
 use crate::fault::Fault;

@@ -27,14 +27,15 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
+use super::cache::ClusterCache;
 use super::check::CheckResult;
 use super::cluster::{MemberObjects, Workload};
 use super::front::ClientAccess;
+use super::names::{self, MARK_KEY};
 use super::objects::{has_other_supervisor, port};
-use super::reach::{ClusterCache, PeerRouting};
-use super::records::MARK_KEY;
+use super::reach::PeerRouting;
 use super::topology::{Topology, update};
-use super::{folder, names, paths};
+use super::{folder, paths};
 use crate::adoption::external_peers;
 use crate::etcd::Listen;
 use crate::fault::Fault;

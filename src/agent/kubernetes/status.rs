@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use quorate_api::crd::{self, FederatedEtcdStatus};
 use quorate_core::controller::Published;
 use quorate_core::id::FederationKey;
-use quorate_link::clock::{self, Clock};
+use quorate_link::clock::Clock;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::declared::finalizer;
+use super::client::now;
+use super::declared::is_another;
 use super::events::{self, Events};
 use super::names;
 use crate::local_backups::EVICTED;
@@ -124,7 +126,24 @@ async fn pass(
     Ok(())
 }
 
-/// The current time in the format of conditions.
-pub(super) fn now() -> String {
-    clock::rfc3339(Clock::unix_seconds())
+/// Server-side apply changes only the agent's own entry. The uid prevents it from creating a deleted object again.
+pub(super) async fn finalizer(
+    api: &Api<DynamicObject>,
+    object: &DynamicObject,
+    held: bool,
+) -> kube::Result<()> {
+    let finalizers: &[&str] = if held { &[names::FINALIZER] } else { &[] };
+    let name = object.name_any();
+    let patch = json!({
+        "apiVersion": crd::API_VERSION, "kind": crd::KIND,
+        "metadata": {
+            "name": name, "namespace": object.namespace(), "uid": object.uid(), "finalizers": finalizers,
+        },
+    });
+    let parameters = PatchParams::apply(names::HOLDER).force();
+    match api.patch(&name, &parameters, &Patch::Apply(patch)).await {
+        Ok(_) => Ok(()),
+        Err(kube::Error::Api(status)) if is_another(&status) => Ok(()),
+        Err(error) => Err(error),
+    }
 }

@@ -1,38 +1,14 @@
 //! The volume of a member. The claim template of a StatefulSet is immutable; the claim itself can still grow.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
-use quorate_api::config::Storage;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
 use super::cluster::MemberObjects;
 use super::names;
+use super::objects::set::{STORAGE, requested};
 use crate::fault::Fault;
-
-const STORAGE: &str = "storage";
-
-fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&str> {
-    let requests: &BTreeMap<String, Quantity> = claim?.resources.as_ref()?.requests.as_ref()?;
-    requests.get(STORAGE).map(|Quantity(size)| size.as_str())
-}
-
-/// The claim template of a StatefulSet: the API server rejects an update that contains another one.
-pub(super) fn made_with(set: &StatefulSet) -> Option<Storage> {
-    let template = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?;
-    let claim = template.spec.as_ref();
-    Some(Storage {
-        class: claim?.storage_class_name.clone(),
-        size: requested(claim)?.to_owned(),
-        labels: template.metadata.labels.clone(),
-        annotations: template.metadata.annotations.clone(),
-        volume_attributes_class_name: claim?.volume_attributes_class_name.clone(),
-    })
-}
 
 /// A quantity as a number: an integer or a decimal, then `k`, `Ki`, … or an exponent.
 pub(super) fn amount(quantity: &str) -> Option<f64> {

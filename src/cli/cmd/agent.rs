@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_agent::kubernetes::Active;
+use quorate_agent::kubernetes::active::Active;
 use quorate_agent::platform::Platform;
 use quorate_agent::process::machine::Machine;
 use quorate_agent::{Error, Options};

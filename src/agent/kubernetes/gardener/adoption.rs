@@ -11,7 +11,9 @@ use quorate_core::federation::spec::AdoptMode;
 use quorate_core::id::PeerUrl;
 use quorate_core::reason::Code;
 
-use super::{OPERATION, Phase, report};
+use super::api::OPERATION;
+use super::phase::Phase;
+use super::report;
 
 /// On the namespace: the [`Phase`].
 pub(super) const ADOPT: &str = "quorate.dev/adopt";

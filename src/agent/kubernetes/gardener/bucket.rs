@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 
-use super::Refusal;
+use super::refusal::Refusal;
 use crate::kubernetes::folder;
 
 /// A key in the Secret of a provider, the variable for it, and whether it is required.

@@ -16,8 +16,11 @@ use quorate_link::tls::{EtcdTls, ExternalTls};
 use serde_json::{Value, json};
 
 use super::adoption::{self, ADOPT, Act, DruidStatefulSet, REPLICAS};
+use super::api::OPERATION;
 use super::etcd::Pass;
-use super::{OPERATION, Phase, Refusal, Stop, fence, report};
+use super::phase::Phase;
+use super::refusal::{Refusal, Stop};
+use super::{fence, report};
 use crate::fault::Fault;
 use crate::kubernetes::cluster::MemberObjects;
 use crate::kubernetes::{folder, names, objects};

@@ -16,18 +16,19 @@ use quorate_core::intent::record::Record;
 use quorate_link::durable;
 use serde_json::{Value, json};
 
+use super::api::{MANAGER, OPERATION, resource};
 use super::bucket::Bucket;
 use super::druid::Adopted;
 use super::entry::Entry;
 use super::origin::CONFIRM;
+use super::refusal::{Refusal, Stop};
+use super::seed::{RECONCILE_RETRY, RESYNC, Seed};
 use super::translate::{self, translate};
-use super::{
-    MANAGER, OPERATION, RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop, fence, network, report, resource, seeds,
-};
+use super::{fence, network, report, seeds};
 use crate::fault::Fault;
-use crate::kubernetes::records::RECORD_KEY;
-use crate::kubernetes::status::now;
-use crate::kubernetes::{cluster, folder, names};
+use crate::kubernetes::client::now;
+use crate::kubernetes::folder;
+use crate::kubernetes::names::{self, RECORD_KEY};
 use crate::store::RECORD;
 
 /// Interval of passes during an adoption: the pods of etcd-druid are not watched.
@@ -40,14 +41,14 @@ type Store = (BTreeMap<String, String>, Bucket);
 
 pub(super) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
     let etcds = seed.api(etcd.namespace().as_deref(), &resource("Etcd"));
-    if etcd.metadata.deletion_timestamp.is_some() && fence::is_up(&etcd) {
+    if etcd.metadata.deletion_timestamp.is_some() && super::api::is_up(&etcd) {
         fence::lift(&etcds, &etcd, None).await?;
         return Ok(Action::requeue(RECONCILE_RETRY));
     }
     let Some(namespace) = seed.opted_in(&etcd).await? else { return Ok(Action::requeue(RESYNC)) };
-    let federations = seed.api(etcd.namespace().as_deref(), &cluster::resource());
+    let federations = seed.api(etcd.namespace().as_deref(), &crate::kubernetes::client::resource());
     let pass = Pass { seed: &seed, etcd: &etcd, namespace: &namespace, federations };
-    if fence::of_druid(&etcd) && !fence::is_up(&etcd) {
+    if fence::of_druid(&etcd) && !super::api::is_up(&etcd) {
         match Box::pin(pass.adoptable()).await {
             Ok(true) => {}
             Ok(false) => return fence::lift(&etcds, &etcd, None).await.map(|()| Action::requeue(RESYNC)),

@@ -7,13 +7,12 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use serde_json::{Value, json};
 
+use super::api::{GROUP, OURS, VERSION, is_up};
 use super::etcd::Pass;
-use super::{GROUP, VERSION};
 
-const OURS: &str = "quorate.dev/etcd";
 const DRUIDS: &str = "druid.gardener.cloud/etcd-druid";
 /// The field manager that owns only the finalizer and the annotations here.
-const MANAGER: &str = "quorate-gardener-fence";
+pub(super) const MANAGER: &str = "quorate-gardener-fence";
 /// The first one also stops etcd-druid without the policy; the second lets the agent change the objects of etcd-druid.
 const SIGNALS: [&str; 2] = [
     "druid.gardener.cloud/suspend-etcd-spec-reconcile",
@@ -23,10 +22,6 @@ const SIGNALS: [&str; 2] = [
 const NOT_ADOPTED: &str = "quorate.dev/not-adopted";
 /// In the message of the policy.
 const DENIAL: &str = "quorate runs this etcd";
-
-pub(super) fn is_up(etcd: &DynamicObject) -> bool {
-    etcd.finalizers().iter().any(|finalizer| finalizer == OURS)
-}
 
 /// Whether etcd-druid runs it, or its adoption is not over.
 pub(super) fn of_druid(etcd: &DynamicObject) -> bool {

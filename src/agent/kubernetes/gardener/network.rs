@@ -5,7 +5,6 @@ use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
-use super::{seeds, translate};
 use crate::kubernetes::objects::port;
 
 /// gardenlet closes the namespaces with this label. In an open one, a policy would shut the clients out.
@@ -55,13 +54,13 @@ pub(super) fn policy(etcd: &DynamicObject, namespace: &Namespace, agents: &str) 
         json!({"from": [{"podSelector": pods}], "ports": [client, peer]}),
         json!({"from": [{"namespaceSelector": agent}], "ports": [member, client, peer, tcp(port::MEMBER.metrics)]}),
     ];
-    if namespace.annotations().contains_key(seeds::MOVE) {
+    if namespace.annotations().contains_key(super::api::MOVE) {
         // From any address, since nodes and load balancers replace that of the other seed. Both need a certificate.
         ingress.push(json!({"ports": [peer, tcp(port::REMOTE)]}));
     }
     Some(json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
-        "metadata": translate::metadata(etcd, &format!("{}-quorate", etcd.name_any())),
+        "metadata": super::api::metadata(etcd, &format!("{}-quorate", etcd.name_any())),
         "spec": {
             "podSelector": pods, "policyTypes": ["Ingress", "Egress"], "ingress": ingress,
             "egress": [{"to": [{"podSelector": pods}], "ports": [client, peer]}],

@@ -5,7 +5,7 @@
 
 use quorate_snapshot::catalogue::Listed;
 
-use super::Refusal;
+use super::refusal::Refusal;
 use crate::local_backups::pack::{Initial, final_key};
 
 /// On the namespace, since gardenlet replaces the annotations of an `Etcd`: the revision that the operator accepts.

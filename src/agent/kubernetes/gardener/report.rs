@@ -8,8 +8,9 @@ use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use serde_json::{Value, json};
 
+use super::api::MANAGER;
 use super::origin::NewestBackup;
-use super::{MANAGER, Refusal, seeds};
+use super::refusal::Refusal;
 use crate::kubernetes::names;
 
 type Verdict = Condition<&'static str>;
@@ -112,7 +113,7 @@ fn moved_away(status: Option<&Status>, refusals: &[Refusal]) -> Option<Verdict> 
     {
         return Some(verdict(KIND, true, reason.code.name(), reason.to_string()));
     }
-    let refused = refusals.iter().any(|refusal| refusal.code == seeds::REFUSED);
+    let refused = refusals.iter().any(|refusal| refusal.code == super::api::REFUSED);
     (refused && status.is_none_or(|status| status.cluster_id.is_none()))
         .then(|| verdict(KIND, true, "NeverJoined", "no member has run in this seed"))
 }

@@ -7,13 +7,12 @@ use quorate_api::crd::FederatedEtcd;
 use quorate_core::id::SiteName;
 use serde_json::{Value, json};
 
-use super::{Phase, Refusal, report};
+use super::api::{MOVE, REFUSED};
+use super::phase::Phase;
+use super::refusal::Refusal;
+use super::report;
 
-/// On the namespace in both seeds: the [`Phase`], and the names of the two in the mesh.
-pub(super) const MOVE: &str = "quorate.dev/move";
 const ENDS: [&str; 2] = ["quorate.dev/move-from", "quorate.dev/move-to"];
-/// The code of all refusals of a move.
-pub(super) const REFUSED: &str = "ERR_MOVE";
 
 /// Whether all members are at this site, and stay there.
 fn arrived(before: &DynamicObject, site: &SiteName) -> bool {

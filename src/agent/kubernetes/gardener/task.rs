@@ -11,10 +11,11 @@ use quorate_link::clock::Clock;
 
 use super::bucket::Bucket;
 use super::entry::Entry;
+use super::refusal::{Refusal, Stop};
 use super::report::{self, Copied};
-use super::{RECONCILE_RETRY, RESYNC, Refusal, Seed, Stop};
+use super::seed::{RECONCILE_RETRY, RESYNC, Seed};
 use crate::fault::Fault;
-use crate::kubernetes::status::now;
+use crate::kubernetes::client::now;
 
 /// Interval of checks for the final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);

@@ -9,12 +9,12 @@ use quorate_api::crd::{self, FederatedEtcd};
 use quorate_core::id::SiteName;
 use serde_json::{Value, json};
 
+use super::api::metadata;
 use super::bucket::Bucket;
-use super::{GROUP, Refusal, VERSION, network};
+use super::network;
+use super::refusal::Refusal;
 use crate::kubernetes::{names, volume};
 
-/// [`names::KIND`] of the objects that belong to an `Etcd`.
-pub(super) const KIND: &str = "gardener";
 /// On the namespace of a highly available control plane: `node` or `zone`.
 const TOLERANCE: &str = "high-availability-config.resources.gardener.cloud/failure-tolerance-type";
 /// The quota of etcd-druid if none is given.
@@ -48,15 +48,6 @@ const FIELDS: [(&str, &str, &str); 6] = [
 /// The Secret with the credentials of the store, as variables.
 pub(super) fn credentials(name: &str) -> String {
     format!("{name}-quorate-store")
-}
-
-/// The metadata of an object that is deleted together with the `Etcd`.
-pub(super) fn metadata(etcd: &DynamicObject, name: &str) -> Value {
-    let owner = json!({
-        "apiVersion": format!("{GROUP}/{VERSION}"), "kind": "Etcd", "name": etcd.name_any(), "uid": etcd.uid(),
-        "controller": true,
-    });
-    json!({"name": name, "namespace": etcd.namespace(), "labels": {names::KIND: KIND}, "ownerReferences": [owner]})
 }
 
 /// What quorate would have to ignore.

@@ -124,7 +124,7 @@ impl Healing {
             + 'static,
     {
         let config = watcher::Config::default().labels(&ours(more)).page_size(PAGE);
-        let apis = super::apis::<PartialObjectMeta<K>>(client, section).into_iter();
+        let apis = super::client::apis::<PartialObjectMeta<K>>(client, section).into_iter();
         let all: Vec<_> = apis.map(|(_, api)| self.one(api, config.clone())).collect();
         future::join_all(all).map(drop).boxed()
     }

@@ -7,7 +7,7 @@ mod job;
 mod policy;
 mod secret;
 mod service;
-mod set;
+pub(super) mod set;
 
 pub(super) use alias::{fallback as fallback_slices, service as alias_service, slices as alias_slices};
 pub(super) use budget::member as member_budget;

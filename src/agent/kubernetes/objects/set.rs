@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ObjectMeta;
-use quorate_api::config::{Kubernetes, PullPolicy};
+use quorate_api::config::{Kubernetes, PullPolicy, Storage};
 use quorate_api::native::Native;
 use quorate_api::workload::Pods;
 use quorate_core::federation::layout::default_zone;
@@ -377,4 +377,23 @@ pub(in super::super) fn member(
         }),
         ..StatefulSet::default()
     }
+}
+
+pub(crate) const STORAGE: &str = "storage";
+pub(crate) fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&str> {
+    let requests: &BTreeMap<String, Quantity> = claim?.resources.as_ref()?.requests.as_ref()?;
+    requests.get(STORAGE).map(|Quantity(size)| size.as_str())
+}
+
+/// The claim template of a StatefulSet: the API server rejects an update that contains another one.
+pub(crate) fn made_with(set: &StatefulSet) -> Option<Storage> {
+    let template = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?;
+    let claim = template.spec.as_ref();
+    Some(Storage {
+        class: claim?.storage_class_name.clone(),
+        size: requested(claim)?.to_owned(),
+        labels: template.metadata.labels.clone(),
+        annotations: template.metadata.annotations.clone(),
+        volume_attributes_class_name: claim?.volume_attributes_class_name.clone(),
+    })
 }

@@ -156,7 +156,7 @@ fn only_a_new_set_gets_the_settings_of_claims() {
     assert_eq!(claim.metadata.annotations.unwrap()["backup"], "no");
     assert_eq!(claim.spec.unwrap().volume_attributes_class_name.as_deref(), Some("gold"));
     for (running, wanted) in [(set_of(&own), section()), (set_of(&section()), own)] {
-        let storage = crate::kubernetes::volume::made_with(&running).unwrap();
+        let storage = super::set::made_with(&running).unwrap();
         assert_eq!(set_of(&Kubernetes { storage, ..wanted }), running);
     }
 }

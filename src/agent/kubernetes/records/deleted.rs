@@ -18,10 +18,10 @@ use quorate_core::controller::Loaded;
 use quorate_core::id::Digest;
 use quorate_core::intent::record::Record;
 
-use super::{RECORD_KEY, SecretRecords, SecretVersion, State, WRITE_TIMEOUT, WriteOutcome, data, parameters};
+use super::{SecretRecords, SecretVersion, State, WRITE_TIMEOUT, WriteOutcome, data, parameters};
 use crate::fault::Fault;
-use crate::kubernetes::cluster::refusal;
-use crate::kubernetes::names;
+use crate::kubernetes::client::refusal;
+use crate::kubernetes::names::{self, RECORD_KEY};
 
 impl SecretRecords {
     /// Whether the Secret that this agent knows was deleted.

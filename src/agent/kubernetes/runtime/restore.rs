@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::RuntimeState;
 use crate::fault::Fault;
-use crate::kubernetes::cluster::refusal;
+use crate::kubernetes::client::refusal;
 use crate::kubernetes::objects::{self, Owner};
 use crate::kubernetes::{image, names, trouble};
 use crate::local_backups::LocalBackups;

@@ -81,7 +81,7 @@ impl Users {
         registry: &Registry,
         spec_watcher: &SpecWatcher,
     ) {
-        let watches = super::apis(client, section)
+        let watches = super::client::apis(client, section)
             .into_iter()
             .map(|(namespace, api)| future::join(self.probe(api.clone()), self.watch(namespace, api)));
         future::join(future::join_all(watches), self.report_orphans(client, registry, spec_watcher)).await;

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::secrets::Issued;
 use crate::fault::Fault;
+use crate::kubernetes::client::now;
 use crate::kubernetes::names;
-use crate::kubernetes::status::now;
 
 /// Why a user is not ready.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
